@@ -41,7 +41,7 @@ _SMALL_PAGE = 100
 
 
 class _InstrumentsQuery(Search, frozen=True, kw_only=True):
-    sort: Annotated[Literal["listing", "trades"], Meta(description="`trades` puts today's busiest first.")] = "listing"
+    sort: Annotated[Literal["symbol", "trades"] | None, Meta(description="`trades` puts the busiest first.")] = None
 
 
 class _BookQuery(Request, frozen=True):
@@ -62,7 +62,8 @@ class _CandlesQuery(Request, frozen=True):
 
 def list_instruments(market: MarketPresenter, parameters: _InstrumentsQuery) -> messages.Instruments:
     """List the instruments, with their status, best prices and statistics. `search` matches a symbol or a name."""
-    states = list(market.instruments.values())
+    symbols = market.instruments if parameters.sort is None else sorted(market.instruments)
+    states = [market.instruments[symbol] for symbol in symbols]
     if parameters.sort == "trades":
         states.sort(key=lambda state: -state.summary.statistics.trades if state.summary.statistics else 0)
     page, total = parameters.select((state.definition for state in states), lambda it: (it.symbol, it.name or ""))

@@ -59,7 +59,8 @@ export async function get(path, query, signal) {
   } catch (error) {
     signal.throwIfAborted();
     if (error.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal));
-    if (isOperators && TOKEN_CODES.includes(error.code)) dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
+    if (isOperators && TOKEN_CODES.includes(error.code))
+      dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
     throw error;
   }
 }

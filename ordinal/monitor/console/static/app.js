@@ -68,7 +68,10 @@ function promptForToken({ detail: error }) {
   const problem = error?.status === 401 ? "The venue does not know this token." : error?.message;
   const alert = operatorToken.get() !== null && el("p.down", { role: "alert" }, problem);
   operatorToken.clear();
-  const hint = el("p.hint", "This view is for the operator. Create a token with: ordinal admin token add NAME. It is kept until you close this tab.");
+  const hint = el(
+    "p.hint",
+    "This view is for the operator. Create a token with: ordinal admin token add NAME. It is kept until you close this tab.",
+  );
   const body = tokenForm(operatorToken, "Token", alert, hint);
   openView("locked").append(panel("token", "Token required", body));
   body.querySelector("input").focus();

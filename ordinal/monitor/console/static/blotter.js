@@ -54,8 +54,13 @@ export function showBlotter(member, report) {
   const node = el("section.panel.blotter", { "aria-label": "Blotter" }, el("header", tabs, tools, filter), body);
 
   function render() {
-    const titles = { orders: `Orders${member.orders.size ? ` (${grouped(member.orders.size)})` : ""}`, fills: "Fills", positions: "Positions" };
-    const tabButton = ([value, title]) => el("button.tab", { "data-action": "tab", value, "aria-pressed": String(value === tab) }, title);
+    const titles = {
+      orders: `Orders${member.orders.size ? ` (${grouped(member.orders.size)})` : ""}`,
+      fills: "Fills",
+      positions: "Positions",
+    };
+    const tabButton = ([value, title]) =>
+      el("button.tab", { "data-action": "tab", value, "aria-pressed": String(value === tab) }, title);
     const { pnl, currency } = member.valuation ?? {};
     patch(tabs, Object.entries(titles).map(tabButton));
     patch(
@@ -95,22 +100,31 @@ export function showBlotter(member, report) {
 
 function invite(member) {
   if (memberToken.get()) return notice("Loading…");
-  const node = notice(member.problem ? "Sign-in failed" : "Not signed in", member.problem ?? "Your orders, fills and positions appear here.");
+  const node = notice(
+    member.problem ? "Sign-in failed" : "Not signed in",
+    member.problem ?? "Your orders, fills and positions appear here.",
+  );
   node.append(el("div.steps", actionButton("signIn", "Enter a token")));
   return node;
 }
 
 function listRows({ orders, fills, valuation, mayTrade }, filter) {
-  if (tab === "positions" && !valuation?.positions) return notice(valuation ? "No positions available" : "Loading…", valuation?.message);
-  const buttons = ({ order_id }) => el("div.steps", actionButton("amend", "Amend", order_id), actionButton("cancel", "Cancel", order_id));
+  if (tab === "positions" && !valuation?.positions)
+    return notice(valuation ? "No positions available" : "Loading…", valuation?.message);
+  const buttons = ({ order_id }) =>
+    el("div.steps", actionButton("amend", "Amend", order_id), actionButton("cancel", "Cancel", order_id));
   const [columns, all] = {
-    orders: () => [mayTrade ? [...ORDER_COLUMNS, ["Actions", buttons, "actions"]] : ORDER_COLUMNS, [...orders.values()].reverse()],
+    orders: () => [
+      mayTrade ? [...ORDER_COLUMNS, ["Actions", buttons, "actions"]] : ORDER_COLUMNS,
+      [...orders.values()].reverse(),
+    ],
     fills: () => [FILL_COLUMNS, applyAmendments(fills)],
     positions: () => [positionColumns(valuation.currency), valuation.positions],
   }[tab]();
   const rows = all.filter((row) => (row.symbol ?? row.asset).toLowerCase().includes(filter));
   if (!rows.length) return notice(all.length ? "No matches" : `No ${tab === "orders" ? "open orders" : tab}`);
-  const rest = rows.length > SHOWN_ROWS && notice(`${grouped(rows.length - SHOWN_ROWS)} more`, "Filter by symbol to see them.");
+  const rest =
+    rows.length > SHOWN_ROWS && notice(`${grouped(rows.length - SHOWN_ROWS)} more`, "Filter by symbol to see them.");
   return [table(columns, rows.slice(0, SHOWN_ROWS), "cards"), rest];
 }
 
@@ -141,7 +155,9 @@ function strikeIfBusted(fill, text) {
 
 function describeType({ type, time_in_force: time, stop_price, status: state }) {
   const terms = [toLabel(type), time.length === 3 && time !== "day" ? time.toUpperCase() : time.replaceAll("_", " ")];
-  return [...terms, stop_price && `stop ${stop_price}`, state === "pending_new" && "pending"].filter(Boolean).join(", ");
+  return [...terms, stop_price && `stop ${stop_price}`, state === "pending_new" && "pending"]
+    .filter(Boolean)
+    .join(", ");
 }
 
 function confirmCancelAll({ participant }, cancel) {
@@ -150,22 +166,35 @@ function confirmCancelAll({ participant }, cancel) {
     dialog.close();
   };
   const effect = el("p", `This cancels every open order of ${participant}, including those of its FIX sessions.`);
-  const dialog = openDialog("Cancel all orders", form(submit, effect, el("div.buttons", closeButton("Keep them"), el("button.primary.danger", "Cancel all"))));
+  const dialog = openDialog(
+    "Cancel all orders",
+    form(submit, effect, el("div.buttons", closeButton("Keep them"), el("button.primary.danger", "Cancel all"))),
+  );
 }
 
 function openAmendment(order, report) {
   const names = { quantity: "Total quantity", price: "Price", stop_price: "Stop price" };
-  const inputs = Object.keys(names).filter((name) => order[name] !== null).map((name) => decimalInput(name, order[name]));
-  const fields = el("fieldset", inputs.map((input) => field(names[input.name], input)));
+  const inputs = Object.keys(names)
+    .filter((name) => order[name] !== null)
+    .map((name) => decimalInput(name, order[name]));
+  const fields = el(
+    "fieldset",
+    inputs.map((input) => field(names[input.name], input)),
+  );
   const [button, problem] = [el("button.primary", "Amend"), el("p", { role: "alert" })];
   const hint = el("p.hint", "The total includes what is filled. A new price or a higher quantity loses time priority.");
-  const dialog = openDialog(`Amend: ${describeOrder(order)}`, form(submit, fields, hint, problem, el("div.buttons", closeButton("Close"), button)));
+  const dialog = openDialog(
+    `Amend: ${describeOrder(order)}`,
+    form(submit, fields, hint, problem, el("div.buttons", closeButton("Close"), button)),
+  );
   let request = null; // kept until its outcome is known
 
   async function submit() {
     if (button.ariaDisabled === "true") return;
     // Only changes are sent, so that another session's change of the other value stays.
-    const changes = inputs.filter((input) => input.value !== order[input.name]).map((input) => [input.name, input.value]);
+    const changes = inputs
+      .filter((input) => input.value !== order[input.name])
+      .map((input) => [input.name, input.value]);
     if (!changes.length) return dialog.close();
     request ??= JSON.stringify({ client_order_id: `web-${randomId()}`, ...Object.fromEntries(changes) });
     [button.ariaDisabled, fields.disabled] = ["true", true];

@@ -45,7 +45,11 @@ export const setPhase = (symbol) => ({
     field("Phase", select("phase", PHASES)),
     input("duration", "End an auction after (seconds)", { type: "number", min: 1, placeholder: "No limit" }),
   ],
-  run: post("phase", ({ phase, duration }) => ({ phase, duration_s: Number(duration), symbols: symbol ? [symbol] : [] })),
+  run: post("phase", ({ phase, duration }) => ({
+    phase,
+    duration_s: Number(duration),
+    symbols: symbol ? [symbol] : [],
+  })),
 });
 
 export const settle = (symbol) => ({
@@ -63,7 +67,7 @@ export const bust = (id, description = "a trade") => ({
   effect: "Both members get a trade cancel, and the ledger reverses the trade. This cannot be undone.",
   verb: "Bust",
   isDangerous: true,
-  fields: required("id", "Trade ID", { value: id, readonly: Boolean(id) && "", placeholder: "sym-1-1234-T0" }),
+  fields: required("id", "Trade ID", { value: id, readonly: Boolean(id) && "", placeholder: "sym-1-1234-T1" }),
   run: (values, call) => post(`trades/${escape(values.id)}/bust`)(values, call),
 });
 

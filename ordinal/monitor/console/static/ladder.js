@@ -39,7 +39,12 @@ export function ladder({ bids, asks }, depth, own) {
 function priceButton(price, side, own, isTabStop) {
   const resting = own.filter((order) => order.side === side && Number(order.price) === Number(price));
   const quantities = resting.map((order) => order.open_quantity);
-  const mine = resting.length > 0 && formatLike(quantities.reduce((sum, text) => sum + Number(text), 0), ...quantities);
+  const mine =
+    resting.length > 0 &&
+    formatLike(
+      quantities.reduce((sum, text) => sum + Number(text), 0),
+      ...quantities,
+    );
   const label = `Use ${side === "buy" ? "bid" : "ask"} price ${price}${mine ? `, where you have ${mine}` : ""}`;
   const attributes = { value: price, "aria-label": label, tabindex: isTabStop ? 0 : -1 };
   return el("button", attributes, grouped(price), mine && el("span.own", { title: "Your open quantity" }, mine));

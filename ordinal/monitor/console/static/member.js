@@ -58,7 +58,12 @@ export class Member extends EventTarget {
       rejected.abort();
     };
     this.problem = null;
-    poll(() => this.#value(signal), () => {}, VALUATION_MS, signal);
+    poll(
+      () => this.#value(signal),
+      () => {},
+      VALUATION_MS,
+      signal,
+    );
     while (!signal.aborted) {
       await attempt(() => this.#synchronize(signal), onError, signal);
       this.isLive = false;
@@ -84,7 +89,15 @@ export class Member extends EventTarget {
     if (fill) {
       this.fills = [fill, ...this.fills.slice(0, KEPT_FILLS - 1)];
       clearTimeout(this.#booking);
-      this.#booking = setTimeout(() => attempt(() => this.#value(signal), () => {}, signal), BOOKING_MS);
+      this.#booking = setTimeout(
+        () =>
+          attempt(
+            () => this.#value(signal),
+            () => {},
+            signal,
+          ),
+        BOOKING_MS,
+      );
     }
     this.#changed();
   }

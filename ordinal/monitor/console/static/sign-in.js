@@ -33,7 +33,8 @@ export function tokenForm(store, label, ...notes) {
   getDemoTokens().then(({ tokens, operator }) => {
     if (store === memberToken) for (const { participant, token } of tokens) secrets.set(participant, token);
     else if (operator) secrets.set("operator", operator);
-    const button = (name) => el("button.secondary", { type: "button", "data-action": "demo", value: name }, `Demo: ${name}`);
+    const button = (name) =>
+      el("button.secondary", { type: "button", "data-action": "demo", value: name }, `Demo: ${name}`);
     patch(shortcuts, signOut(), [...secrets.keys()].map(button));
   });
   return node;

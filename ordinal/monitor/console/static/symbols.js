@@ -13,7 +13,10 @@ export function symbolInput(value, onDefault, signal) {
 
   async function suggest(search) {
     const { instruments } = await get("operator/instruments", { search, limit: SUGGESTIONS }, signal);
-    patch(list, instruments.map(({ symbol }) => el("option", { value: symbol })));
+    patch(
+      list,
+      instruments.map(({ symbol }) => el("option", { value: symbol })),
+    );
     return instruments;
   }
 
@@ -28,7 +31,13 @@ export function symbolInput(value, onDefault, signal) {
     onDefault();
   }
 
-  onSearch(input, (search) => attempt(() => suggest(search), () => {}, signal));
+  onSearch(input, (search) =>
+    attempt(
+      () => suggest(search),
+      () => {},
+      signal,
+    ),
+  );
   attempt(chooseDefault, () => {}, signal);
   return [input, list];
 }

@@ -105,7 +105,11 @@ export class Ticket {
 
   /** Show the outcome of a cancel or an amendment. */
   report(content) {
-    patch(this.#report, content, this.#unanswered && !this.#isSending && el("b", ` Still unknown: ${describeOrder(this.#unanswered)}.`));
+    patch(
+      this.#report,
+      content,
+      this.#unanswered && !this.#isSending && el("b", ` Still unknown: ${describeOrder(this.#unanswered)}.`),
+    );
   }
 
   get #needsToken() {
@@ -137,7 +141,10 @@ export class Ticket {
     this.#button.ariaDisabled = String(this.#isSending || !this.#member.mayTrade);
     const demo = !memberToken.get() && this.#demoMember;
     patch(this.#button, this.#needsToken ? "Sign in to trade" : isStuck ? "Retry" : describeOrder(this.#read()));
-    patch(this.#owner, demo ? `Demo, as ${demo.participant}` : [this.#member.participant, !this.#member.mayTrade && ", read-only"]);
+    patch(
+      this.#owner,
+      demo ? `Demo, as ${demo.participant}` : [this.#member.participant, !this.#member.mayTrade && ", read-only"],
+    );
   }
 
   async #submit() {

@@ -102,7 +102,11 @@ export function textInput(attributes) {
 
 /** A drop-down list of {value: text}. */
 export function select(name, options) {
-  return el("select", { name }, Object.entries(options).map(([value, text]) => el("option", { value }, text)));
+  return el(
+    "select",
+    { name },
+    Object.entries(options).map(([value, text]) => el("option", { value }, text)),
+  );
 }
 
 export function searchBox(label, value) {
@@ -121,7 +125,11 @@ export function onSearch(input, search) {
 /** A button for `onAction`. Screen readers also announce its `subject`, such as the symbol of its row. */
 export function actionButton(action, text, subject = "") {
   const label = subject && `${text} ${subject}`;
-  return el("button.secondary", { type: "button", "data-action": action, value: subject, "aria-label": label || null }, text);
+  return el(
+    "button.secondary",
+    { type: "button", "data-action": action, value: subject, "aria-label": label || null },
+    text,
+  );
 }
 
 /** Call `handlers[action](subject)` for the buttons in `parent`, which `patch` may reuse for other rows. */

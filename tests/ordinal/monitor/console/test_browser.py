@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
-from playwright.async_api import Page, WebSocketRoute, async_playwright, expect
+from playwright.async_api import Page, Route, WebSocketRoute, async_playwright, expect
 
 from ordinal.supervisor.data_directory import replace_sign_in_code
 from ordinal.testing import TemporaryVenue
@@ -25,6 +25,7 @@ pytestmark = pytest.mark.long
 expect.set_options(timeout=DEADLINE_S * 1000)
 
 _FLAGS = ["--disable-gpu", "--disable-quic"]
+_OPERATOR_TABS = ("members", "trades", "ranking", "commands")
 _NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
 
 
@@ -75,6 +76,30 @@ async def expect_rows(page: Page, selector: str, *rows: str) -> None:
     await expect(page.locator(selector)).to_have_text(patterns, use_inner_text=True)
 
 
+async def sign_in(page: Page, traded: TradedVenue, name: str, view: str = "pipeline") -> None:
+    """Open a view, and sign in with one of the demo's tokens."""
+    await page.goto(f"{traded.url}/#/{view}")
+    await page.locator("#user").click()
+    await page.locator("dialog").get_by_role("button", name=f"Demo: {name}").click()
+
+
+async def confirm(page: Page, button: str, **fields: str) -> str:
+    """Run an operator's command with a double click, and return the text of its outcome."""
+    await page.get_by_role("button", name=button, exact=True).click()
+    dialog = page.locator("dialog")
+    for label, value in {**fields, "Reason": "drill"}.items():
+        await dialog.get_by_label(label, exact=True).fill(value)
+    await dialog.locator("button.primary").dblclick()
+    outcome = await dialog.get_by_role("status").inner_text()
+    await dialog.get_by_role("button", name="Close").click()
+    return outcome
+
+
+async def enter_terms(page: Page, quantity: str, price: str) -> None:
+    await page.locator(".ticket").get_by_label("Quantity").fill(quantity)
+    await page.locator(".ticket").get_by_label("Price").fill(price)
+
+
 async def test_market_opens_on_the_instrument_that_trades(page: Page, traded: TradedVenue) -> None:
     await page.goto(traded.url)
     await expect(page.locator("h1")).to_have_text("BETA")
@@ -109,6 +134,8 @@ async def test_market_follows_orders_and_halts(page: Page, traded: TradedVenue) 
     await expect(page.locator(".statistics dl").nth(1)).to_have_text("Close100.00Previous close\N{EN DASH}")
     assert (await asyncio.to_thread(admin, traded.venue, "instrument", "halt", "GAMA"))[0] == 0
     await expect(page.locator(".quote .status")).to_contain_text("Halted")
+    for member in (acme, crux):
+        await member.log_off()
 
 
 async def test_sequence_gap_loads_a_new_snapshot(page: Page, traded: TradedVenue) -> None:
@@ -126,6 +153,7 @@ async def test_sequence_gap_loads_a_new_snapshot(page: Page, traded: TradedVenue
     await member.order("d", "buy 7 DLTA 5.00")
     await expect_rows(page, ".bids .level", "5.00 7 7 1")
     assert len(connections) >= 2
+    await member.log_off()
 
 
 async def test_text_from_members_is_inert(page: Page, traded: TradedVenue) -> None:
@@ -133,9 +161,12 @@ async def test_text_from_members_is_inert(page: Page, traded: TradedVenue) -> No
     await expect_rows(page, ".session-list tr:has-text('BOLT-1')", "BOLT-1 *Not connected BOLT Order entry * 5 6 0")
     await expect(page.locator(".logons td.text")).to_contain_text("(<img/src...)")
     await expect(page.locator("main img")).to_have_count(0)
+    await page.get_by_role("link", name="ACME-1").click()
+    await expect(page.locator("tr", has_text="NewOrderSingle").last).to_contain_text(f"ClOrdID(11)={HOSTILE}")
+    await expect(page.locator("main img")).to_have_count(0)
     await page.get_by_role("link", name="Trace").click()
     await page.locator("tr", has_text=HOSTILE).get_by_role("link").click()
-    await expect(page.locator(".pairs").first).to_contain_text(f"cl_ord_id {HOSTILE}")
+    await expect(page.locator(".pairs").first).to_contain_text(f"ClOrdID {HOSTILE}")
     await expect(page.locator("main img")).to_have_count(0)
 
 
@@ -162,14 +193,17 @@ async def test_sandbox_view_fills_an_order_and_replaces_the_rules(page: Page) ->
 
 async def test_trace_links_to_the_past_book(page: Page, traded: TradedVenue, failed_requests: list[str]) -> None:
     await page.goto(f"{traded.url}/#/trace?order_id=nonsense")
-    await expect(page.locator(".result")).to_contain_text("nonsense is not an OrderID")
+    await expect(page.locator(".records")).to_contain_text("nonsense is not an OrderID")
     failed_requests.clear()
-    await page.get_by_label("OrderID").fill(traded.order_id)
+    await page.get_by_label("OrderID, ClOrdID or ExecID").fill(HOSTILE)
     await page.keyboard.press("Enter")
     await page.locator("tr", has_text="New order").get_by_role("link").click()
     await expect_rows(page, ".level", "9.90 100 100 1")
     await page.get_by_role("slider").press("End")
     await expect_rows(page, ".bids .level", "9.90 60 60 1", "9.80 1,500 1,560 2")
+    await page.get_by_label("Time (UTC)").fill("2001-01-01T00:00")
+    await page.get_by_role("button", name="Show").click()
+    await expect(page.locator(".bids")).to_have_text("No bids")
 
 
 async def test_sign_in_link_works_once(page: Page, traded: TradedVenue, failed_requests: list[str]) -> None:
@@ -192,13 +226,15 @@ async def test_private_view_asks_for_a_token(page: Page, traded: TradedVenue, fa
     await page.get_by_label("Token", exact=True).fill("demo")
     await page.keyboard.press("Enter")
     await page.reload()
-    await expect_rows(page, "tr:has-text('BOLT')", "BOLT \N{MINUS SIGN}40 *396.00")
+    await expect_rows(page, "tr:has-text('BOLT')", "BOLT BETA \N{MINUS SIGN}40 USD *396.00")
     failed_requests.clear()
 
 
 async def test_every_view_fits_a_phone(page: Page, traded: TradedVenue) -> None:
     await page.set_viewport_size({"width": 390, "height": 844})
     views = ("market", "pipeline", "sessions", "trace", f"trace?order_id={traded.order_id}", "ledger", "history")
+    views += ("messages?session=ACME-1", "operator", *(f"operator?tab={tab}" for tab in _OPERATOR_TABS))
+    await sign_in(page, traded, "operator")
     for view in views:
         await page.goto(f"{traded.url}/#/{view}")
         await expect(page.locator(f".view.{view.partition('?')[0]} tbody tr").first).to_be_visible()
@@ -206,6 +242,110 @@ async def test_every_view_fits_a_phone(page: Page, traded: TradedVenue) -> None:
             "nodes => nodes.filter(node => node.scrollWidth > node.clientWidth + 1).map(node => node.className)"
         )
         assert (view, too_wide) == (view, [])
+
+
+async def test_lists_are_searched_by_keyboard(page: Page, traded: TradedVenue) -> None:
+    await page.goto(f"{traded.url}/#/market?symbol=BETA")
+    await expect(page.locator(".instrument b")).to_have_text(["ALFA", "BETA", "DLTA", "GAMA"])
+    await page.keyboard.press("/")
+    await page.keyboard.type("ta")
+    await expect(page.locator(".instrument b")).to_have_text(["BETA", "DLTA"])
+    for key in ("Tab", "Tab", "ArrowDown", "Enter"):
+        await page.keyboard.press(key)
+    await expect(page.locator("h1")).to_have_text("DLTA")
+
+
+async def test_member_trades_and_operator_halts_and_busts(
+    page: Page, traded: TradedVenue, failed_requests: list[str]
+) -> None:
+    crux, report, rows = await traded.venue.logged_on("CRUX-2"), page.locator(".report"), ".blotter tbody tr"
+    await crux.order("a1", "sell 30 ALFA 20.00")
+    await crux.order("a2", "sell 30 ALFA 21.00")
+    await sign_in(page, traded, "ACME", "market?symbol=ALFA")
+    await expect(page.locator(".blotter")).to_contain_text(HOSTILE)
+    await page.get_by_label("Filter by symbol").fill("alfa")
+    await enter_terms(page, "50", "1")
+    await page.get_by_role("button", name="Use ask price 20.00").click()
+    await page.get_by_role("button", name="Buy 50 ALFA at 20.00").dblclick()
+    await expect(report).to_have_text("Partially filled: Buy 50 ALFA at 20.00. 30 filled at 20.00.")
+    await crux.until("|150=F|")
+    await expect_rows(page, rows, "ALFA Buy 50 20.00 30 Limit, day web-* Amend Cancel")
+    await expect(page.locator(".bids .own")).to_have_text("20")
+
+    await page.get_by_role("button", name="Amend").click()
+    await page.locator("dialog").get_by_label("Price").fill("19.50")
+    await page.keyboard.press("Enter")
+    await expect_rows(page, ".bids .level", "19.5020 20 20 1")
+    await page.get_by_role("button", name="Cancel sym-").click()
+    await expect(report).to_have_text("Canceled: Buy 50 ALFA at 19.50")
+    await expect(page.locator(".bids")).to_have_text("No bids")
+    await page.get_by_role("button", name="Positions").click()
+    await expect_rows(page, rows, "ALFA 30 0 20.00 600.00")
+
+    await sign_in(page, traded, "operator", "operator")
+    assert (await confirm(page, "Halt ALFA")).startswith("ALFA halted")
+    await expect(page.get_by_role("button", name="Resume ALFA")).to_be_visible()
+    await page.get_by_role("link", name="Commands").click()
+    await expect_rows(page, "tr:has-text('drill')", "Instrument halted * token:demo drill Symbol ALFA")
+    await page.get_by_role("link", name="Trades").click()
+    await page.get_by_label("Symbol").fill("ALFA")
+    await page.get_by_role("button", name="Show").click()
+    trade_id = await page.locator("tr", has_text="20.00").filter(has_text="sym-1").locator("b").inner_text()
+    assert (await confirm(page, f"Bust {trade_id}")).startswith(f"{trade_id} busted")
+    await crux.until("|150=H|")
+
+    await page.goto(f"{traded.url}/#/market?symbol=ALFA")
+    await page.get_by_role("button", name="Fills").click()
+    await expect_rows(page, f"{rows}:has(s)", f"ALFA Buy 30 20.00 * Busted {trade_id} *")
+    await page.get_by_role("button", name="Buy 10 ALFA at 21.00").click()
+    await expect(report).to_have_text(re.compile("^Order rejected: .*halted"))
+    await expect(page.locator("main img")).to_have_count(0)
+    await crux.log_off()
+    failed_requests.clear()
+
+
+async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
+    page: Page, traded: TradedVenue, failed_requests: list[str]
+) -> None:
+    async def lose_reply(route: Route) -> None:
+        await route.fetch()
+        await route.abort()
+
+    await page.route("**/api/v1/orders", lose_reply, times=1)
+    await page.goto(f"{traded.url}/#/market?symbol=DLTA")
+    await expect(page.locator(".ticket header")).to_contain_text("Demo, as ACME")
+    await enter_terms(page, "3", "4.90")
+    await page.keyboard.press("Enter")
+    await expect(page.locator(".report")).to_contain_text("Buy 3 DLTA at 4.90: outcome unknown")
+    await page.reload()
+    await page.get_by_role("button", name="Retry").click()
+    await expect(page.locator(".report")).to_have_text("Accepted: Buy 3 DLTA at 4.90.")
+    await expect_rows(page, ".blotter tr:has-text('DLTA')", "DLTA Buy 3 4.90 0 * Amend Cancel")
+    await expect_rows(page, ".level:has(.own)", "4.903 3 * 1")
+    failed_requests.clear()
+
+
+async def test_operator_onboards_a_member_and_kills_it(page: Page, traded: TradedVenue) -> None:
+    await sign_in(page, traded, "operator", "operator")
+    assert (await confirm(page, "Add instrument", Symbol="X/USD")).startswith("X/USD added")
+    await page.get_by_role("link", name="Members").click()
+    secret = re.search(r"ordinal_\S+", await confirm(page, "Add member", Name="DUNE"))[0]
+    await confirm(page, "Kill DUNE")
+    await expect_rows(page, ".kill-switches tbody tr", "*Participant DUNE token:demo drill Lift")
+    await confirm(page, "Lift participant DUNE")
+    await expect(page.locator(".kill-switches")).to_contain_text("None active")
+    await page.get_by_role("link", name="Ranking").click()
+    await confirm(page, "Publish")
+    await page.get_by_role("link", name="Leaderboard").click()
+    await expect_rows(page, "tr:has-text('DUNE')", "* DUNE 0.00")
+    await page.goto(f"{traded.url}/#/market?symbol=X/USD")
+    await page.locator("#user").click()
+    await page.get_by_label("Member token").fill(secret)
+    await page.keyboard.press("Enter")
+    await expect(page.locator(".ticket header")).to_contain_text("DUNE")
+    await enter_terms(page, "1", "2.00")
+    await page.keyboard.press("Enter")
+    await expect(page.locator(".report")).to_have_text("Accepted: Buy 1 X/USD at 2.00.")
 
 
 async def test_pipeline_shows_a_replica_carry_on(page: Page, traded: TradedVenue) -> None:
@@ -253,6 +393,10 @@ async def test_venue_without_market_data_or_ledger(page: Page, tmp_path: Path, f
     with running_venue(tmp_path / "data", config) as venue:
         await page.goto(f"http://127.0.0.1:{venue.http_port}")
         await expect(page.locator("main")).to_contain_text("This venue publishes no market data")
+        await page.get_by_label("Symbol", exact=True).fill("ALFA")
+        await enter_terms(page, "5", "10.00")
+        await page.get_by_role("button", name="Buy 5 ALFA at 10.00").click()
+        await expect_rows(page, ".blotter tbody tr", "ALFA Buy 5 10.00 0 * Amend Cancel")
         await page.get_by_role("link", name="Ledger").click()
         await expect(page.locator("main")).to_contain_text("This venue has no ledger")
         await page.get_by_role("link", name="Pipeline").click()

@@ -16,7 +16,11 @@ export function showHistory(root, query, signal) {
   const time = el("input", { type: "datetime-local", step: "0.001", max: "9999-01-01T00:00" });
   const slider = el("input", { type: "range", step: SLIDER_STEP_MS, disabled: "" });
   const [book, summary] = [el("div", notice("Choose an instrument")), el("div")];
-  const steps = el("div.steps", { role: "group", "aria-label": "Move in time" }, Object.entries(STEPS_MS).map(stepButton));
+  const steps = el(
+    "div.steps",
+    { role: "group", "aria-label": "Move in time" },
+    Object.entries(STEPS_MS).map(stepButton),
+  );
   // {time}, {position}, or {} for the latest book.
   let moment = Object.fromEntries([...query].filter(([name]) => name === "time" || name === "position"));
   let isLoading = false;

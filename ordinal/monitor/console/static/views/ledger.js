@@ -4,7 +4,18 @@ import { attempt, get, poll } from "../api.js";
 import { el, patch } from "../dom.js";
 import { grouped, toLabel } from "../format.js";
 import { pagedList, pager } from "../list.js";
-import { amount, errorNotice, notice, onAction, onSearch, panel, scroller, searchBox, table, viewLink } from "../widgets.js";
+import {
+  amount,
+  errorNotice,
+  notice,
+  onAction,
+  onSearch,
+  panel,
+  scroller,
+  searchBox,
+  table,
+  viewLink,
+} from "../widgets.js";
 
 const EXPLANATION =
   "Totals include held amounts. Every settled trade is booked, even if it overdraws an account. " +
@@ -33,7 +44,10 @@ function showAccounts(signal) {
     const { items, next } = await get("operator/balances", { search, asset, cursor: cursors.at(-1) }, signal);
     if (query !== wanted) return;
     nextCursor = next;
-    patch(result, items.length ? table(ACCOUNT_COLUMNS, items, "cards") : notice(search ? "No matches" : "No accounts"));
+    patch(
+      result,
+      items.length ? table(ACCOUNT_COLUMNS, items, "cards") : notice(search ? "No matches" : "No accounts"),
+    );
     patch(footer, (next !== null || cursors.length > 1) && pager(`Page ${cursors.length}`, cursors.length > 1, next));
   }
 
@@ -70,7 +84,11 @@ function showAccount(account, signal) {
   async function load(page) {
     const { balances, total } = await get("operator/account", { account, ...page }, signal);
     const rows = Object.entries(balances);
-    const amounts = Object.keys(rows[0]?.[1] ?? {}).map((name) => [toLabel(name), (row) => amount(row[1][name]), "number"]);
+    const amounts = Object.keys(rows[0]?.[1] ?? {}).map((name) => [
+      toLabel(name),
+      (row) => amount(row[1][name]),
+      "number",
+    ]);
     return { total, content: table([["Asset", ([asset]) => el("b", asset), "title"], ...amounts], rows, "cards.even") };
   }
 

@@ -10,7 +10,18 @@ import { ladder } from "../ladder.js";
 import { pagedList } from "../list.js";
 import { Member } from "../member.js";
 import { Ticket } from "../ticket.js";
-import { errorNotice, facts, moveWithArrows, notice, panel, phaseStatus, scroller, status, table } from "../widgets.js";
+import {
+  errorNotice,
+  facts,
+  moveWithArrows,
+  notice,
+  panel,
+  phaseStatus,
+  scroller,
+  select,
+  status,
+  table,
+} from "../widgets.js";
 
 const INTERVALS_S = { "1s": 1, "5s": 5, "1m": 60, "5m": 300, "1h": 3600 };
 const FEED_DEPTH = 20;
@@ -26,11 +37,15 @@ export function showMarket(root, query, signal) {
   const blotter = showBlotter(member, (content) => ticket.report(content));
   const opening = new AbortController();
   const untilOpen = AbortSignal.any([signal, opening.signal]);
-  chosenSymbol = query.get("symbol") ?? chosenSymbol;
+  const linked = query.get("symbol");
   patch(root, notice("Loading market data…"));
 
   async function open() {
-    const instrument = (chosenSymbol && (await findInstrument(chosenSymbol, signal))) ?? (await findBusiest(signal));
+    const wanted = linked ?? chosenSymbol;
+    const found = wanted && (await findInstrument(wanted, signal));
+    if (linked && !found) return patch(root, notice("No such instrument", `${linked} is not listed.`));
+    chosenSymbol = found?.symbol ?? null;
+    const instrument = found || (await findBusiest(signal));
     if (!instrument) return patch(root, notice("No instruments", "This venue lists no instruments yet."));
     opening.abort();
     new MarketScreen(root, instrument, { member, ticket, blotter }, signal);
@@ -40,7 +55,7 @@ export function showMarket(root, query, signal) {
     if (error.status !== 404) return patch(root, notice("Waiting for market data…", error.message));
     opening.abort();
     root.classList.add("without-data");
-    ticket.askForSymbol(chosenSymbol);
+    ticket.askForSymbol(linked);
     root.replaceChildren(ticket.node, blotter, el("p.hint", `This venue publishes no market data: ${error.message}`));
   }
 
@@ -55,7 +70,7 @@ async function findInstrument(symbol, signal) {
 /** Return the instrument with the most trades or, before the first trade, one with orders. */
 async function findBusiest(signal) {
   const { instruments } = await get("instruments", { sort: "trades", limit: 50 }, signal);
-  return instruments.find((it) => hasTraded(it) || it.bid || it.ask) ?? instruments[0];
+  return instruments.find(isActive) ?? instruments[0];
 }
 
 class MarketScreen {
@@ -68,6 +83,7 @@ class MarketScreen {
   #ticket;
   #member;
   #parts = {
+    sort: select("sort", { symbol: "A–Z", trades: "Busiest" }),
     statistics: el("div"),
     quote: el("div.quote"),
     intervals: el("div.segments", { role: "group", "aria-label": "Interval" }),
@@ -82,8 +98,19 @@ class MarketScreen {
   constructor(root, instrument, { member, ticket, blotter }, signal) {
     const parts = this.#parts;
     [this.#ticket, this.#member] = [ticket, member];
-    const options = { name: "instruments", title: "Instruments", searchLabel: "Search instruments", intervalMs: 1000 };
-    const list = pagedList({ ...options, load: (page) => this.#loadPage(page, signal) }, signal);
+    const list = pagedList(
+      {
+        name: "instruments",
+        title: "Instruments",
+        searchLabel: "Search symbols",
+        extras: parts.sort,
+        intervalMs: 1000,
+        load: (page) => this.#loadPage(page, signal),
+      },
+      signal,
+    );
+    parts.sort.ariaLabel = "Sort by";
+    parts.sort.addEventListener("change", list.refresh);
     parts.list = list.body;
     parts.list.removeAttribute("tabindex");
     root.replaceChildren(
@@ -117,6 +144,7 @@ class MarketScreen {
       const price = target.closest("tr.level")?.querySelector("button").value;
       if (price) ticket.setPrice(price);
     });
+    ticket.node.addEventListener("focusin", () => (chosenSymbol = this.#instrument.symbol));
     [parts.list, parts.ladder].forEach(moveWithArrows);
     member.addEventListener("change", () => this.#render());
     signal.addEventListener("abort", () => this.#subscription.abort());
@@ -124,9 +152,16 @@ class MarketScreen {
   }
 
   async #loadPage(page, signal) {
-    const { instruments, total } = await get("instruments", page, signal);
+    const { instruments, total } = await get("instruments", { ...page, sort: this.#parts.sort.value }, signal);
     this.#page = instruments;
+    if (chosenSymbol === null) await this.#lookForActivity(signal);
     return { total, content: this.#listRows() };
+  }
+
+  /** In a venue that has just started, move to the first instrument that has orders. */
+  async #lookForActivity(signal) {
+    const busiest = await findBusiest(signal);
+    if (chosenSymbol === null && busiest && isActive(busiest)) this.#show(busiest);
   }
 
   /** The feed is ahead of the polled list. */
@@ -144,6 +179,7 @@ class MarketScreen {
 
   #show(instrument) {
     this.#instrument = instrument;
+    if (isActive(instrument)) chosenSymbol = instrument.symbol;
     this.#subscribe(instrument.symbol);
     this.#render();
   }
@@ -211,6 +247,10 @@ function hasTraded({ statistics }) {
   return statistics?.last != null;
 }
 
+function isActive(instrument) {
+  return Boolean(hasTraded(instrument) || instrument.bid || instrument.ask);
+}
+
 function feedStatus(feed) {
   if (!feed?.connected) return feed ? status("error", "Reconnecting") : status("idle", "Connecting");
   return feed.book.stale ? status("warning", "Stale") : status("ok", "Live");
@@ -233,13 +273,22 @@ function change(instrument, withAmount) {
   const size = Math.abs(last - base);
   const percent = Number(base) ? `${sign}${((100 * size) / Math.abs(base)).toFixed(2)}%` : "–";
   const title = `Since ${instrument.previous_close ? "the previous close" : "today's first trade"}, ${grouped(base)}`;
-  return el(`span.change.${direction}`, { title }, withAmount ? `${sign}${formatLike(size, last, base)} (${percent})` : percent);
+  return el(
+    `span.change.${direction}`,
+    { title },
+    withAmount ? `${sign}${formatLike(size, last, base)} (${percent})` : percent,
+  );
 }
 
 function instrumentRow(instrument, isSelected, isTabStop) {
   return el(
     "button.instrument",
-    { value: instrument.symbol, "aria-pressed": String(isSelected), title: instrument.name, tabindex: isTabStop ? 0 : -1 },
+    {
+      value: instrument.symbol,
+      "aria-pressed": String(isSelected),
+      title: instrument.name,
+      tabindex: isTabStop ? 0 : -1,
+    },
     el("b", instrument.symbol),
     el("span.last", grouped(instrument.statistics?.last) ?? "–"),
     tradingStatus(instrument),

@@ -45,7 +45,8 @@ export function showOperator(root, query, signal) {
 
 /** Confirm and run the command that `actions` describes for a button. */
 function onCommand(parent, actions = {}, onDone = () => {}) {
-  const confirm = (describe) => (subject) => document.querySelector("dialog") ?? confirmCommand(describe(subject), onDone);
+  const confirm = (describe) => (subject) =>
+    document.querySelector("dialog") ?? confirmCommand(describe(subject), onDone);
   onAction(parent, Object.fromEntries(Object.entries(actions).map(([name, describe]) => [name, confirm(describe)])));
 }
 
@@ -87,7 +88,7 @@ function showInstruments(signal) {
   const columns = [
     ["Symbol", ({ symbol }) => viewLink("market", { symbol }, el("b", symbol)), "title"],
     ["Status", (row) => phaseStatus(row.status), "aside"],
-    ["Name", (row) => row.name, "wraps"],
+    ["Name", (row) => row.name, "wraps.wide"],
     ["Partition", (row) => row.partition, "minor"],
     ["Actions", rowButtons, "actions"],
   ];
@@ -110,10 +111,15 @@ function showMembers(signal) {
     ["Leaderboard", (row) => (row.leaderboard ? "Public" : "Hidden")],
     [
       "Details",
-      ({ name }) => buttons(viewLink("sessions", { search: name }, "Sessions"), viewLink("ledger", { account: name }, "Balances")),
+      ({ name }) =>
+        buttons(viewLink("sessions", { search: name }, "Sessions"), viewLink("ledger", { account: name }, "Balances")),
       "aside",
     ],
-    ["Actions", ({ name }) => buttons(actionButton("access", "New access", name), actionButton("kill", "Kill", name)), "actions"],
+    [
+      "Actions",
+      ({ name }) => buttons(actionButton("access", "New access", name), actionButton("kill", "Kill", name)),
+      "actions",
+    ],
   ];
 
   async function load(page) {
@@ -124,7 +130,11 @@ function showMembers(signal) {
   const options = { name: "members", title: "Members", searchLabel: "Search members", load };
   return {
     ...pagedList({ ...options, extras: actionButton("add", "Add member") }, signal),
-    actions: { add: commands.addMember, access: commands.giveAccess, kill: (name) => commands.kill("participant", name) },
+    actions: {
+      add: commands.addMember,
+      access: commands.giveAccess,
+      kill: (name) => commands.kill("participant", name),
+    },
   };
 }
 
@@ -169,7 +179,11 @@ function showRanking(signal) {
     ]);
     patch(state, published.total ? status("ok", `${grouped(published.total)} public`) : status("idle", "Not public"));
     const columns = [
-      ["Member", ({ rank, participant: account }) => [el("span.rank", rank), viewLink("ledger", { account }, el("b", account))], "title"],
+      [
+        "Member",
+        ({ rank, participant: account }) => [el("span.rank", rank), viewLink("ledger", { account }, el("b", account))],
+        "title",
+      ],
       [`PnL (${currency})`, (row) => profit(row.pnl), "aside.number"],
       ["Equity", (row) => amount(row.equity), "number"],
       ["Net deposits", (row) => amount(row.net_deposits), "number"],
@@ -190,8 +204,14 @@ function showCommands(signal) {
   const result = scroller(notice("Reading the log…"));
   const describe = ({ details }) =>
     Object.entries(details)
-      .filter(([, value]) => value !== null && value !== "")
-      .map(([name, value]) => el("span", el("span.muted", `${toLabel(name)} `), typeof value === "object" ? JSON.stringify(value) : String(value)));
+      .filter(([, value]) => value !== null && value.length !== 0)
+      .map(([name, value]) =>
+        el(
+          "span",
+          el("span.muted", `${toLabel(name)} `),
+          typeof value === "object" ? JSON.stringify(value) : String(value),
+        ),
+      );
   const columns = [
     ["Command", (row) => el("b", toLabel(row.kind)), "title"],
     ["Time (UTC)", (row) => dateAndTime(row.time), "aside.muted"],

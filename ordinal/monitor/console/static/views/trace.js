@@ -73,7 +73,8 @@ export function showTrace(root, query, signal) {
     const trace = await get("operator/trace", { [key]: wanted }, signal);
     const [first] = trace.records;
     const rest =
-      trace.omitted > 0 && notice(`${grouped(trace.omitted)} later records are omitted`, "ordinal trace prints them all.");
+      trace.omitted > 0 &&
+      notice(`${grouped(trace.omitted)} later records are omitted`, "ordinal trace prints them all.");
     const hasOthers = trace.matches.length > 1;
     const remark = hasOthers ? `, the latest of several with the ID ${wanted}` : "";
     patch(records.querySelector("h2"), `Order ${trace.order_id} of ${first.time.slice(0, 10)}${remark}`);
