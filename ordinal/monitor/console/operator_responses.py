@@ -50,6 +50,7 @@ class InstrumentRow(Struct, frozen=True):
     symbol: str
     name: str | None
     partition: str
+    cash_settled: bool
     status: str
 
 
@@ -71,6 +72,7 @@ class AccountRow(Struct, frozen=True):
 
     account: str
     balances: dict[str, Balance]
+    frozen: bool
     total: int
 
 

@@ -111,10 +111,10 @@ async def list_phases(context: _Context, parameters: Search) -> InstrumentRows:
     phases = {partition: market.phases for partition, market in sorted(markets, key=lambda it: it[1].tape_end)}
     instruments = (record.instrument for record in context.monitor.entities.instruments.values())
     page, total = parameters.select(instruments, lambda it: (it.symbol, it.name or ""))
-    rows = [
-        InstrumentRow(it.symbol, it.name, it.partition, phases.get(it.partition, {}).get(it.symbol, "unknown").lower())
-        for it in page
-    ]
+    rows = []
+    for it in page:
+        phase = phases.get(it.partition, {}).get(it.symbol, "unknown")
+        rows.append(InstrumentRow(it.symbol, it.name, it.partition, it.cash_settled, phase.lower()))
     return InstrumentRows(rows, total)
 
 
@@ -144,8 +144,9 @@ async def list_account_balances(context: _Context, parameters: _AccountQuery) ->
 
 
 async def _read_account(ledger: LedgerClient, account: str, assets: Search) -> AccountRow:
-    page, total = assets.select((await ledger.get_balances(account)).balances.items(), lambda it: (it[0],))
-    return AccountRow(account, dict(page), total)
+    found = await ledger.get_balances(account)
+    page, total = assets.select(found.balances.items(), lambda it: (it[0],))
+    return AccountRow(account, dict(page), found.frozen, total)
 
 
 CONSOLE_ROUTES = (

@@ -54,7 +54,7 @@ export const setPhase = (symbol) => ({
 
 export const settle = (symbol) => ({
   title: `Settle ${symbol}`,
-  effect: "Its orders are canceled, and every position is closed in cash at this price. This cannot be undone.",
+  effect: "Its orders are canceled, every position is closed in cash at this price, and it is delisted. This is final.",
   verb: "Settle",
   isDangerous: true,
   fields: required("price", "Settlement price", { inputmode: "decimal" }),

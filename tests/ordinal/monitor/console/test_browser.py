@@ -88,7 +88,8 @@ async def confirm(page: Page, button: str, **fields: str) -> str:
     await page.get_by_role("button", name=button, exact=True).click()
     dialog = page.locator("dialog")
     for label, value in {**fields, "Reason": "drill"}.items():
-        await dialog.get_by_label(label, exact=True).fill(value)
+        control = dialog.locator("label", has=page.get_by_text(label, exact=True)).locator("input, select")
+        await (control.select_option(label=value) if label in ("Settlement", "Access") else control.fill(value))
     await dialog.locator("button.primary").dblclick()
     outcome = await dialog.get_by_role("status").inner_text()
     await dialog.get_by_role("button", name="Close").click()
@@ -325,11 +326,13 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     failed_requests.clear()
 
 
-async def test_operator_onboards_a_member_and_kills_it(page: Page, traded: TradedVenue) -> None:
+async def test_operator_adds_a_member_and_a_contract(page: Page, traded: TradedVenue) -> None:
     await sign_in(page, traded, "operator", "operator")
-    assert (await confirm(page, "Add instrument", Symbol="X/USD")).startswith("X/USD added")
+    assert (await confirm(page, "Add instrument", Symbol="X/USD", Settlement="In cash")).startswith("X/USD added")
     await page.get_by_role("link", name="Members").click()
     secret = re.search(r"ordinal_\S+", await confirm(page, "Add member", Name="DUNE"))[0]
+    _, comp_id, _, password, *_ = (await confirm(page, "New access DUNE", Access="FIX session")).split()
+    await (await traded.venue.logged_on(comp_id, password)).log_off()
     await confirm(page, "Kill DUNE")
     await expect_rows(page, ".kill-switches tbody tr", "*Participant DUNE token:demo drill Lift")
     await confirm(page, "Lift participant DUNE")
@@ -346,6 +349,8 @@ async def test_operator_onboards_a_member_and_kills_it(page: Page, traded: Trade
     await enter_terms(page, "1", "2.00")
     await page.keyboard.press("Enter")
     await expect(page.locator(".report")).to_have_text("Accepted: Buy 1 X/USD at 2.00.")
+    await page.get_by_role("link", name="Operator").click()
+    assert (await confirm(page, "Settle X/USD", **{"Settlement price": "3"})).startswith("X/USD settled at 3")
 
 
 async def test_pipeline_shows_a_replica_carry_on(page: Page, traded: TradedVenue) -> None:

@@ -22,7 +22,11 @@ const EXPLANATION =
   "Accounts whose names start with @ belong to the venue.";
 const REFRESH_MS = 2000;
 const ACCOUNT_COLUMNS = [
-  ["Account", ({ account }) => viewLink("ledger", { account }, el("b", account)), "title"],
+  [
+    "Account",
+    ({ account, frozen }) => [viewLink("ledger", { account }, el("b", account)), frozen && el("span.down", " Frozen")],
+    "title",
+  ],
   ["Balances", summarize, "text"],
 ];
 
