@@ -86,9 +86,10 @@ class DemoToken(Response, frozen=True):
 
 
 class DemoTokens(Response, frozen=True):
-    """Empty unless the venue is a demo."""
+    """Empty unless the venue is a demo. `operator` is the published secret of the operator API, if it is valid."""
 
     tokens: list[DemoToken]
+    operator: str | None
 
 
 class Order(Response, frozen=True):

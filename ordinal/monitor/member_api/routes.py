@@ -23,7 +23,7 @@ from ordinal.client.member_messages import (
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
-from ordinal.gateway.http.tokens import DEMO_MEMBERS, Tokens, hash_token
+from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token
 from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.gateway.public_api.messages import Side
 from ordinal.monitor.member_api.fills import read_fills
@@ -135,9 +135,10 @@ async def get_own_positions(context: Context, parameters: Request) -> Valuation:
 
 
 async def list_demo_tokens(tokens: Tokens, parameters: Request) -> DemoTokens:
-    """List the venue's member tokens that have one of the demo's published secrets."""
+    """List the venue's tokens that have one of the demo's published secrets."""
     found = ((secret, tokens.get(hash_token(secret))) for secret in DEMO_MEMBERS)
-    return DemoTokens([DemoToken(secret, token.participant) for secret, token in found if token and token.participant])
+    members = [DemoToken(secret, token.participant) for secret, token in found if token and token.participant]
+    return DemoTokens(members, DEMO if hash_token(DEMO) in tokens else None)
 
 
 MEMBER_ROUTES = (

@@ -2,7 +2,7 @@
 
 import { ApiError, memberToken, randomId, send, sleep } from "./api.js";
 import { el, patch } from "./dom.js";
-import { decimalsOf, grouped, toLabel } from "./format.js";
+import { decimalsOf, formatLike, grouped, toLabel } from "./format.js";
 import { getDemoTokens, openSignIn } from "./sign-in.js";
 import { actionButton, field, form, onAction, panel, select, textInput } from "./widgets.js";
 
@@ -190,9 +190,16 @@ export function describeReject(error, request) {
   return el("span.down", el("b", `${request} ${error.isFinal ? "rejected" : "not confirmed"}: `), error.message);
 }
 
+/** The venue omits the trailing zeros of an average. */
+function formatAverage(average, limit) {
+  return limit && decimalsOf(average) < decimalsOf(limit) ? formatLike(Number(average), limit) : grouped(average);
+}
+
 function describeOutcome(order) {
   const { status, filled_quantity, average_price, reason } = order;
   const outcome = { new: "Accepted", pending_new: "Pending" }[status] ?? toLabel(status);
-  const filled = Number(filled_quantity) > 0 && ` ${grouped(filled_quantity)} filled at ${grouped(average_price)}.`;
+  const filled =
+    Number(filled_quantity) > 0 &&
+    ` ${grouped(filled_quantity)} filled at ${formatAverage(average_price, order.price)}.`;
   return [el("b", `${outcome}: `), `${describeOrder(order)}.`, filled, reason && ` ${toLabel(reason.toLowerCase())}.`];
 }

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page, Route, WebSocketRoute, async_playwright, expect
 
+from ordinal.gateway.http.tokens import hash_token
 from ordinal.supervisor.data_directory import replace_sign_in_code
 from ordinal.testing import TemporaryVenue
 from tests.kit.configs import write_demo
@@ -111,10 +112,10 @@ async def test_market_opens_on_the_instrument_that_trades(page: Page, traded: Tr
     await expect(page.locator(".candle")).to_contain_text("O9.90H9.90L9.90C9.90V40")
     await page.get_by_role("button", name="1m").press("Enter")
     await expect(page.locator(".candle")).to_contain_text(":00O9.90")
-    await page.get_by_role("button", name="ALFA").press("Enter")
+    await page.locator(".instrument", has_text="ALFA").press("Enter")
     await expect(page.locator(".overlay")).to_contain_text("The chart starts with the first trade in ALFA.")
     await expect(page.locator(".bids")).to_have_text("No bids")
-    await expect(page.get_by_role("button", name="ALFA")).to_be_focused()
+    await expect(page.locator(".instrument", has_text="ALFA")).to_be_focused()
 
 
 async def test_market_follows_orders_and_halts(page: Page, traded: TradedVenue) -> None:
@@ -291,7 +292,7 @@ async def test_member_trades_and_operator_halts_and_busts(
     await page.get_by_role("link", name="Trades").click()
     await page.get_by_label("Symbol").fill("ALFA")
     await page.get_by_role("button", name="Show").click()
-    trade_id = await page.locator("tr", has_text="20.00").filter(has_text="sym-1").locator("b").inner_text()
+    trade_id = await page.locator("tr:has(td:text-is('20.00')) b").inner_text()
     assert (await confirm(page, f"Bust {trade_id}")).startswith(f"{trade_id} busted")
     await crux.until("|150=H|")
 
@@ -394,7 +395,8 @@ async def test_market_shows_stale_data_and_reconnects(
 
 async def test_venue_without_market_data_or_ledger(page: Page, tmp_path: Path, failed_requests: list[str]) -> None:
     config = write_demo(tmp_path)
-    add_credentials(tmp_path, DEMO_TOKEN)
+    member_token = f'[tokens.acme]\nsha256 = "{hash_token("acme")}"\nrole = "trader"\nparticipant = "ACME"\n'
+    add_credentials(tmp_path, DEMO_TOKEN + member_token)
     with running_venue(tmp_path / "data", config) as venue:
         await page.goto(f"http://127.0.0.1:{venue.http_port}")
         await expect(page.locator("main")).to_contain_text("This venue publishes no market data")

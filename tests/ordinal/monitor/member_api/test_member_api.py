@@ -318,5 +318,6 @@ async def test_a_token_has_a_rate_limit(venue: RunningVenue, bolt: MemberClient)
 
 def test_the_demo_lists_its_member_tokens(venue: RunningVenue) -> None:
     assert json.loads(venue.http("/api/v1/demo-tokens")[1]) == {
-        "tokens": [{"token": "acme", "participant": "ACME"}, {"token": "bolt", "participant": "BOLT"}]
+        "tokens": [{"token": "acme", "participant": "ACME"}, {"token": "bolt", "participant": "BOLT"}],
+        "operator": "demo",
     }
