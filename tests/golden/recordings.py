@@ -49,7 +49,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-credit": ("credit-sym-1", partial(Matcher, "sym-1")),
     "clearer-credit": ("credit-sym-1", partial(ClearingPartitioner, "sym-1")),
     "transactor-credit": ("credit-clearing", partial(Transactor, "clearing")),
-    "risk": ("credit-clearing", partial(RiskDecoder, "clearing")),
+    "risk": ("credit-clearing", RiskDecoder),
     "transactor-functions": ("functions", partial(Transactor, "clearing")),
     **{
         f"projection-{key}-{partition}": _projection(ProjectionEntry(partition, "user-1", key, value))

@@ -20,9 +20,10 @@ def test_decoder_reproduces_its_golden_file(name: str) -> None:
 def test_golden_files_cover_every_output_kind() -> None:
     payloads = [payload for name in CASES for event, *_, payload in load(name)["events"] if event != "snapshot"]
     output_kinds = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind < Kind.EPOCH_BEGAN}
-    output_kinds |= {Kind.INSTRUMENT_LISTED, Kind.PARTICIPANT_LISTED, Kind.TRADE_EXECUTED, Kind.TRADE_NOT_CLEARED}
+    output_kinds |= {Kind.INSTRUMENT_LISTED, Kind.TRADE_EXECUTED, Kind.TRADE_NOT_CLEARED}
     output_kinds |= {Kind.TRANSACTION, Kind.LISTING_CHANGED, Kind.INSTRUMENT_REDEFINED, Kind.KILL_SWITCH_CHANGED}
-    output_kinds |= {kind for kind in Kind if Kind.GRANT_BUDGET <= kind <= Kind.ALLOCATE_BUDGET}
+    output_kinds |= {kind for kind in Kind if Kind.GRANT_BUDGET <= kind <= Kind.BUDGET_REPORTED}
+    output_kinds |= {Kind.CONTRACT_SETTLED, Kind.SETTLE_CONTRACT}
     output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
     output_kinds |= {Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.INDICATION_CHANGED}
     output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED}

@@ -19,7 +19,7 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import InstrumentListed, ParticipantListed, TradeNotCleared
+from ordinal.exchange.records.ledger.trades import InstrumentListed, SettleContract, TradeNotCleared
 from ordinal.exchange.records.positions import Record
 from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, funded
 
@@ -56,7 +56,7 @@ def _market_record(choice: random.Random) -> Payload:
         TRADE, buyer=buyer, seller=seller, price=choice.randrange(999), quantity_decimals=choice.randrange(3)
     )
     huge = replace(trade, quote="JPY", price=str(2**100), quantity=2**40)
-    others = (huge, InstrumentListed("BETA", "BTC", "USD", 8), ParticipantListed("DUNE"), TradeNotCleared(5))
+    others = (huge, InstrumentListed("BETA", "BTC", "USD", 8), SettleContract("ALFA", 1, 0), TradeNotCleared(5))
     return choice.choice((trade, trade, choice.choice(others)))
 
 

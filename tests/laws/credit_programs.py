@@ -4,7 +4,9 @@ import random
 from functools import cache
 
 from ordinal.exchange.records.positions import Record
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from tests.exchange.ledger.risk.credit_venue import CreditVenue, put_random_input
+from tests.kit.records import instrument_set
 
 
 def credit_program(partition: str, seed: int, length: int) -> list[Record]:
@@ -19,6 +21,13 @@ def _run_venue(seed: int, length: int) -> CreditVenue:
     for number in range(length * 5 // 4):  # many inputs do not concern a given partition
         if number % 10 == 9:
             stopped = choice.sample(list(venue.stages), choice.randrange(2))
+        if number % 25 == 24:
+            lines = choice.choice(({}, {"USD": 5, "ALFA": 3}))
+            venue.set_participant("ECHO", credit_check=number % 50 == 49, credit_lines=lines, taker_fees={"*": "1"})
+        if number == length:
+            venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
+            venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="1.015"))
+            venue.put("sym-1", "refdata", InstrumentDelisted("DUST", settlement_price="0"))  # which is no contract
         put_random_input(venue, choice)
         venue.run(stopped)
     return venue

@@ -75,7 +75,7 @@ class Case(NamedTuple):
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "NOBODY-1")
 STREAMS = (
     "refdata", "clock", "epochs", "gateways/gateway-1", "tape", "operator", "streams", "elsewhere", "orders/ACME",
-    "heartbeat", "credit", "budgets", "market-data", "moved-orders", "script",
+    "heartbeat", "credit", "market-data", "moved-orders", "script",
     *(f"orders/{session.split('-')[0]}/{session}" for session in SESSIONS),
 )  # fmt: skip
 
@@ -345,7 +345,8 @@ CASES = (
     Case("partitioner", lambda: UserPartitioner("sym-1"), program),
     Case("transactor", lambda: Transactor("clearing"), clearing_program),
     Case("matcher", lambda: Matcher("sym-1"), partial(credit_program, "sym-1")),
-    Case("risk", lambda: RiskDecoder("clearing"), partial(credit_program, "clearing")),
+    Case("risk", RiskDecoder, partial(credit_program, "clearing")),
+    Case("transactor", lambda: Transactor("clearing"), partial(credit_program, "clearing")),
     Case("transactor", lambda: Transactor("clearing"), function_program),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), program),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), program),

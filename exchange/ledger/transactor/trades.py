@@ -142,6 +142,9 @@ def add_rounding_entries(builder: TransactionBuilder) -> None:
 def add_balance_alerts(builder: TransactionBuilder) -> None:
     """Add an alert for each balance that the entries take beyond its credit line, or out of range."""
     for account, asset, shortfall in builder.find_overdrafts():
+        contract = builder.state.contracts.get(asset)
+        if contract is not None and contract.settlement is not None:
+            continue  # the position is about to be converted
         if shortfall > (line := builder.state.find_credit_line(account, asset)):
             builder.alerts.append(report_overdraft(account, asset, -shortfall, builder.scale(asset), line))
     for entry in builder.find_overflows():

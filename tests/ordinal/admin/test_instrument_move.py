@@ -80,11 +80,9 @@ async def resend(member: FixClient, cl_ord_id: str, terms: str, header: str = ""
 
 
 async def trade(buyer: FixClient, seller: FixClient, name: str, terms: str) -> str:
-    """Trade once the buyer's budget has arrived, and return the buyer's OrderID."""
-    async with asyncio.timeout(DEADLINE_S):
-        while "|150=0|" not in (report := await order(buyer, f"{name}-{buyer.number}", f"buy {terms}")):
-            assert "INSUFFICIENT_CREDIT" in report
-            await asyncio.sleep(0.05)
+    """Trade, and return the buyer's OrderID."""
+    report = await order(buyer, f"{name}-{buyer.number}", f"buy {terms}")
+    assert "|150=0|" in report
     await order(seller, name, f"sell {terms}")
     for member in (buyer, seller):
         await member.until("|150=F|")

@@ -19,7 +19,7 @@ DATA = Path("/venue")
 def test_permissions_follow_from_roles() -> None:
     of_gateway_and_matcher = [row for row in access_table(demo_venue()) if row.process in ("gateway-1", "matcher-a")]
     assert of_gateway_and_matcher == [
-        Access("matcher-a", "sym-1", ("*",), ("budgets", "heartbeat", "tape")),
+        Access("matcher-a", "sym-1", ("*",), ("heartbeat", "tape")),
         Access(
             "matcher-a",
             "command",
@@ -27,7 +27,7 @@ def test_permissions_follow_from_roles() -> None:
             ("checkpoints/matcher/sym-1/a", "checkpoints/matcher/sym-2/a"),
         ),
         Access("matcher-a", "state", ("matcher/sym-1/*", "matcher/sym-2/*"), ("matcher/sym-1/a", "matcher/sym-2/a")),
-        Access("matcher-a", "sym-2", ("*",), ("budgets", "heartbeat", "tape")),
+        Access("matcher-a", "sym-2", ("*",), ("heartbeat", "tape")),
         Access("gateway-1", "sym-1", ("_time", "operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
         Access("gateway-1", "sym-2", ("_time", "operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
         Access("gateway-1", "user-1", ("*",), ()),

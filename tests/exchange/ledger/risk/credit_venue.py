@@ -7,8 +7,15 @@ from collections.abc import Collection
 from ordinal.exchange.decoding.decoder import ReadLevel
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.ledger.credit import SetAside
-from ordinal.exchange.records.ledger.operations import Deposit, Operation, PlaceHold, Submission, Transfer, Withdrawal
+from ordinal.exchange.records.ledger.operations import (
+    DefineAsset,
+    Deposit,
+    Operation,
+    PlaceHold,
+    Submission,
+    Transfer,
+    Withdrawal,
+)
 from ordinal.exchange.records.positions import Destination, Record
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
@@ -22,12 +29,12 @@ from tests.kit.records import instrument_set, participant_set
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")
 CHECKED = ("DUNE", "ECHO")
 INSTRUMENTS = {
-    "ALFA": ("sym-1", (1, 2, 1, 0), {"price_band_bps": 1000}),
+    "ALFA": ("sym-1", (1, 2, 1, 0), {"price_band_bps": 1000, "maker_fee": "-1", "taker_fee": "2.5"}),
     "DUST": ("sym-1", (3, 3, 1, 2), {}),  # a lot costs a fraction of a cent
     "BETA": ("sym-2", (1, 2, 1, 0), {}),
     "HALF": ("sym-2", (671, 5, 15, 1), {"base": "ALFA"}),  # cash and quantity both have a remainder
 }
-ASSETS = ("USD", "ALFA", "BETA", "DUST")
+ASSETS = {"USD": 2, "ALFA": 0, "BETA": 0, "DUST": 2}
 
 
 class Log:
@@ -91,18 +98,20 @@ class CreditVenue:
         self.stages = {f"{kind}:{name}": Stage(kind, name, self.logs[name]) for kind, name in roles}
         self.requests = 0
         self.orders: list[tuple[str, NewOrder]] = []
+        for asset, scale in ASSETS.items():
+            self.put("clearing", "refdata", DefineAsset(asset, scale))
         for symbol, (partition, units, options) in INSTRUMENTS.items():
             self.put(partition, "refdata", instrument_set(symbol, units, 2**62, **options))
         for name in ("ACME", *CHECKED):
-            self.add_participant(name, credit_check=name in CHECKED)
+            self.set_participant(name, credit_check=name in CHECKED)
         self.run()
 
     def put(self, partition: str, stream: str, record: Payload) -> None:
         self.logs[partition].append(stream, encode(record), self.now)
 
-    def add_participant(self, name: str, credit_check: bool) -> None:
-        for partition in SYMBOL_PARTITIONS:
-            self.put(partition, "refdata", participant_set(name, credit_check=credit_check))
+    def set_participant(self, name: str, **keys: object) -> None:
+        for partition in self.logs:
+            self.put(partition, "refdata", participant_set(name, **keys))
 
     def submit(self, operation: Operation) -> None:
         self.put("clearing", "operations/ledger", Submission(operation))
@@ -169,9 +178,7 @@ def put_random_input(venue: CreditVenue, choice: random.Random) -> None:
     elif draw < 0.65:
         venue.cancel_all(account, symbol)
     elif draw < 0.92:
-        venue.submit(
-            choice.choice((Deposit, Deposit, Deposit, Withdrawal, Withdrawal, SetAside))(account, asset, amount)
-        )
+        venue.submit(choice.choice((Deposit, Deposit, Deposit, Withdrawal, Withdrawal))(account, asset, amount))
     elif draw < 0.94:
         venue.submit(Transfer(account, "ACME", asset, amount))
     elif draw < 0.96:

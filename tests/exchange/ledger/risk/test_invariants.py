@@ -7,7 +7,7 @@ from itertools import product
 import pytest
 
 from ordinal.exchange.decoding.decoder import ReadLevel
-from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetReturned, SetAside
+from ordinal.exchange.records.ledger.credit import BudgetReturned, GrantBudget
 from ordinal.exchange.records.ledger.operations import Deposit, Withdrawal
 from ordinal.exchange.records.ledger.transactions import Status, decode_transaction
 from tests.exchange.ledger.risk.credit_venue import (
@@ -62,14 +62,18 @@ class Trial:
         for observer in self.matchers + self.ledgers:
             observer.read()
         for matcher, ledger, account in product(self.matchers, self.ledgers, CHECKED):
-            credit = ledger.decoder.ledger.state.credit[account]
-            for asset, budget in matcher.decoder.budgets[account].by_asset.items():
-                hold = credit[asset].budgets[matcher.partition]
-                assert 0 <= budget.reserved <= budget.amount <= hold
-                assert budget.amount == hold or not idle
+            budgets = ledger.decoder.ledger.state.budgets.get(account, {}).get(matcher.partition, {})
+            for asset, budget in matcher.decoder.credit[account].budgets.items():
+                booked = int(budgets[asset].amount) if asset in budgets else 0
+                assert 0 <= budget.reserved <= budget.amount <= booked
+                assert budget.amount == booked or not idle
+        for ledger, account, asset in product(self.ledgers, CHECKED, ASSETS):
+            state = ledger.decoder.ledger.state
+            total, held = state.accounts[account].balances.get(asset, (0, 0))
+            assert state.find_unbudgeted(account, asset, total - held) >= 0
 
     def check_transactions(self) -> None:
-        """Recompute the balances. The matchers' observers have already checked that holds cover budgets."""
+        """Recompute the balances. The matchers' observers have already checked that funds cover budgets."""
         totals: Counter[tuple[str, str]] = Counter()
         for transaction in map(decode_transaction, self.venue.logs["clearing"].streams["transactions"]):
             operation = transaction.operation
@@ -79,20 +83,17 @@ class Trial:
                 totals[entry.account, entry.asset] += entry.amount
                 if entry.account in CHECKED:
                     assert 0 <= entry.held <= entry.total == totals[entry.account, entry.asset]
-            if isinstance(operation, AllocateBudget):
-                self.coverage["reduced allocation"] += transaction.details.effects[0].change < operation.amount
-            elif isinstance(operation, BudgetReturned):
-                self.coverage["returned budget"] += operation.amount > 0
+            for grant in (effect for effect in transaction.details.effects if isinstance(effect, GrantBudget)):
+                self.coverage["short grant" if grant.is_short else "full grant"] += 1
+            if isinstance(operation, BudgetReturned):
+                self.coverage["returned budget"] += int(operation.amount) > 0
 
     def fill_without_slack(self) -> None:
-        """Check that all spare funds were allocated. Then recall them, and fill the open orders one lot at a time."""
-        venue, state = self.venue, self.venue.stages["transactor:clearing"].decoder.ledger.state
-        for account in CHECKED:
-            for asset, (total, held) in state.accounts[account].balances.items():
-                credit = state.credit[account][asset]
-                assert sum(credit.budgets.values()) == held >= total - credit.set_aside
-                venue.submit(SetAside(account, asset, 10**9))
-        venue.run()
+        """Recall all unused budgets, and fill the open orders one lot at a time."""
+        venue = self.venue
+        for account, asset in product(CHECKED, ASSETS):
+            venue.submit(Withdrawal(account, asset, 10**9))
+            venue.run()
         for symbol, (side, price), _ in product(INSTRUMENTS, ((BUY, 103), (SELL, 97)), range(8)):
             venue.order("ACME", symbol, side, 1, price, IOC)
             self.check_budgets()
@@ -103,11 +104,11 @@ class Trial:
         venue, state = self.venue, self.venue.stages["transactor:clearing"].decoder.ledger.state
         for account, symbol in product(CHECKED, INSTRUMENTS):
             venue.cancel_all(account, symbol)
+        venue.run()
         for account in CHECKED:
             for asset, (total, _) in state.accounts[account].balances.items():
-                venue.submit(SetAside(account, asset, total))
-                venue.run()
                 venue.submit(Withdrawal(account, asset, total))
+                venue.run()
         venue.run()
         assert {state.accounts[name].balances.get(asset, (0, 0)) for name in CHECKED for asset in ASSETS} == {(0, 0)}
 
@@ -130,8 +131,8 @@ def run_trial(seed: int) -> Counter[str]:
 def test_funds_are_never_overcommitted(seeds: int) -> None:
     coverage = sum(map(run_trial, range(seeds)), Counter())
     expected = (
-        "TradeExecuted OK", "BudgetExceeded OK", "Withdrawal OK", "Withdrawal INSUFFICIENT_FUNDS", "reduced allocation",
-        "returned budget", "lost credit", "lost budgets", "lost risk", "lost transactions", "lost trades/sym-1",
+        "TradeExecuted OK", "Withdrawal OK", "Withdrawal INSUFFICIENT_FUNDS", "short grant", "full grant",
+        "returned budget", "lost credit", "lost tape", "lost transactions", "lost trades/sym-1",
     )  # fmt: skip
     assert [event for event in expected if coverage[event] < seeds] == []
 
@@ -140,12 +141,11 @@ def test_tiny_fills_can_spend_exactly_the_deposit() -> None:
     venue = CreditVenue()
     venue.submit(Deposit("DUNE", "USD", 27))
     venue.run()
-    venue.order("DUNE", "DUST", BUY, 90, 100)  # rejected, which moves the whole budget to this partition
-    venue.run()
     venue.order("DUNE", "DUST", BUY, 90, 100)  # 90 lots at 0.3 cents
+    venue.run()
     for _ in range(90):
         venue.order("ACME", "DUST", SELL, 1, 100, IOC)
     venue.run()
     accounts = venue.stages["transactor:clearing"].decoder.ledger.state.accounts
-    assert accounts["DUNE"].balances == {"USD": (0, 0), "DUST": (90, 90)}
+    assert accounts["DUNE"].balances == {"USD": (0, 0), "DUST": (90, 0)}
     assert (accounts["ACME"].balances["USD"], accounts["@rounding"].balances["USD"]) == ((27, 0), (0, 0))

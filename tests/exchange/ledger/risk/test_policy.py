@@ -1,209 +1,300 @@
-"""How budgets follow funds and demand, with the real decoders (docs/internals/credit.md, policy)."""
+"""Credit behaves like one balance, with the real decoders of two symbol partitions (docs/operators/credit.md)."""
 
 from collections.abc import Collection
+from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetReturned, SetAside
+from ordinal.exchange.records.ledger.amounts import to_exact
+from ordinal.exchange.records.ledger.credit import BudgetReturned, GrantBudget
 from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
-    OpenAccount,
+    FreezeAccount,
     Operation,
+    PlaceHold,
     RegisterFunction,
+    Transfer,
+    UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import AlertReason, Status, Transaction, decode_transaction
+from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.trade_tape import OrderRejected, decode_tape
+from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderRejected, Report, Trade, decode_tape
 from tests.exchange.ledger.functions.modules import load_example
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
 from tests.kit.records import instrument_set
 from tests.kit.symbol_partition import BUY, SELL
 
+ACCEPTED = "OrderAccepted"
+
 
 @pytest.fixture
 def venue() -> CreditVenue:
-    """DUNE has 10.00 USD."""
+    """DUNE has 10.00 USD. Of the instruments used here, only ALFA has fees."""
     venue = CreditVenue()
+    for name in venue.logs:
+        venue.put(name, "refdata", LimitSet("remembered_trades", 10))
     submit(venue, Deposit("DUNE", "USD", 1000))
     return venue
 
 
+def transactions(venue: CreditVenue) -> list[Transaction]:
+    return list(map(decode_transaction, venue.logs["clearing"].streams["transactions"]))
+
+
+def submitted(venue: CreditVenue) -> list[Transaction]:
+    return [each for each in transactions(venue) if each.source == "operations/ledger"]
+
+
 def submit(venue: CreditVenue, operation: Operation, stopped: Collection[str] = ()) -> Transaction:
-    transactions = venue.logs["clearing"].streams["transactions"]
-    index = len(transactions)
     venue.submit(operation)
     venue.run(stopped)
-    return decode_transaction(transactions[index])
+    return submitted(venue)[-1]
 
 
-def is_accepted(venue: CreditVenue, symbol: str, side: int, price: int, stopped: Collection[str] = ()) -> bool:
-    """Send DUNE's order for one lot."""
-    venue.order("DUNE", symbol, side, 1, price)
+def tape(venue: CreditVenue, partition: str) -> list[Any]:
+    return list(map(decode_tape, venue.logs[partition].streams["tape"]))
+
+
+def last_report(venue: CreditVenue, symbol: str) -> str:
+    """Describe the last report of the symbol's partition."""
+    *_, report = (each for each in tape(venue, INSTRUMENTS[symbol][0]) if isinstance(each, Report | Trade))
+    if isinstance(report, OrderRejected):
+        return f"{report.reject_reason.name}: {report.detail}"
+    return f"{report.cl_ord_id} {report.reason.name}" if isinstance(report, OrderCanceled) else type(report).__name__
+
+
+def send(venue: CreditVenue, symbol: str, side: int, price: int | None, lots: int = 1, stopped: Any = ()) -> str:
+    """Send DUNE's order, and describe the last report."""
+    venue.order("DUNE", symbol, side, lots, price)
     venue.run(stopped)
-    return not isinstance(decode_tape(venue.logs[INSTRUMENTS[symbol][0]].streams["tape"][-1]), OrderRejected)
+    return last_report(venue, symbol)
 
 
-def budgets(venue: CreditVenue, account: str = "DUNE") -> list[int]:
-    matchers = (venue.stages[f"matcher:{name}"].decoder for name in SYMBOL_PARTITIONS)
-    return [matcher.budgets[account].by_asset["USD"].amount for matcher in matchers]
+def budgets(venue: CreditVenue) -> list[int]:
+    """Return DUNE's budget in each matcher, in cents."""
+    credits = (venue.stages[f"matcher:{name}"].decoder.credit["DUNE"] for name in SYMBOL_PARTITIONS)
+    return [credit.open_budget("USD").amount // to_exact(1, 2) for credit in credits]
 
 
-def count_requests(venue: CreditVenue) -> int:
-    return sum(len(log.streams["risk"]) + len(log.streams["credit"]) for log in venue.logs.values())
+def total(venue: CreditVenue, asset: str = "USD", account: str = "DUNE") -> int:
+    return venue.stages["transactor:clearing"].decoder.ledger.state.accounts[account].balances[asset][0]
 
 
-@pytest.mark.parametrize(("amount", "expected"), [(1, [1, 0]), (101, [51, 50]), (2**126, [2**125, 2**125])])
-def test_deposit_is_divided_equally(venue: CreditVenue, amount: int, expected: list[int]) -> None:
-    submit(venue, Deposit("ECHO", "USD", str(amount)))
+def alerts(venue: CreditVenue) -> list[str]:
+    return [alert.text for each in transactions(venue) for alert in each.details.alerts if alert.account == "DUNE"]
+
+
+def test_idle_venue_writes_no_credit_records(venue: CreditVenue) -> None:
+    before = len(transactions(venue))
+    venue.tick(60)
+    venue.run()
+    assert (len(transactions(venue)), before) == (
+        before,
+        12,
+    )  # 4 assets, 3 participants, 4 listings, a limit, a deposit
+
+
+def test_orders_within_the_funds_are_accepted_the_first_time(venue: CreditVenue) -> None:
+    assert (send(venue, "DUST", BUY, 100, 2000), budgets(venue)) == (ACCEPTED, [800, 0])
+    assert (send(venue, "BETA", BUY, 400), budgets(venue)) == (ACCEPTED, [600, 400])
+    assert send(venue, "BETA", BUY, 1) == "INSUFFICIENT_CREDIT: required 0.01 USD, available 0.00 USD"
+
+
+def test_reject_states_the_free_funds_of_all_partitions(venue: CreditVenue) -> None:
+    assert send(venue, "DUST", BUY, 100, 1000) == ACCEPTED
+    assert send(venue, "BETA", BUY, 701) == "INSUFFICIENT_CREDIT: required 7.01 USD, available 7.00 USD"
+
+
+def test_of_two_simultaneous_orders_the_first_gets_the_funds(venue: CreditVenue) -> None:
+    venue.order("DUNE", "DUST", BUY, 2000, 100)
+    assert send(venue, "BETA", BUY, 600) == "INSUFFICIENT_CREDIT: required 6.00 USD, available 4.00 USD"
+    assert last_report(venue, "DUST") == ACCEPTED
+
+
+def test_order_above_the_funds_does_not_starve_one_in_another_partition(venue: CreditVenue) -> None:
+    venue.order("DUNE", "DUST", BUY, 4000, 100)
+    assert send(venue, "BETA", BUY, 1000) == ACCEPTED
+    assert last_report(venue, "DUST") == "INSUFFICIENT_CREDIT: required 12.00 USD, available 10.00 USD"
+
+
+def test_burst_of_orders_needs_one_request(venue: CreditVenue) -> None:
+    for _ in range(50):
+        venue.order("DUNE", "BETA", BUY, 1, 10)
+    venue.run()
+    assert [each.cl_ord_id for each in tape(venue, "sym-2") if isinstance(each, Report)] == [
+        f"C{number}" for number in range(1, 51)
+    ]
+    assert len(venue.logs["sym-2"].streams["credit"]) == 1
+
+
+def test_proceeds_in_another_partition_count_before_they_are_booked(venue: CreditVenue) -> None:
+    submit(venue, Deposit("DUNE", "BETA", 1))
+    assert send(venue, "BETA", SELL, 500) == ACCEPTED
+    venue.order("ACME", "BETA", BUY, 1, 500)
+    venue.order("DUNE", "DUST", BUY, 5000, 100)
+    venue.run(stopped=["clearer:sym-2"])
+    venue.run()
+    assert last_report(venue, "DUST") == ACCEPTED
+
+
+def test_rate_fees_are_reserved(venue: CreditVenue) -> None:
+    venue.order("ACME", "ALFA", SELL, 10, 100)
+    assert send(venue, "ALFA", BUY, 100, 10) == "INSUFFICIENT_CREDIT: required 10.25 USD, available 10.00 USD"
+    submit(venue, Deposit("DUNE", "USD", 25))
+    assert send(venue, "ALFA", BUY, 100, 10) == "Trade"
+    assert [total(venue, account=name) for name in ("DUNE", "ACME", "@fees")] == [0, 1010, 15]
+
+
+def test_market_order_buys_what_all_the_funds_allow(venue: CreditVenue) -> None:
+    assert send(venue, "DUST", BUY, 100, 1000) == ACCEPTED
+    for price in (100, 200):
+        venue.order("ACME", "BETA", SELL, 3, price)
+    assert send(venue, "BETA", BUY, None, 6) == "C4 INSUFFICIENT_CREDIT"
+    assert (total(venue), total(venue, "BETA")) == (300, 5)
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        Withdrawal("DUNE", "USD", 700),
+        Transfer("DUNE", "ACME", "USD", 700),
+        PlaceHold("h", "DUNE", "ACME", "USD", 700),
+        Chain((Withdrawal("DUNE", "USD", 300), Withdrawal("DUNE", "USD", 400))),
+    ],
+)
+def test_free_funds_leave_in_one_operation(venue: CreditVenue, operation: Operation) -> None:
+    assert (send(venue, "BETA", BUY, 300), budgets(venue)) == (ACCEPTED, [0, 650])
+    assert (submit(venue, operation).status, budgets(venue)) == (Status.OK, [0, 300])
+    assert submit(venue, Withdrawal("DUNE", "USD", 1)).details.text == (
+        "the available balance of DUNE is 0.01 USD too low; cancel open orders to free the funds that they reserve"
+    )
+
+
+def test_operations_keep_their_order_behind_a_recall_and_across_a_restart(venue: CreditVenue) -> None:
+    assert send(venue, "BETA", BUY, 300) == ACCEPTED
+    for operation in (Transfer("DUNE", "ECHO", "USD", 700), Withdrawal("ECHO", "USD", 700)):
+        assert submit(venue, operation, stopped=["matcher:sym-2"]).source_position == 0
     for stage in venue.stages.values():
         stage.checkpoint()
         stage.restart()
-    assert budgets(venue, "ECHO") == expected
-
-
-def test_funds_deposited_before_the_participant_was_added_are_allocated(venue: CreditVenue) -> None:
-    submit(venue, Chain((OpenAccount("FERN"), Deposit("FERN", "USD", 70))))
-    venue.add_participant("FERN", credit_check=True)
     venue.run()
-    assert sum(budgets(venue, "FERN")) == 70
+    assert [(each.source_position, each.status) for each in submitted(venue)] == [(n, Status.OK) for n in range(3)]
 
 
-def test_proceeds_become_usable(venue: CreditVenue) -> None:
-    venue.order("ACME", "BETA", SELL, 1, 100)
-    assert is_accepted(venue, "BETA", BUY, 100)
-    assert budgets(venue) == [500, 400]
-    venue.order("ACME", "BETA", BUY, 1, 300)
-    assert is_accepted(venue, "BETA", SELL, 300)
-    assert budgets(venue) == [650, 550]
-
-
-def test_budgets_follow_a_correction_and_a_bust(venue: CreditVenue) -> None:
-    for name in (*SYMBOL_PARTITIONS, "clearing"):
-        venue.put(name, "refdata", LimitSet("remembered_trades", 10))
-    venue.order("ACME", "BETA", SELL, 1, 100)
-    assert is_accepted(venue, "BETA", BUY, 100)
-    partition = INSTRUMENTS["BETA"][0]
-    cause = decode_tape(venue.logs[partition].streams["tape"][-1]).cause
-    for price, quantity, funds in (("4.00", None, 600), (None, "0", 1000)):
-        venue.put(partition, "operator", AmendTrade(cause, 1, price, quantity, "jane", "error"))
-        venue.run()
-        balances = venue.stages["transactor:clearing"].decoder.ledger.state.accounts["DUNE"].balances
-        assert (sum(budgets(venue)), balances["USD"]) == (funds, (funds, funds))
-    assert not is_accepted(venue, "BETA", SELL, 100)  # the budget for what it had bought was recalled
-
-
-@pytest.mark.parametrize(("price", "expected"), [(700, [200, 800]), (900, [100, 900])])
-def test_order_within_the_funds_succeeds_on_a_retry(venue: CreditVenue, price: int, expected: list[int]) -> None:
-    assert is_accepted(venue, "ALFA", BUY, 100)
-    assert not is_accepted(venue, "BETA", BUY, price)
-    assert budgets(venue) == expected
-    assert is_accepted(venue, "BETA", BUY, price)
-
-
-def test_burst_of_rejects_moves_the_budget_once(venue: CreditVenue) -> None:
-    before = count_requests(venue)
-    for _ in range(50):
-        venue.order("DUNE", "BETA", BUY, 1, 700)
-    venue.run()
-    assert (budgets(venue), count_requests(venue) - before) == ([150, 850], 3)  # a recall, an allocation and a grant
-
-
-def test_order_above_the_funds_moves_nothing(venue: CreditVenue) -> None:
-    before = count_requests(venue)
-    assert not is_accepted(venue, "BETA", BUY, 1001)
-    assert count_requests(venue) == before
-
-
-def test_funds_are_withdrawn_after_they_are_set_aside(venue: CreditVenue) -> None:
-    assert submit(venue, Withdrawal("DUNE", "USD", 300)).details.text == (
-        "the available balance of DUNE is 3.00 USD too low; to free funds from credit budgets, set them aside first"
-    )
-    submit(venue, SetAside("DUNE", "USD", 400))
-    assert budgets(venue) == [300, 300]
-    assert submit(venue, Chain((Withdrawal("DUNE", "USD", 100), Withdrawal("DUNE", "USD", 200)))).status is Status.OK
-    assert budgets(venue) == [300, 300]
-    submit(venue, SetAside("DUNE", "USD", 0))
-    assert budgets(venue) == [350, 350]
-
-
-def test_open_orders_keep_their_funds_and_cause_no_polling(venue: CreditVenue) -> None:
-    assert is_accepted(venue, "ALFA", BUY, 100)
-    submit(venue, SetAside("DUNE", "USD", 1000))
-    before = count_requests(venue)
-    venue.tick(60)
-    assert submit(venue, Withdrawal("DUNE", "USD", 901)).status is Status.INSUFFICIENT_FUNDS
-    assert (budgets(venue), count_requests(venue)) == ([100, 0], before)
-    venue.cancel_all("DUNE", "ALFA")
-    submit(venue, SetAside("DUNE", "USD", 1000))
-    assert submit(venue, Withdrawal("DUNE", "USD", 1000)).status is Status.OK
-
-
-@pytest.mark.parametrize(("set_aside", "alerts"), [(0, {AlertReason.OVERDRAFT: 1}), (10, {})])
-def test_fee_is_recovered_from_unused_budgets(venue: CreditVenue, set_aside: int, alerts: dict[int, int]) -> None:
-    submit(venue, RegisterFunction("trade_fee", load_example("tiered_fee")))
-    submit(venue, Chain((Deposit("DUNE", "USD", 9000), Deposit("ACME", "BETA", 1))))
-    submit(venue, SetAside("DUNE", "USD", set_aside))
-    venue.order("ACME", "BETA", SELL, 1, 4000)
-    assert is_accepted(venue, "BETA", BUY, 4000)  # the fee is 8
-    assert sum(budgets(venue)) == 5992 - set_aside
-    assert venue.stages["transactor:clearing"].decoder.ledger.state.alert_counts == alerts
-
-
-def test_stopped_matcher_keeps_its_hold_and_blocks_no_other_partition(venue: CreditVenue) -> None:
-    stopped = ["matcher:sym-1"]
-    assert not is_accepted(venue, "BETA", BUY, 700, stopped)
-    submit(venue, Deposit("DUNE", "USD", 200), stopped)
+def test_stopped_matcher_blocks_only_the_funds_in_its_budget(venue: CreditVenue) -> None:
+    stopped = ["matcher:sym-2"]
+    assert send(venue, "BETA", BUY, 300) == ACCEPTED
+    assert submit(venue, Withdrawal("DUNE", "USD", 50), stopped).status is Status.OK
+    venue.order("DUNE", "DUST", BUY, 2000, 100)
+    venue.submit(Withdrawal("DUNE", "USD", 600))
+    venue.run(stopped)
     venue.tick(2)
     venue.run(stopped)
-    assert budgets(venue) == [500, 700]
-    assert submit(venue, Withdrawal("DUNE", "USD", 1), stopped).status is Status.INSUFFICIENT_FUNDS
+    assert last_report(venue, "DUST") == "INSUFFICIENT_CREDIT: required 6.00 USD, available 3.00 USD"
+    assert submitted(venue)[-1].status is Status.INSUFFICIENT_FUNDS
 
 
-@pytest.mark.parametrize(
-    ("operation", "status"),
-    [
-        (SetAside("DUNE", "USD", -1), Status.INVALID_AMOUNT),
-        (SetAside("NONE", "USD", 1), Status.UNKNOWN_ACCOUNT),
-        (SetAside("DUNE", "EUR", 1), Status.UNKNOWN_ASSET),
-        (SetAside("ACME", "USD", 1), Status.UNKNOWN_BUDGET),
-        (BudgetReturned("DUNE", "USD", 1), Status.MALFORMED),
-        (AllocateBudget("DUNE", "USD", 1, "sym-1"), Status.MALFORMED),
-    ],
-)
-def test_invalid_submission_is_rejected(venue: CreditVenue, operation: Operation, status: Status) -> None:
-    assert submit(venue, operation).status is status
-
-
-@pytest.mark.parametrize(
-    ("stream", "record", "status"),
-    [
-        ("trades/sym-1", BudgetReturned("DUNE", "USD", 501), Status.EXCEEDS_HOLD),
-        ("trades/sym-3", BudgetReturned("DUNE", "USD", 1), Status.UNKNOWN_BUDGET),
-        ("risk", BudgetReturned("DUNE", "USD", 1), Status.MALFORMED),
-        ("risk", AllocateBudget("ACME", "USD", 1, "sym-1"), Status.UNKNOWN_BUDGET),
-    ],
-)
-def test_invalid_decoder_output_is_rejected(venue: CreditVenue, stream: str, record: Payload, status: Status) -> None:
-    venue.put("clearing", stream, record)
+def test_order_is_rejected_if_the_ledger_does_not_respond(venue: CreditVenue) -> None:
+    venue.order("DUNE", "BETA", BUY, 1, 300)
+    venue.run(stopped=["risk:clearing"])
+    venue.tick(5)
+    venue.run(stopped=["risk:clearing"])
+    assert last_report(venue, "BETA") == "CREDIT_UNAVAILABLE: the ledger did not respond within 5 s"
     venue.run()
-    assert decode_transaction(venue.logs["clearing"].streams["transactions"][-1]).status is status
+    assert send(venue, "BETA", BUY, 1000) == ACCEPTED
 
 
-def test_proceeds_beyond_128_bits_only_fill_the_budget(venue: CreditVenue, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_credit_line_bounds_a_short_sale_and_is_not_for_withdrawals(venue: CreditVenue) -> None:
+    venue.set_participant("DUNE", credit_check=True, credit_lines={"BETA": 5, "USD": "1"})
+    venue.order("ACME", "BETA", BUY, 9, 100)
+    assert send(venue, "BETA", SELL, 100, 6) == "INSUFFICIENT_CREDIT: required 6 BETA, available 5 BETA"
+    assert send(venue, "BETA", SELL, 100, 5) == "Trade"
+    assert submit(venue, Withdrawal("DUNE", "USD", 1501)).status is Status.INSUFFICIENT_FUNDS
+    assert (total(venue, "BETA"), alerts(venue)) == (-5, [])
+
+
+def test_lowered_line_raises_an_alert_and_cancels_uncovered_orders(venue: CreditVenue) -> None:
+    venue.set_participant("DUNE", credit_check=True, credit_lines={"BETA": 9})
+    venue.order("ACME", "BETA", BUY, 5, 100)
+    assert [send(venue, "BETA", SELL, price, lots) for price, lots in ((100, 5), (200, 2), (300, 2))][-1] == ACCEPTED
+    venue.set_participant("DUNE", credit_check=True, credit_lines={"BETA": 8})
+    venue.run()
+    assert (last_report(venue, "BETA"), alerts(venue)) == ("C4 INSUFFICIENT_CREDIT", [])
+    venue.set_participant("DUNE", credit_check=True, credit_lines={"BETA": 4})
+    venue.run()
+    assert last_report(venue, "BETA") == "C3 INSUFFICIENT_CREDIT"
+    assert alerts(venue) == ["the available balance is -5 BETA, and the credit line is 4"]
+
+
+def test_check_is_turned_off_and_on_with_open_orders(venue: CreditVenue) -> None:
+    assert send(venue, "BETA", BUY, 600) == ACCEPTED
+    venue.set_participant("DUNE", credit_check=False)
+    assert [send(venue, "BETA", BUY, price) for price in (400, 5000)] == [ACCEPTED, ACCEPTED]
+    assert venue.stages["transactor:clearing"].decoder.ledger.state.budgets == {}
+    venue.set_participant("DUNE", credit_check=True)
+    venue.run()
+    assert (last_report(venue, "BETA"), budgets(venue)) == ("C3 INSUFFICIENT_CREDIT", [0, 1000])
+
+
+def test_grant_from_before_the_check_was_turned_off_is_ignored(venue: CreditVenue) -> None:
+    venue.order("DUNE", "BETA", BUY, 1, 600)
+    venue.run(stopped=["risk:clearing"])
+    for credit_check in (False, True):
+        venue.set_participant("DUNE", credit_check=credit_check)
+    venue.run()
+    assert (last_report(venue, "BETA"), budgets(venue)) == (ACCEPTED, [0, 800])
+
+
+def test_bust_cancels_the_order_that_would_sell_what_was_bought(venue: CreditVenue) -> None:
+    venue.order("ACME", "BETA", SELL, 1, 100)
+    assert send(venue, "BETA", BUY, 100) == "Trade"
+    cause = tape(venue, "sym-2")[-1].cause
+    assert send(venue, "BETA", SELL, 200) == ACCEPTED
+    venue.put("sym-2", "operator", AmendTrade(cause, 1, None, "0", "jane", "error"))
+    venue.run()
+    assert (last_report(venue, "BETA"), total(venue), alerts(venue)) == ("C3 INSUFFICIENT_CREDIT", 1000, [])
+
+
+def test_function_fee_can_overdraw_and_raises_an_alert(venue: CreditVenue) -> None:
+    submit(venue, RegisterFunction("trade_fee", load_example("tiered_fee")))
+    venue.order("ACME", "BETA", SELL, 1, 1000)
+    assert send(venue, "BETA", BUY, 1000) == "Trade"
+    assert alerts(venue) == ["the available balance is -0.02 USD"]
+
+
+def test_frozen_account_has_no_funds_for_orders(venue: CreditVenue) -> None:
+    assert send(venue, "BETA", BUY, 300) == ACCEPTED
+    submit(venue, FreezeAccount("DUNE"))
+    assert last_report(venue, "BETA") == "C1 INSUFFICIENT_CREDIT"
+    assert send(venue, "BETA", BUY, 1) == "INSUFFICIENT_CREDIT: the operator has frozen the ledger account"
+    submit(venue, UnfreezeAccount("DUNE"))
+    assert send(venue, "BETA", BUY, 1000) == ACCEPTED
+
+
+def test_opening_balances_are_deposited_once(venue: CreditVenue) -> None:
+    for credit_check in (True, False):
+        venue.set_participant("FERN", credit_check=credit_check, opening_balances={"USD": "7.5", "BETA": 3})
+    venue.run()
+    assert (total(venue, "USD", "FERN"), total(venue, "BETA", "FERN")) == (750, 3)
+
+
+@pytest.mark.parametrize(
+    "record", [BudgetReturned("DUNE", "USD", 1, 0, 0), GrantBudget("DUNE", "USD", "sym-1", 9, 1, 2)]
+)
+def test_submitter_cannot_change_a_budget(venue: CreditVenue, record: Operation) -> None:
+    assert submit(venue, record).status is Status.MALFORMED
+
+
+def test_proceeds_beyond_128_bits_can_be_spent(venue: CreditVenue, monkeypatch: pytest.MonkeyPatch) -> None:
     units, options = (1, 2, 1, 0), {"base": "ALFA", "quote": "ETH"}
     monkeypatch.setitem(INSTRUMENTS, "ALFA/ETH", ("sym-1", units, options))
     submit(venue, DefineAsset("ETH", 18))
     venue.put("sym-1", "refdata", instrument_set("ALFA/ETH", units, 10**6, **options))
-    submit(venue, Deposit("DUNE", "ALFA", 2 * 10**6))
-    venue.order("DUNE", "ALFA/ETH", SELL, 10**6, 2**62)
+    submit(venue, Deposit("DUNE", "ALFA", 10**6))
     venue.order("ACME", "ALFA/ETH", BUY, 10**6, 2**62)
-    venue.run()
-    venue.put("clearing", "risk", AllocateBudget("DUNE", "ETH", 1, "sym-1"))
-    venue.run()
-    *_, last = map(decode_transaction, venue.logs["clearing"].streams["transactions"])
-    assert [(int(each.total), int(each.held)) for each in last.entries] == [(2**62 * 10**22, 2**127 - 1)]
+    assert send(venue, "ALFA/ETH", SELL, 2**62, 10**6) == "Trade"
+    assert send(venue, "ALFA/ETH", BUY, 2**62, 10**6) == ACCEPTED

@@ -22,7 +22,6 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import ParticipantListed
 from ordinal.exchange.records.ledger.transactions import AccountOpened, Details, Entry, Status, Transaction
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from tests.kit.clearing_partition import OPERATIONS, START_TIME, TRADE, TRADES, funded
@@ -122,7 +121,7 @@ def test_linked_operation_sees_earlier_ones_but_not_later_ones() -> None:
 
 def test_oversized_transaction_is_rejected() -> None:
     partition, name, amount = funded(), "\u20ac" * 66, 2**126
-    partition.put(TRADES, ParticipantListed(name))
+    partition.trade(buyer=name, seller=name)  # which opens an account of any name
     partition.submit(Chain((Deposit(name, "USD", str(amount // 2)), PlaceHold("h", name, "@fees", "USD", str(2**120)))))
     reversal = Reversal(3, (Leg(name, "USD", str(amount)), Leg(name, "USD", str(-amount))) * 128)
     assert partition.submit(reversal, "r").details.text == "the transaction exceeds 131072 bytes; split it"

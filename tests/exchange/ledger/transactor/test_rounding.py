@@ -1,4 +1,4 @@
-"""However fills are split, no participant gains a minor unit from rounding in any instrument."""
+"""However fills are split, no participant gains from rounding, or loses a whole minor unit."""
 
 from collections import Counter
 from fractions import Fraction
@@ -9,14 +9,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
-from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetOpened
-from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Transfer, Withdrawal
+from ordinal.exchange.records.ledger.operations import DefineAsset, Transfer, Withdrawal
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.ledger_api.presenter import Presenter
 from tests.exchange.ledger.functions.modules import load_example
-from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, amend_trade, amounts, funded, with_function
+from tests.kit.clearing_partition import TRADE, ClearingPartition, amend_trade, amounts, funded, with_function
 
 DUST: dict[str, Any] = {"base": "BTC", "price": 90_000_00, "quantity": 5, "quantity_decimals": 8}
 """0.00000005 BTC at 90,000.00, which is 0.45 cents."""
@@ -51,8 +50,8 @@ def test_api_shows_the_remainders_exactly() -> None:
     trade = partition.trade(**DUST)
     presenter = Presenter(partition.transactor.ledger.state.assets, Token(name="admin", role="administrator"))
     assert presenter.present_transaction(trade).effects[-2:] == [
-        {"type": "remainder", "account": account, "symbol": "ALFA", "asset": "USD", "owed": owed, "prepaid": {}}
-        for account, owed in (("ACME", "0.0055"), ("BOLT", "0.0045"))
+        {"type": "remainder", "account": account, "asset": "USD", "amount": amount}
+        for account, amount in (("ACME", "0.0055"), ("BOLT", "0.0045"))
     ]
 
 
@@ -86,10 +85,8 @@ def test_small_fills_do_not_avoid_the_example_fee(price: int, decimals: int, fee
     assert [charged["ACME"], charged["BOLT"]] == fees
 
 
-SCALES = {"USD": 2, "ALFA": 0}
 PARTITIONS = ("sym-1", "sym-2")
-CHECKED = ("DUNE", "ECHO")
-PARTICIPANTS = st.sampled_from(("ACME", "BOLT", "CRUX", *CHECKED))
+PARTICIPANTS = st.sampled_from(("ACME", "BOLT", "CRUX"))
 TERMS = st.fixed_dictionaries(
     {
         "price": st.integers(1, 30),
@@ -109,36 +106,20 @@ AMENDMENTS = st.tuples(st.integers(0, 500), st.none() | TERMS)
 
 
 class Market:
-    """Books fills and amendments, and keeps each participant's gain by symbol and asset, in minor units.
-
-    Credit-checked participants have all their funds in budgets, so one unit too many would overdraw them.
-    """
+    """Books fills and amendments, and keeps each participant's gain by asset, in minor units."""
 
     def __init__(self) -> None:
-        self.partition = partition = funded(**dict.fromkeys(CHECKED, 0))
+        self.partition = partition = funded()
         partition.submit(DefineAsset("ALFA", 0))
         partition.set_limit("remembered_trades", 1000)
         self.standing: list[tuple[str, TradeExecuted]] = []
-        self.gains: dict[tuple[str, str, str], Fraction] = {}
-        self._allocate(10**9)
-
-    def _allocate(self, deposit: int = 0) -> None:
-        for account in CHECKED:
-            for asset in SCALES:
-                for name in PARTITIONS if deposit else ():
-                    self.partition.put(f"trades/{name}", BudgetOpened(account, asset))
-                    self.partition.submit(Deposit(account, asset, deposit))
-                    self.partition.put("risk", AllocateBudget(account, asset, deposit, name))
-                total, held = self.partition.balance(account, asset)
-                if total > held:
-                    self.partition.put("risk", AllocateBudget(account, asset, total - held, "sym-1"))
+        self.gains: dict[tuple[str, str], Fraction] = {}
 
     def fill(self, is_auction: bool, partition: str, parties: Any, terms: Any, count: int) -> None:
         for _ in range(count):
             trade = replace(TRADE, cause=len(self.partition.records), is_auction=is_auction, **parties, **terms)
             self.standing.append((f"trades/{partition}", trade))
-            alerts = self._book(f"trades/{partition}", trade, (trade, 1))
-            assert not [alert for alert in alerts if alert.account not in ("ACME", "BOLT", "CRUX")]
+            self._book(f"trades/{partition}", trade, (trade, 1))
 
     def amend(self, index: int, terms: Any) -> None:
         stream, old = self.standing.pop(index % len(self.standing))
@@ -149,7 +130,7 @@ class Market:
             self.standing.append((stream, new))
             self._book(stream, TradeCorrected(*astuple(new)), (old, -1), (new, 1))
 
-    def _book(self, stream: str, record: TradeExecuted, *changes: tuple[TradeExecuted, int]) -> Any:
+    def _book(self, stream: str, record: TradeExecuted, *changes: tuple[TradeExecuted, int]) -> None:
         (transaction,) = self.partition.put(stream, record)
         gains = [(it.account, it.asset, Fraction(it.amount)) for it in transaction.entries if it.account != "@rounding"]
         for trade, sign in changes:
@@ -158,17 +139,13 @@ class Market:
             gains += [(trade.buyer, "ALFA", -quantity), (trade.seller, "ALFA", quantity)]
             gains += [(trade.buyer, "USD", cents), (trade.seller, "USD", -cents)]
         for account, asset, gain in gains:
-            key = account, record.symbol, asset
-            self.gains[key] = self.gains.get(key, 0) + gain
-        for (account, _, _), gain in self.gains.items():
-            assert -len(PARTITIONS) < gain < 1 if account in CHECKED else -1 < gain <= 0
-        self._allocate()
-        return transaction.details.alerts
+            self.gains[account, asset] = self.gains.get((account, asset), 0) + gain
+        assert all(-1 < gain <= 0 for gain in self.gains.values())
 
 
 @settings(deadline=None)
 @given(st.lists(FILLS | FILLS | AMENDMENTS | st.none(), max_size=40))
-def test_gain_stays_below_one_minor_unit(steps: list[Any]) -> None:
+def test_balance_is_the_exact_one_rounded_down(steps: list[Any]) -> None:
     market = Market()
     for step in steps:
         if step is None:
@@ -177,31 +154,3 @@ def test_gain_stays_below_one_minor_unit(steps: list[Any]) -> None:
             market.fill(*step)
         elif market.standing:
             market.amend(*step)
-
-
-@pytest.mark.parametrize("partitions", [("sym-1", "sym-1"), PARTITIONS])
-def test_prepayment_cannot_be_both_refunded_and_spent(partitions: tuple[str, str]) -> None:
-    market, terms = Market(), {"price": 1, "price_decimals": 3, "quantity_decimals": 0}
-    buy, sell = {"buyer": "DUNE", "seller": "ACME"}, {"buyer": "ACME", "seller": "DUNE"}
-    for _ in range(5):
-        for partition in partitions:
-            market.fill(False, partition, buy, terms | {"quantity": 1}, 1)
-        market.fill(False, "sym-1", sell, terms | {"quantity": 2}, 1)
-        for partition in partitions:
-            market.fill(False, partition, buy, terms | {"quantity": 9}, 1)
-    assert market.gains["DUNE", "ALFA", "USD"] == 0
-
-
-def test_sale_does_not_debit_a_checked_seller_that_is_ahead() -> None:
-    market = Market()
-    for buyer, seller, price in (("DUNE", "ACME", 1), ("ACME", "DUNE", 2), ("DUNE", "ACME", 9), ("ACME", "DUNE", 1)):
-        terms = {"price": price, "price_decimals": 3, "quantity": 1}
-        market.fill(False, "sym-1", {"buyer": buyer, "seller": seller}, terms, 1)
-    assert market.gains["DUNE", "ALFA", "USD"] == Fraction(7, 10)
-
-
-def test_bust_restores_the_balance_of_a_checked_buyer() -> None:
-    market = Market()
-    market.partition.trade(buyer="DUNE", **DUST)
-    market.partition.put(TRADES, TradeBusted(*astuple(replace(TRADE, buyer="DUNE", **DUST))))
-    assert totals(market.partition, "DUNE", "BOLT", "@rounding") == [2 * 10**9, 0, 0]

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from ordinal.exchange.ledger.transactor import transactor
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.ledger.operations import Chain, Deposit, PlaceHold, PostHold, Transfer, Withdrawal
-from ordinal.exchange.records.ledger.trades import InstrumentListed, ParticipantListed, TradeNotCleared
+from ordinal.exchange.records.ledger.trades import InstrumentListed, TradeNotCleared
 from ordinal.exchange.records.ledger.transactions import (
     Alert,
     AlertReason,
@@ -19,6 +19,7 @@ from ordinal.exchange.records.ledger.transactions import (
     Transaction,
 )
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, funded
+from tests.kit.records import participant_set
 
 
 def test_funded_trade_moves_both_assets_without_alerts() -> None:
@@ -27,7 +28,7 @@ def test_funded_trade_moves_both_assets_without_alerts() -> None:
         AssetDefined("ALFA", 1),
     )
     for participant in ("ACME", "BOLT"):
-        partition.put(TRADES, ParticipantListed(participant))
+        partition.put("refdata", participant_set(participant))
     partition.submit(Deposit("BOLT", "ALFA", 50))
     trade = partition.trade()
     assert trade.entries == (

@@ -1,0 +1,90 @@
+"""Cash-settled contracts in the ledger (docs/operators/settlement.md)."""
+
+import pytest
+from msgspec.structs import astuple, replace
+
+from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Operation, PlaceHold, Transfer, Withdrawal
+from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
+from ordinal.exchange.records.ledger.transactions import Status
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amounts, funded
+from tests.kit.records import instrument_set
+
+
+@pytest.fixture
+def partition() -> ClearingPartition:
+    """ALFA is a contract, of which ACME has bought 3 from BOLT at 10.50 USD. Each began with 100 USD."""
+    partition = funded(ACME=10_000, BOLT=10_000)
+    for record in (DefineAsset("ALFA", 0), instrument_set("ALFA", cash_settled=True)):
+        partition.put("refdata", record)
+    partition.set_limit("remembered_trades", 10)
+    partition.trade()
+    return partition
+
+
+def totals(partition: ClearingPartition, asset: str) -> list[int]:
+    return [partition.balance(account, asset)[0] for account in ("ACME", "BOLT", "@settlement", "@rounding")]
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        Deposit("ACME", "ALFA", 1),
+        Withdrawal("ACME", "ALFA", 1),
+        Transfer("ACME", "BOLT", "ALFA", 1),
+        PlaceHold("h", "ACME", "BOLT", "ALFA", 1),
+    ],
+)
+def test_only_trades_move_a_contract(partition: ClearingPartition, operation: Operation) -> None:
+    assert partition.submit(operation).status is Status.CONTRACT_ASSET
+
+
+@pytest.mark.parametrize(
+    ("price", "decimals", "cash"),
+    [(12, 0, [10_450, 9_550, 0, 0]), (0, 0, [6_850, 13_150, 0, 0]), (1, 3, [6_850, 13_149, 0, 1])],
+)
+def test_positions_become_cash(partition: ClearingPartition, price: int, decimals: int, cash: list[int]) -> None:
+    _, conversion = partition.put(TRADES, SettleContract("ALFA", price, decimals))
+    assert (totals(partition, "ALFA"), totals(partition, "USD")) == ([0, 0, 0, 0], cash)
+    assert partition.submit(conversion.reversal()).status is Status.NOT_REVERSIBLE
+    assert partition.transactor.ledger.state.accounts["ACME"].net_deposits == {"USD": 10_000}
+
+
+def test_second_settlement_changes_nothing(partition: ClearingPartition) -> None:
+    partition.put(TRADES, SettleContract("ALFA", 12, 0))
+    (repeat,) = partition.put(TRADES, SettleContract("ALFA", 99, 0))
+    assert (repeat.status, partition.tick(), totals(partition, "USD")) == (
+        Status.UNKNOWN_ASSET,
+        [],
+        [10_450, 9_550, 0, 0],
+    )
+
+
+def test_short_position_that_cannot_pay_raises_an_alert(partition: ClearingPartition) -> None:
+    _, conversion = partition.put(TRADES, SettleContract("ALFA", 50, 0))
+    assert (alerts(conversion), partition.balance("BOLT")) == ([("OVERDRAFT", "BOLT", "USD")], (-1_850, 0))
+
+
+@pytest.mark.parametrize(
+    ("schema", "quantity", "cash"),
+    [(TradeBusted, 3, [10_000, 10_000, 0, 0]), (TradeCorrected, 1, [10_150, 9_850, 0, 0])],
+)
+def test_later_amendment_ends_as_if_it_had_come_first(
+    partition: ClearingPartition, schema: type[TradeBusted | TradeCorrected], quantity: int, cash: list[int]
+) -> None:
+    partition.put(TRADES, SettleContract("ALFA", 12, 0))
+    partition.restart()
+    amendment, _ = partition.put(TRADES, schema(*astuple(replace(TRADE, quantity=quantity))))
+    assert (totals(partition, "ALFA"), totals(partition, "USD"), alerts(amendment)) == ([0, 0, 0, 0], cash, [])
+
+
+def test_many_positions_are_converted_once_across_restarts(partition: ClearingPartition) -> None:
+    for number in range(4_200):
+        partition.trade(buyer=f"P{number}", quantity=1)
+    steps = [partition.put(TRADES, SettleContract("ALFA", 12, 0))[1:]]
+    while steps[-1]:
+        partition.restart()
+        assert partition.trade(symbol="BETA", base="BETA", buyer="X", seller="Y").status is Status.OK
+        steps.append(partition.tick())
+    assert [len(step) for step in steps] == [32, 32, 2, 0]
+    payments = [amount for step in steps for each in step for name, amount in amounts(each) if name == "P4199"]
+    assert (payments, totals(partition, "USD")) == ([-1, 1_200], [10_450, 9_550 - 4_200 * 150, 0, 0])
