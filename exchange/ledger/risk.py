@@ -14,7 +14,7 @@ from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, decode_tran
 from ordinal.exchange.records.positions import Outputs
 from ordinal.times import UtcNs
 
-VERSION = 3
+VERSION = 4
 """Increment when the output or snapshot bytes of the risk decoder change (docs/internals/decoder-versions.md)."""
 
 _OWN_SOURCE = OWN_SOURCE.encode()

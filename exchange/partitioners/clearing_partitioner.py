@@ -40,7 +40,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.times import UtcNs
 
-VERSION = 6
+VERSION = 7
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM)

@@ -33,7 +33,7 @@ from ordinal.exchange.records.trading.user_feed import (
 )
 from ordinal.times import UtcNs
 
-VERSION = 7
+VERSION = 8
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _ADDED = Liquidity.ADDED

@@ -347,7 +347,7 @@ def test_every_reject_reason_is_tested() -> None:
         "SCRIPTED",  # tests/ordinal/sandbox
         "LATE_ORDER",  # tests/processes/test_stalls.py
         "CLOCK_NOT_ACCEPTED",  # tests/processes/test_wrong_clock.py
-        "PRICE_BOUND_REQUIRED", "INSUFFICIENT_CREDIT",  # tests/processes/test_credit.py
+        "CREDIT_UNAVAILABLE", "INSUFFICIENT_CREDIT",  # tests/exchange/ledger/risk/test_policy.py
         *(code for *_, code in ORDER_TYPE_REJECTS),
     }  # fmt: skip
     shown = {reject_reason.name for reject_reason, *_ in LOGONS} | {

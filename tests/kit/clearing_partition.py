@@ -4,6 +4,7 @@ from collections import Counter
 
 from msgspec.structs import astuple, replace
 
+from ordinal.exchange.ledger.service.queries import LedgerQueries
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.ledger.operations import (
@@ -130,3 +131,8 @@ def amend_trade(
     partition.restart()
     (transaction,) = partition.put(TRADES, schema(*astuple(replace(TRADE, **changes))))
     return transaction
+
+
+def totals(queries: LedgerQueries, account: str) -> dict[str, tuple[int, int]]:
+    """Return an account's (total, held) by asset."""
+    return {asset: (balance.total, balance.held) for asset, balance in queries.balances(account).items()}

@@ -59,7 +59,10 @@ async def check_contract(venue: RunningVenue, crux: FixClient, bolt: FixClient) 
     assert "|58=DELISTED" in (await bolt.until("|150=4|"))[-1]
     assert admin(venue, "instrument", "add", "RAIN", *terms)[0] == 2
     async with connect(venue.data / "run" / "ledger.ledger") as ledger, asyncio.timeout(DEADLINE_S):
-        while (rain := (await ledger.get_balances("CRUX")).balances["RAIN"]).total != "0" or rain.available != "0":
+        while True:
+            balances = (await ledger.get_balances("CRUX")).balances
+            if (balances["RAIN"].total, balances["USD"].total) == ("0", "903.96"):  # after the fee
+                break
             await asyncio.sleep(0.05)
     venue.output("ledger", "withdraw", "CRUX", "3.96", "USD")
 

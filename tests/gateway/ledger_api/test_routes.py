@@ -64,7 +64,9 @@ def test_amounts_have_a_strict_grammar() -> None:
 
 async def test_transfer_is_readable_when_it_returns(api: Api) -> None:
     assert await api.request("/v1/operations", transfer("10.5", "r")) == (200, {"transaction": 5, "status": "ok"})
-    balances = {"account": "bob", "balances": {"USD": {"total": "10.50", "held": "0.00", "net_deposits": "10.50"}}}
+    usd = dict.fromkeys(("total", "available", "net_deposits"), "10.50")
+    usd |= dict.fromkeys(("held", "reserved", "credit_line"), "0.00")
+    balances = {"account": "bob", "balances": {"USD": usd}}
     assert await api.request("/v1/accounts/bob/balances") == (200, balances)
     assert (await api.request("/v1/transactions/5"))[1] == transfer("10.50", "r") | {
         "id": 5,
@@ -192,7 +194,9 @@ async def test_holds_reversals_and_chains(api: Api) -> None:
     assert (await ledger.get_transaction(8)).effects == [{"type": "hold_closed", "name": "a", "outcome": "hold_posted"}]
     assert (await ledger.get_transaction(11)).operation["operations"][0]["amount"] == "1.00"
     await ledger.submit(op.Reversal(8))
-    assert (await ledger.get_balances("alice")).balances == {"USD": Balance("100.00", "12.30", "100.00")}
+    assert (await ledger.get_balances("alice")).balances == {
+        "USD": Balance("100.00", "12.30", "0.00", "87.70", "0.00", "100.00")
+    }
     first = await ledger.list_history("alice", limit=4)
     second = await ledger.list_history("alice", first.next)
     assert ([each.id for each in first.items + second.items], second.next) == ([12, 10, 8, 7, 6, 5, 4], None)
@@ -204,7 +208,9 @@ async def test_functions(api: Api) -> None:
     await ledger.submit(op.RegisterFunction("split", SPLIT))
     await ledger.submit(op.CallFunction("split", ("alice", "bob", "@fees"), ("USD",), ("10000", "250")))
     await ledger.submit(op.RemoveFunction("split"))
-    assert (await ledger.get_balances("@fees")).balances == {"USD": Balance("2.50", "0.00", "2.50")}
+    assert (await ledger.get_balances("@fees")).balances == {
+        "USD": Balance("2.50", "0.00", "0.00", "2.50", "0.00", "2.50")
+    }
     assert (await ledger.get_transaction(5)).operation["digest"] == digest
     assert (await ledger.get_transaction(6)).functions == [FunctionRun("split", 1, digest, 0)]
     assert await ledger.list_functions() == [Function("split", 2, None)]

@@ -27,6 +27,7 @@ SLOW_HASH = PASSWORD_HASH.replace(",t=1,", ",t=9999,")
 VIEWER = {"GET config", "GET instruments", "GET participants", "GET sessions", "GET orders", "GET commands"}
 MARKET_OPERATOR = {
     "PUT instruments/X", "POST instruments/X/halt", "POST instruments/X/resume", "POST instruments/X/delist",
+    "POST instruments/X/settle",
     "POST phase", "POST orders/X/cancel", "POST trades/X/bust", "POST trades/X/correct", "POST sessions/X/kill",
     "POST sessions/X/unkill", "POST sessions/X/disable", "POST sessions/X/enable", "POST sessions/X/reset",
     "POST participants/X/kill", "POST participants/X/unkill", "POST venue/kill", "POST venue/unkill",

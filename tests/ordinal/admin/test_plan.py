@@ -118,17 +118,47 @@ def test_delisted_instrument_returns_halted_with_the_same_assets(log: Log) -> No
     assert log.change(instruments=(log.instrument("ALFA"),)) == ["instrument[ALFA] listed again, halted"]
 
 
+def test_contract_is_its_own_asset_and_ends_with_one_price(log: Log) -> None:
+    rain = log.instrument("ALFA", symbol="RAIN", cash_settled=True)
+    assert log.change(instruments=(rain,)) == ["asset[RAIN] added", "instrument[RAIN] added"]
+    assert log.problems(instruments=(log.instrument("ALFA", symbol="SUN", base="RAIN"),)) == [
+        'instrument[SUN].base: "RAIN" is a cash-settled contract; allowed: any other asset'
+    ]
+    assert log.problems(instruments=(log.instrument("ALFA", symbol="USD", quote="EUR", cash_settled=True),)) == [
+        "instrument[USD].cash_settled: the asset USD exists already, and a contract needs its own; choose a new symbol"
+    ]
+    for wanted, message in (
+        (Wanted(delisted=("RAIN",)), "end it with `instrument settle`"),
+        (Wanted(settled={"ALFA": "1"}), "is not cash_settled"),
+    ):
+        with pytest.raises(InvalidKeysError, match=message):
+            log.apply(wanted)
+    assert [len(log.apply(Wanted(settled={"RAIN": price})).records) for price in ("1", "1.0")] == [1, 0]
+    assert log.problems(instruments=(rain,)) == ["instrument[RAIN]: was settled; add a contract with a new symbol"]
+
+
+def test_tables_of_a_participant_name_known_symbols_and_assets(log: Log) -> None:
+    tables = {"taker_fees": {"*": "1", "NONE": "0"}, "credit_lines": {"GBP": 1, "USD": "0.001", "ALFA": 5}}
+    assert [
+        line.partition("; ")[0] for line in log.problems(participants=(participant_set("X", **tables).participant,))
+    ] == [
+        'participant[X].taker_fees: "NONE" is not allowed',
+        'participant[X].credit_lines: "GBP" is not allowed',
+        'participant[X].credit_lines.USD: "0.001" is not allowed',
+    ]
+
+
 def test_every_unchangeable_key_and_bad_reference_is_reported(log: Log) -> None:
     log.change(accounts=(Account(name="A1", participant="ACME"),))
     problems = log.problems(
         assets=(Asset(name="USD", scale=7),),
-        participants=(participant_set("ACME", "user-2", credit_check=True).participant,),
+        participants=(participant_set("ACME", "user-2", opening_balances={"USD": 1}).participant,),
         accounts=(Account(name="A1", participant="BOLT"), Account(name="A2", participant="NOBODY")),
         sessions=(log.session("ACME-1", participant="BOLT"), session_set("ACME-9", home_partition="sym-9").session),
     )
     assert [line.partition(":")[0] for line in problems] == [
         "account[A2].participant", "session[ACME-9].home_partition", "asset[USD].scale",
-        "participant[ACME].user_partition", "participant[ACME].credit_check", "account[A1].participant",
+        "participant[ACME].user_partition", "participant[ACME].opening_balances", "account[A1].participant",
         "session[ACME-1].participant", "session[ACME-9].password",
     ]  # fmt: skip
 

@@ -90,7 +90,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
             "assets": "GBP        2\n",
             "holds a": "h3    a       b         7.00  GBP    2",
             "alerts": "none\n",
-            "budgets a": "no budgets; only a participant with credit_check has them\n",
+            "budgets a": "no budgets; a participant with credit_check gets them with its first orders\n",
             "function list": "split        2  -\n",
             "function state split --json": '{"items": [], "next": null}\n',
             "status": "overdraft=0",

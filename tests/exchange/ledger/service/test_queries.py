@@ -26,7 +26,7 @@ from ordinal.exchange.records.ledger.transactions import FunctionChanged
 from ordinal.exchange.streams.api import ReadGapError
 from ordinal.exchange.telemetry.log import logger
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
-from tests.kit.clearing_partition import TRADE, funded
+from tests.kit.clearing_partition import TRADE, funded, totals
 from tests.kit.local_streams import client
 from tests.kit.waiting import until
 
@@ -56,7 +56,7 @@ async def test_queries_combine_the_checkpoint_and_later_transactions(venue: Ledg
     await venue.submit(ReleaseHold("b"), Deposit("bob", "USD", str(2**100)), Deposit("nobody", "USD", 1))
     queries = await open_queries(venue, mode)
     assert (queries.last_id, queries.scales) == (12, {"USD": 2, "ALFA": 0})
-    assert [queries.balances(name) for name in ("alice", "bob", "ACME")] == [
+    assert [totals(queries, name) for name in ("alice", "bob", "ACME")] == [
         {"USD": (10_000, 20)}, {"USD": (2**100, 0)}, {"ALFA": (6, 0), "USD": (-6_300, 0)},
     ]  # fmt: skip
     assert queries.accounts(limit=4) == (["@external", "@fees", "@rounding", "ACME"], "ACME")
@@ -99,10 +99,10 @@ async def test_a_restarted_service_answers_only_once_it_has_caught_up(venue: Led
     assert (service.indexes.commit, service.indexes.snapshot, service.status().ready) == (5, 4, False)
     await until(lambda: service.indexes.snapshot == 5)
     with pytest.raises(UnavailableError, match="catching up: transaction 5 of 6"):
-        service.queries.balances("bob")
+        totals(service.queries, "bob")
     venue.resume_settling()
     await until(lambda: not service.not_ready_reason)
-    assert (service.queries.balances("bob"), service.status().transactions["ok"]) == ({"USD": (3, 0)}, 1)
+    assert (totals(service.queries, "bob"), service.status().transactions["ok"]) == ({"USD": (3, 0)}, 1)
 
 
 async def test_an_unreadable_checkpoint_is_skipped(venue: LedgerVenue, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,7 +114,7 @@ async def test_an_unreadable_checkpoint_is_skipped(venue: LedgerVenue, monkeypat
     await service.start()
     assert service.indexes.snapshot == 4
     await until(lambda: not service.not_ready_reason)
-    assert service.queries.balances("bob") == {"USD": (1, 0)}
+    assert totals(service.queries, "bob") == {"USD": (1, 0)}
 
 
 def test_the_view_skips_known_transactions_and_stops_at_a_gap() -> None:
@@ -149,7 +149,7 @@ async def test_archived_history_is_readable_and_removed_history_is_reported(tmp_
         with pytest.raises(HistoryUnavailableError, match=f"transaction {page.next} has been removed") as removed:
             await queries.history("bob", page.next)
         assert removed.value.code == "history_removed"
-        assert (await open_queries(venue, mode)).balances("bob") == {"USD": (55, 0)}
+        assert totals((await open_queries(venue, mode)), "bob") == {"USD": (55, 0)}
         if mode == "restarted":
             with pytest.raises(HistoryUnavailableError):
                 await venue.submit(Reversal(page.next))

@@ -48,7 +48,7 @@ def test_rounding_account_keeps_the_difference() -> None:
 def test_api_shows_the_remainders_exactly() -> None:
     partition = funded()
     trade = partition.trade(**DUST)
-    presenter = Presenter(partition.transactor.ledger.state.assets, Token(name="admin", role="administrator"))
+    presenter = Presenter(partition.transactor.ledger.state.assets, {}, Token(name="admin", role="administrator"))
     assert presenter.present_transaction(trade).effects[-2:] == [
         {"type": "remainder", "account": account, "asset": "USD", "amount": amount}
         for account, amount in (("ACME", "0.0055"), ("BOLT", "0.0045"))
