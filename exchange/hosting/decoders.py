@@ -6,11 +6,11 @@ Each factory imports its decoder, so that a process loads only the decoders that
 from collections.abc import Mapping
 
 from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
-from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.platform.projection import ProjectionEntry, kind_of_projection, projection_stream
 from ordinal.exchange.records.trading import clock, market_data, trade_tape
+from ordinal.exchange.records.trading.credit import CREDIT
 
 
 def _create_matcher(partition: str) -> Decoder:

@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode
-from ordinal.exchange.records.ledger.credit import CREDIT, BudgetInstruction
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, decode_transaction
 from ordinal.exchange.records.positions import Outputs
+from ordinal.exchange.records.trading.credit import CREDIT, BudgetInstruction
 from ordinal.times import UtcNs
 
 VERSION = 4

@@ -9,14 +9,7 @@ import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.records.ledger.amounts import Amount, pack_amount, to_exact
-from ordinal.exchange.records.ledger.credit import (
-    BudgetChanged,
-    BudgetsClosed,
-    GrantBudget,
-    ParticipantChanged,
-    RecallBudget,
-)
+from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
 from ordinal.exchange.records.ledger.trades import Contract, ConvertPositions, Remainder, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import (
@@ -36,6 +29,13 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.positions import skip_lost
+from ordinal.exchange.records.trading.credit import (
+    BudgetChanged,
+    BudgetsClosed,
+    GrantBudget,
+    ParticipantChanged,
+    RecallBudget,
+)
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.times import SECOND_NS, UtcNs
 

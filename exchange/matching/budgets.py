@@ -5,7 +5,7 @@ from collections import OrderedDict
 import msgspec
 
 from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.records.ledger.amounts import Amount, pack_amount, to_exact
+from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS
 from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, Side
 from ordinal.times import UtcNs

@@ -8,7 +8,7 @@ from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import STOP
-from ordinal.exchange.records.ledger.amounts import to_exact
+from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 

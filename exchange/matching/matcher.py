@@ -27,7 +27,6 @@ from ordinal.exchange.matching.shared_values import LARGE_ORDERS
 from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
 from ordinal.exchange.matching.tape_writer import Activity, TapeWriter
 from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.platform import epochs, projection, venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import (
@@ -39,6 +38,7 @@ from ordinal.exchange.records.trading import (
     scripts,
     trade_tape,
 )
+from ordinal.exchange.records.trading.credit import CREDIT
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, KillSwitchSet, decode_operator_command

@@ -23,8 +23,8 @@ from ordinal.exchange.matching.order_types import (
     STOP_TYPES,
     TIMES_IN_FORCE,
 )
+from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.ledger.amounts import to_exact
 from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,

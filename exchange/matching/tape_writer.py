@@ -15,9 +15,9 @@ from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
 from ordinal.exchange.matching.market import OrderSource
 from ordinal.exchange.matching.order_book import MakerFill, Order, OrderQueue
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.credit import BudgetReport
 from ordinal.exchange.records.positions import Destination
 from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.credit import BudgetReport
 from ordinal.exchange.records.trading.entities import Instrument, Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import (

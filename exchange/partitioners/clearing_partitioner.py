@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.records.amounts import pack_amount
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, encode_prefix, try_decode
-from ordinal.exchange.records.ledger.amounts import pack_amount
 from ordinal.exchange.records.ledger.names import trades_stream
 from ordinal.exchange.records.ledger.trades import (
     InstrumentListed,

@@ -15,9 +15,9 @@ import msgspec
 
 from ordinal.exchange.ledger.functions.host import InvalidFunctionError
 from ordinal.exchange.ledger.functions.registry import validate_function
+from ordinal.exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger import operations as records
-from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, Amount, pack_amount
 from ordinal.exchange.records.ledger.names import is_valid_name
 from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Token
 from ordinal.gateway.http.errors import ApiError

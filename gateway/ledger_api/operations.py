@@ -8,8 +8,8 @@ from typing import Annotated, Literal, get_args
 
 from msgspec import Meta, structs
 
+from ordinal.exchange.records.amounts import Scale
 from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.ledger.amounts import Scale
 from ordinal.exchange.records.ledger.names import ASSET_PATTERN, MAX_TEXT_LENGTH, NAME_PATTERN
 from ordinal.exchange.records.ledger.operations import (
     MAX_ARGUMENTS,

@@ -8,12 +8,12 @@ from enum import Enum
 import msgspec
 
 from ordinal.exchange.ledger.service.queries import Balance
+from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
 from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.amounts import EXACT_DECIMALS, Amount
-from ordinal.exchange.records.ledger.credit import CreditRecord, ParticipantChanged
 from ordinal.exchange.records.ledger.operations import CallFunction, Chain, RegisterFunction, Reversal
 from ordinal.exchange.records.ledger.trades import Contract, Remainder, SettleContract, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, TransactionReversed, ValueSet
+from ordinal.exchange.records.trading.credit import CreditRecord, ParticipantChanged
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.gateway.ledger_api import responses

@@ -13,8 +13,8 @@ from ordinal.exchange.ledger.service.errors import HistoryUnavailableError, NotF
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.record_text import escape_cell, time_text
+from ordinal.exchange.records.amounts import Amount
 from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.amounts import Amount
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction

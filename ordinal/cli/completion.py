@@ -10,10 +10,10 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading import clock, operator_commands, reference_data, trade_tape
+from ordinal.exchange.records.trading.credit import CREDIT
 from ordinal.exchange.records.trading.order_entry import order_stream
 from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.history.venue_log import find_entities

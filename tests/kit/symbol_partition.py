@@ -7,9 +7,9 @@ from typing import Any
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.credit import GrantBudget
 from ordinal.exchange.records.positions import Outputs, Record
 from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import (

@@ -4,8 +4,8 @@ import random
 
 from msgspec.structs import replace
 
+from ordinal.exchange.records.amounts import MAX_AMOUNT, pack_amount
 from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, pack_amount
 from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,

@@ -65,7 +65,7 @@ def test_programs_cover_every_tape_record_kind() -> None:
     assert all(kinds[kind] > 3 for kind in (*special, Kind.AUCTION_INDICATED))
     for case in CASES:
         inputs = [record for seed in range(3) for record in case.inputs(seed, 600)]
-        follows_trades = case.name in ("clearer", "marketdata") or case.inputs is amendment_program
+        follows_trades = case.name in ("clearer", "marketdata", "risk") or case.inputs is amendment_program
         expected = 100 if follows_trades else 1000  # few requests change a book
         if case.name == "projection.acme":  # the fills of one participant
             expected = 50
@@ -108,7 +108,8 @@ def test_snapshot_round_trips(case: Case) -> None:
             restored = case.make()
             restored.restore(decode_snapshot(snapshot))
             assert encode_snapshot(restored.snapshot()) == snapshot
-    assert encode_snapshot(decoder.snapshot()) != encode_snapshot(case.make().snapshot())
+    has_state = encode_snapshot(decoder.snapshot()) != encode_snapshot(case.make().snapshot())
+    assert has_state == (case.name != "risk")
 
 
 @each_decoder
@@ -264,7 +265,8 @@ def test_transactor_answers_every_record_and_quarantine_changes_no_table(hostile
         (reject,) = skipping.put(stream, payload, quarantined=True)
         assert reject.status
     applying.restart()
-    assert replace(skipping.transactor.ledger.state, last_id=before.last_id, alert_counts={}, last_alert=0) == before
+    after = replace(skipping.transactor.ledger.state, last_id=before.last_id, last_uses=before.last_uses)
+    assert replace(after, alert_counts={}, last_alert=0) == before
 
 
 credit_inputs = [record for name in ("sym-1", "clearing") for record in credit_program(name, 7, 60) if record.payload]

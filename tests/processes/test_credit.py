@@ -1,6 +1,7 @@
 """A credit-checked participant in a running venue, from its deposit to its withdrawal."""
 
 import asyncio
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from tests.kit.waiting import DEADLINE_S
 
 CHECK_CRUX = ('name = "CRUX"\n', 'name = "CRUX"\ncredit_check = true\n')
 INSUFFICIENT = "INSUFFICIENT_CREDIT: the order exceeds the participant's free funds"
+NUMBERS = count(1)
 SYM_3 = """
 [partition.sym-3]
 home = "sequencer"
@@ -32,7 +34,7 @@ largest_order = 1000
 
 async def order(member: FixClient, terms: str) -> str:
     """Send an order and return its first report."""
-    cl_ord_id = f"C{member.number}"
+    cl_ord_id = f"C{next(NUMBERS)}"
     await member.order(cl_ord_id, terms)
     return (await member.until(f"|11={cl_ord_id}|"))[-1]
 

@@ -14,9 +14,9 @@ from ordinal.exchange.ledger.service.errors import OutcomeUnknownError, Overload
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
 from ordinal.exchange.ledger.service.service import LedgerService, Receipt
 from ordinal.exchange.records.ledger import operations as op
-from ordinal.exchange.records.ledger.credit import SetAside
 from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
 from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.trading.credit import SetAside
 from tests.exchange.ledger.functions.modules import load_example
 from tests.simulation.hosting import CREDIT_CHECKED, QUOTE, resolve
 from tests.simulation.world import SimulatedProcess, start

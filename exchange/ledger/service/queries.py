@@ -18,7 +18,7 @@ from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
 from ordinal.exchange.ledger.state import Account, LedgerState, hash_reference
 from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.ledger.amounts import round_up, to_exact
+from ordinal.exchange.records.amounts import round_up, to_exact
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING

@@ -9,14 +9,14 @@ from collections.abc import Callable, Iterable
 from ordinal.exchange.ledger.transactor.budgets import choose_grant, find_budget, find_spare, grant_budget
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger
-from ordinal.exchange.records.ledger.credit import (
+from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
+from ordinal.exchange.records.trading.credit import (
     AdjustBudgets,
     BudgetReport,
     BudgetRequested,
     BudgetReturned,
     RecallBudget,
 )
-from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
 from ordinal.times import SECOND_NS, UtcNs
 
 MAX_RECALL_NS = 2 * SECOND_NS

@@ -6,8 +6,8 @@ A budget falls in the ledger only after it has fallen in the matcher, unless the
 from msgspec.structs import replace
 
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
-from ordinal.exchange.records.ledger.amounts import pack_amount, to_exact
-from ordinal.exchange.records.ledger.credit import BudgetChanged, BudgetRequested, BudgetReturned, GrantBudget
+from ordinal.exchange.records.amounts import pack_amount, to_exact
+from ordinal.exchange.records.trading.credit import BudgetChanged, BudgetRequested, BudgetReturned, GrantBudget
 
 
 def book_request(builder: TransactionBuilder, partition: str, request: BudgetRequested) -> None:

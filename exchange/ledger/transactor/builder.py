@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from ordinal.exchange.ledger.state import Account
 from ordinal.exchange.ledger.transactor.ledger import Ledger
+from ordinal.exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount, round_up, to_exact
 from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, Amount, pack_amount, round_up, to_exact
 from ordinal.exchange.records.ledger.names import EXTERNAL, NAME_PATTERN, RESERVED_ACCOUNTS, is_valid_name
 from ordinal.exchange.records.ledger.transactions import (
     MAX_ENTRIES,

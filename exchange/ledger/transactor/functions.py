@@ -19,7 +19,7 @@ from ordinal.exchange.ledger.transactor.builder import (
     check_name,
     check_not_reserved,
 )
-from ordinal.exchange.records.ledger.amounts import pack_amount, round_up, to_exact
+from ordinal.exchange.records.amounts import pack_amount, round_up, to_exact
 from ordinal.exchange.records.ledger.names import FEES
 from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction
 from ordinal.exchange.records.ledger.trades import TradeExecuted

@@ -13,8 +13,8 @@ from ordinal.exchange.ledger.functions.registry import FunctionRegistry
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.ledger.state import LedgerState, restore_state
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
+from ordinal.exchange.records.amounts import Amount, pack_amount
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
 from ordinal.exchange.records.ledger.operations import RegisterFunction
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import (

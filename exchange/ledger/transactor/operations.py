@@ -18,8 +18,7 @@ from ordinal.exchange.ledger.transactor.builder import (
 )
 from ordinal.exchange.ledger.transactor.functions import call_function, register_function, remove_function
 from ordinal.exchange.ledger.transactor.trades import report_overdraft
-from ordinal.exchange.records.ledger.amounts import pack_amount, to_exact
-from ordinal.exchange.records.ledger.credit import ParticipantChanged
+from ordinal.exchange.records.amounts import pack_amount, to_exact
 from ordinal.exchange.records.ledger.names import ASSET_PATTERN, EXTERNAL, SYSTEM_ACCOUNTS
 from ordinal.exchange.records.ledger.operations import (
     CallFunction,
@@ -51,6 +50,7 @@ from ordinal.exchange.records.ledger.transactions import (
     TransactionReversed,
 )
 from ordinal.exchange.records.positions import skip_lost
+from ordinal.exchange.records.trading.credit import ParticipantChanged
 from ordinal.exchange.records.trading.entities import Instrument, Participant, parse_decimal
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES, InstrumentSet, ParticipantSet
 from ordinal.times import SECOND_NS

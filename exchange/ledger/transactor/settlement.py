@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.trades import add_balance_alerts, add_exact_entry, add_rounding_entries
-from ordinal.exchange.records.ledger.amounts import to_exact
+from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.ledger.names import SETTLEMENT
 from ordinal.exchange.records.ledger.trades import Contract
 

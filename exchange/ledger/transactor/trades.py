@@ -16,9 +16,8 @@ from msgspec.structs import replace
 from ordinal.exchange.ledger.transactor.budgets import book_request, book_return, spend_budget
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.functions import charge_fees
+from ordinal.exchange.records.amounts import pack_amount, to_exact
 from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.amounts import pack_amount, to_exact
-from ordinal.exchange.records.ledger.credit import BudgetRequested, BudgetReturned, BudgetsClosed
 from ordinal.exchange.records.ledger.names import FEES, ROUNDING, trades_stream
 from ordinal.exchange.records.ledger.trades import (
     InstrumentListed,
@@ -31,6 +30,7 @@ from ordinal.exchange.records.ledger.trades import (
     TradeNotCleared,
 )
 from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, AssetDefined, Status
+from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed
 from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_SCALE
 from ordinal.exchange.records.trading.ids import format_trade_id
 

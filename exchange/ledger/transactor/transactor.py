@@ -27,7 +27,6 @@ from ordinal.exchange.ledger.transactor.settlement import (
 )
 from ordinal.exchange.ledger.transactor.trades import book_market_record
 from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.ledger.credit import BudgetReport
 from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
 from ordinal.exchange.records.ledger.operations import (
     FreezeAccount,
@@ -54,6 +53,7 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.platform import epochs, venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data
+from ordinal.exchange.records.trading.credit import BudgetReport
 from ordinal.exchange.records.trading.reference_data import ParticipantSet
 from ordinal.times import UtcNs
 

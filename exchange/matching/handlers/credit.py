@@ -12,9 +12,9 @@ from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET
 from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.records.amounts import pack_amount, round_up, to_exact
 from ordinal.exchange.records.codec import decimal_text, try_decode
-from ordinal.exchange.records.ledger.amounts import pack_amount, round_up, to_exact
-from ordinal.exchange.records.ledger.credit import (
+from ordinal.exchange.records.trading.credit import (
     CREDIT,
     BudgetRequested,
     BudgetReturned,

@@ -8,9 +8,9 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
+from ordinal.exchange.records.amounts import InputAmount, Scale
 from ordinal.exchange.records.codec import MAX_INT, Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.amounts import InputAmount, Scale
 from ordinal.exchange.records.ledger.names import Text
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, LimitSet, ParticipantSet
 from ordinal.times import DAY_S

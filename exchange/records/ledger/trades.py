@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 import msgspec
 
+from ordinal.exchange.records.amounts import Amount, InputAmount, Scale, WideAmount, to_exact
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.amounts import Amount, InputAmount, Scale, WideAmount, to_exact
-from ordinal.exchange.records.ledger.credit import BudgetReport
 from ordinal.exchange.records.ledger.names import Text
+from ordinal.exchange.records.trading.credit import BudgetReport
 from ordinal.times import UtcNs
 
 

@@ -10,10 +10,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from ordinal.exchange.records.amounts import Amount
 from ordinal.exchange.records.codec import Options, Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.amounts import Amount
-from ordinal.exchange.records.ledger.credit import AdjustBudgets, BudgetChanged, BudgetInstruction, ParticipantChanged
 from ordinal.exchange.records.ledger.names import ROUNDING, TRADES_PREFIX
 from ordinal.exchange.records.ledger.operations import LedgerRefdata, Leg, Operation, Reversal
 from ordinal.exchange.records.ledger.trades import (
@@ -26,6 +25,7 @@ from ordinal.exchange.records.ledger.trades import (
 )
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
+from ordinal.exchange.records.trading.credit import AdjustBudgets, BudgetChanged, BudgetInstruction, ParticipantChanged
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.times import UtcNs
 

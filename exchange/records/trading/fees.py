@@ -2,7 +2,7 @@
 
 import msgspec
 
-from ordinal.exchange.records.ledger.amounts import Scale, WideAmount, pack_amount
+from ordinal.exchange.records.amounts import Scale, WideAmount, pack_amount
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS, Units
 
 

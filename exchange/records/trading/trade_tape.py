@@ -14,7 +14,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.credit import BudgetReport
+from ordinal.exchange.records.trading.credit import BudgetReport
 from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
 from ordinal.exchange.records.trading.fees import Fee as Fee
 from ordinal.exchange.records.trading.operator_commands import KillScope

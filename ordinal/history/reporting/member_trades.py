@@ -15,8 +15,8 @@ from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_vi
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.functions import TRADE_FEE
 from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
+from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.amounts import to_exact
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction

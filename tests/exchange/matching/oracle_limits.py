@@ -5,7 +5,7 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Any
 
-from ordinal.exchange.records.ledger.credit import BudgetInstruction, GrantBudget
+from ordinal.exchange.records.trading.credit import BudgetInstruction, GrantBudget
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason

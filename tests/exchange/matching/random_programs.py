@@ -11,8 +11,8 @@ from typing import Any
 from msgspec import structs
 
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.credit import GrantBudget, RecallBudget
 from ordinal.exchange.records.platform.epochs import EpochBegan
+from ordinal.exchange.records.trading.credit import GrantBudget, RecallBudget
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.ledger.credit import (
+from ordinal.exchange.records.trading.credit import (
     BudgetExceeded,
     BudgetOpened,
     BudgetReturned,

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.ledger.credit import GrantBudget
+from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.exchange.records.trading.order_entry import (
     NewOrder,

@@ -119,12 +119,12 @@ def test_delisted_instrument_returns_halted_with_the_same_assets(log: Log) -> No
 
 
 def test_contract_is_its_own_asset_and_ends_with_one_price(log: Log) -> None:
-    rain = log.instrument("ALFA", symbol="RAIN", cash_settled=True)
+    rain = instrument("RAIN", cash_settled=True)
     assert log.change(instruments=(rain,)) == ["asset[RAIN] added", "instrument[RAIN] added"]
-    assert log.problems(instruments=(log.instrument("ALFA", symbol="SUN", base="RAIN"),)) == [
+    assert log.problems(instruments=(instrument("SUN", base="RAIN"),)) == [
         'instrument[SUN].base: "RAIN" is a cash-settled contract; allowed: any other asset'
     ]
-    assert log.problems(instruments=(log.instrument("ALFA", symbol="USD", quote="EUR", cash_settled=True),)) == [
+    assert log.problems(instruments=(instrument("USD", quote="EUR", cash_settled=True),)) == [
         "instrument[USD].cash_settled: the asset USD exists already, and a contract needs its own; choose a new symbol"
     ]
     for wanted, message in (

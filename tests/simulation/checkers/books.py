@@ -7,9 +7,9 @@ Malformed input is not covered: the load has none.
 """
 
 from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.platform.epochs import STREAM as EPOCHS
 from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.credit import CREDIT
 from ordinal.exchange.records.trading.operator_commands import is_command_stream
 from ordinal.exchange.records.trading.order_entry import GATEWAY_STREAMS
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA

@@ -9,11 +9,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, BudgetChanged, BudgetReturned, GrantBudget
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.credit import BUDGETS, CREDIT, BudgetChanged, BudgetReturned, GrantBudget
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence

@@ -7,9 +7,9 @@ from itertools import product
 import pytest
 
 from ordinal.exchange.decoding.decoder import ReadLevel
-from ordinal.exchange.records.ledger.credit import BudgetReturned, GrantBudget
 from ordinal.exchange.records.ledger.operations import Deposit, Withdrawal
 from ordinal.exchange.records.ledger.transactions import Status, decode_transaction
+from ordinal.exchange.records.trading.credit import BudgetReturned, GrantBudget
 from tests.exchange.ledger.risk.credit_venue import (
     ASSETS,
     CHECKED,

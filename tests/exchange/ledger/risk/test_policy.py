@@ -5,8 +5,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.ledger.amounts import to_exact
-from ordinal.exchange.records.ledger.credit import BudgetReturned, GrantBudget
+from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
@@ -20,6 +19,7 @@ from ordinal.exchange.records.ledger.operations import (
     Withdrawal,
 )
 from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
+from ordinal.exchange.records.trading.credit import BudgetReturned, GrantBudget
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderRejected, Report, Trade, decode_tape

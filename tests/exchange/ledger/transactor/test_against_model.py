@@ -4,7 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ordinal.exchange.ledger.state import LedgerState, restore_state
-from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, pack_amount
+from ordinal.exchange.records.amounts import MAX_AMOUNT, pack_amount
 from ordinal.exchange.records.ledger.operations import (
     Chain,
     Deposit,

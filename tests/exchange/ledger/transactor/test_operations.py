@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
+from ordinal.exchange.records.amounts import pack_amount
 from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.amounts import pack_amount
 from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,

@@ -5,9 +5,9 @@ from pathlib import Path
 
 from ordinal.admin.operator_peer import Confirmation
 from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.ledger.amounts import pack_amount, to_exact
-from ordinal.exchange.records.ledger.credit import CREDIT, GrantBudget
+from ordinal.exchange.records.amounts import pack_amount, to_exact
 from ordinal.exchange.records.trading import operator_commands
+from ordinal.exchange.records.trading.credit import CREDIT, GrantBudget
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import CancelOrder, Side, TimeInForce
 from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged

@@ -1,17 +1,20 @@
 """Records of pre-trade credit (docs/internals/credit.md).
 
 A budget is the amount of one asset that a participant may spend in one symbol partition. Its amounts are exact
-(ordinal.exchange.records.ledger.amounts), so the matcher never rounds.
+(ordinal.exchange.records.amounts), so the matcher never rounds.
 """
 
 from collections.abc import Callable
+from typing import Annotated
 
 import msgspec
 
+from ordinal.exchange.records.amounts import Amount, Scale, WideAmount
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.amounts import Amount, Scale, WideAmount
-from ordinal.exchange.records.ledger.names import Text
+
+_Name = Annotated[str, msgspec.Meta(max_length=32)]
+"""A participant, an asset of an instrument, or a symbol partition."""
 
 CREDIT = "credit"
 """The stream of a symbol partition in which the risk decoder relays the ledger's instructions to the matcher."""
@@ -20,8 +23,8 @@ CREDIT = "credit"
 class CreditRecord(Payload, frozen=True):
     """The base of records about one asset of a credit-checked participant, whose name is also its `account`."""
 
-    account: Text
-    asset: Text
+    account: _Name
+    asset: _Name
 
 
 class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value):
@@ -45,7 +48,7 @@ class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
 class BudgetsClosed(Payload, frozen=True, tag=Kind.BUDGETS_CLOSED.value):
     """The matcher no longer checks a participant, and has dropped its budgets."""
 
-    account: Text
+    account: _Name
 
 
 class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
@@ -55,7 +58,7 @@ class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
     back funds that the account no longer has. `scale` is that of the asset, for the text of a reject.
     """
 
-    partition: Text
+    partition: _Name
     request: int
     amount: WideAmount
     scale: Scale
@@ -66,7 +69,7 @@ class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
 class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
     """An effect: asks the matcher of `partition` for its unused budget. `recall` is the id of this transaction."""
 
-    partition: Text
+    partition: _Name
     recall: int
 
 

@@ -1,4 +1,4 @@
-"""Ledger amounts: integers in the minor units of an asset. With a scale of 2, 1050 is 10.50."""
+"""Amounts of money: integers in the minor units of an asset. With a scale of 2, 1050 is 10.50."""
 
 from typing import Annotated
 
