@@ -32,20 +32,20 @@ def main() -> int:
     arguments = parser.parse_args()
     hits: Hits = Counter()
     accepted: Counter[str] = Counter()
-    market_events: Counter[str] = Counter()
+    events: Counter[str] = Counter()
     failed, steps, requests = 0, 0, 0
     run = partial(simulate, mutation=arguments.mutation, faults=arguments.fault, layout=arguments.layout)
     for outcome in _outcomes(run, range(arguments.start, arguments.start + arguments.seeds)):
         hits.update(outcome.hits)
         accepted.update(outcome.accepted)
-        market_events.update(outcome.market_events)
+        events.update(outcome.events)
         steps += outcome.steps
         requests += outcome.requests
         if outcome.failure is not None:
             failed += 1
             _print_failure(outcome, arguments.mutation, with_log=arguments.seeds == 1)
     _print_hits(hits)
-    for title, counts in (("accepted by the ledger:", accepted), ("on the tapes:", market_events)):
+    for title, counts in (("accepted by the ledger:", accepted), ("events:", events)):
         print(title, ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
     print(f"{arguments.seeds} seeds from {arguments.start}: {failed} failed, {requests} requests, {steps} steps")
     return 1 if failed else 0

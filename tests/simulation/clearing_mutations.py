@@ -8,8 +8,11 @@ from msgspec.structs import replace
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.ledger.service import view
 from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
-from ordinal.exchange.ledger.transactor import transactor
+from ordinal.exchange.ledger.transactor import budgets, trades, transactor
+from ordinal.exchange.ledger.transactor.allocator import Allocator
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
+from ordinal.exchange.matching import funds
+from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.partitioners import clearing_partitioner
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
@@ -63,7 +66,7 @@ def view_without_function_state(_: World) -> Iterator[Replacement]:
 
 
 def live_risk_decoder(_: World) -> Iterator[Replacement]:
-    """Grant budgets whose holds can still be lost."""
+    """Grant budgets whose funds can still be lost."""
     yield from read_live_edge("risk")
 
 
@@ -75,6 +78,57 @@ def live_clearer(_: World) -> Iterator[Replacement]:
 def no_credit_check(_: World) -> Iterator[Replacement]:
     """Accept orders beyond the budget."""
     yield CreditHandler, "check", lambda *_: None
+
+
+def fee_not_reserved(_: World) -> Iterator[Replacement]:
+    """Reserve only the value of a buy order."""
+    original = funds.find_lot_cost
+    yield funds, "find_lot_cost", lambda instrument, side, price, rate=0: original(instrument, side, price)
+
+
+def uncovered_orders_stay(_: World) -> Iterator[Replacement]:
+    """Keep the open orders for which the ledger has refused funds."""
+    yield CreditHandler, "_cancel_uncovered", lambda *_: None
+
+
+def funds_granted_twice(_: World) -> Iterator[Replacement]:
+    """Grant a partition the funds that are in the budget of another."""
+
+    def find_spare(builder: Any, account: str, asset: str) -> int:
+        budgeted = sum(int(budget.amount) for budget in builder.state.list_budgets(account, asset))
+        return original(builder, account, asset) + budgeted
+
+    original = budgets.find_spare
+    yield budgets, "find_spare", find_spare
+
+
+def no_recall(_: World) -> Iterator[Replacement]:
+    """Refuse an order or a withdrawal whose funds are unused in a budget."""
+    yield Allocator, "_is_ready", lambda *_: True
+
+
+def no_revocation(_: World) -> Iterator[Replacement]:
+    """Leave the budgets as they are after a bust, a fee, a lower line or a freeze."""
+    yield Allocator, "revoke_uncovered", lambda *_: None
+
+
+def own_rates_ignored(_: World) -> Iterator[Replacement]:
+    """Charge every participant the instrument's rates."""
+    yield FeeRates, "set_participant", lambda *_: None
+
+
+def rebate_not_booked(_: World) -> Iterator[Replacement]:
+    """Report a seller's rebate, but do not pay it."""
+
+    def build(**fields: Any) -> TradeExecuted:
+        return TradeExecuted(**fields | {"seller_fee": max(0, fields["seller_fee"])})
+
+    yield clearing_partitioner, "TradeExecuted", build
+
+
+def late_bust_not_converted(_: World) -> Iterator[Replacement]:
+    """Leave the positions that a bust creates in a settled contract."""
+    yield trades, "_note_late_positions", lambda *_: None
 
 
 def read_live_edge(kind: str) -> Iterator[Replacement]:
@@ -96,7 +150,15 @@ _FAILURES = {
     view_without_function_state: "the view has",
     live_risk_decoder: "before its cause was settled",
     live_clearer: "before its cause was settled",
-    no_credit_check: "than is held",
+    no_credit_check: "beyond its budget",
+    fee_not_reserved: "beyond its budget",
+    uncovered_orders_stay: "beyond its budget",
+    funds_granted_twice: "the spare funds are",
+    no_recall: "refused without a recall",
+    no_revocation: "exceed its funds",
+    own_rates_ignored: "the fee of",
+    rebate_not_booked: "balance of",
+    late_bust_not_converted: "were not converted",
 }
 CLEARING_MUTATIONS = {mutation.__name__: mutation for mutation in _FAILURES}
 EXPECTED_FAILURES = {mutation.__name__: text for mutation, text in _FAILURES.items()}

@@ -29,6 +29,7 @@ class Faults:
         self._world = venue.world
         self._rng = venue.world.rng
         self._kinds = kinds or self._rng.sample([*KINDS], self._rng.randrange(2, 9))
+        self._is_random = not kinds
         self._components = list(dict.fromkeys(map(component, venue.names)))
         self._sequencer = venue.sequencer
         self._gateways = venue.find("gateway")
@@ -39,6 +40,11 @@ class Faults:
         """Schedule faults between the simulated times `first` and `last`."""
         for _ in range(self._rng.randrange(3, 14)):
             self._world.later(self._rng.randrange(first, last) - self._world.now, self._inject)
+
+    def crash_soon(self) -> None:
+        """Add a crash of the sequencer and of some clearing processes, unless the run has only certain faults."""
+        if self._is_random and not self.healed:
+            self.lose_transactions()
 
     def _inject(self) -> None:
         if not self.healed:

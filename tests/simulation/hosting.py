@@ -36,7 +36,7 @@ from ordinal.exchange.hosting.process_config import AUDITOR, DECODER_SERVICE, Li
 from ordinal.exchange.hosting.service import Body, Service
 from ordinal.exchange.ledger.functions import sandbox
 from ordinal.exchange.ledger.service.service import LedgerService
-from ordinal.exchange.ledger.transactor import deduplication
+from ordinal.exchange.ledger.transactor import deduplication, transactor
 from ordinal.exchange.market_data import feed
 from ordinal.exchange.matching import connection_tracker
 from ordinal.exchange.records.trading.entities import Account
@@ -57,11 +57,17 @@ PASSWORD = b"demo"
 ACCOUNT = "A1"
 """An account of ACME's."""
 CREDIT_CHECKED = "CRUX"
+"""The participant that is checked from the start."""
+TRADERS = ("ACME", "BOLT", CREDIT_CHECKED)
+CONTRACT = "DLTA"
+FRACTIONAL = "GAMA"
+"""Its lot is 0.1, so that the value of a trade has fractions of a cent."""
 QUOTE = "USD"
 """The quote asset of every instrument."""
 INSTRUMENTS: Mapping[str, Mapping[str, Any]] = {
     "BETA": {"price_band": "0.3", "volatility_auction_s": 1, "price_protection": "0.05"},
-    "GAMA": {"price_protection": "0.03", "reference_price": "10.00"},
+    FRACTIONAL: {"price_protection": "0.03", "reference_price": "10.00", "lot": "0.1"},
+    CONTRACT: {"cash_settled": True},
 }
 """Overrides of the demo config. BETA's band of three ticks is narrower than the range of the members' prices."""
 SESSIONS: Mapping[str, Mapping[str, Any]] = {
@@ -81,6 +87,8 @@ GATEWAY_TIMEOUT_TICKS = 5
 """Clock ticks after which a silent gateway counts as dead. Low enough to occur in a short run."""
 PAGE_TRANSACTIONS = 64
 """The page size of the deduplication window. Low enough for a short run to close pages."""
+CONVERSIONS_PER_STEP = 1
+"""The positions of a settled contract that a clock tick converts. Low enough for a crash to come half way."""
 CHILD_KILL_PROBABILITY = 0.05
 """Probability that a snapshot-encoding child process is killed."""
 
@@ -224,8 +232,8 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
 
     class StoppableClock(clock_driver.ClockDriver):
         async def _tick(self) -> None:
-            if world.are_clocks_stopped:
-                await asyncio.Future()
+            while world.are_clocks_stopped:  # noqa: ASYNC110 (an event cannot span the loops of several processes)
+                await asyncio.sleep(0.1)
             await super()._tick()
 
     class SimulatedGateway(ordinal.gateway.run_gateway.Gateway):
@@ -249,6 +257,8 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         (ordinal.gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
         (ordinal.gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
         (deduplication, "PAGE_TRANSACTIONS", PAGE_TRANSACTIONS),
+        (transactor, "POSITIONS_PER_TRANSACTION", CONVERSIONS_PER_STEP),
+        (transactor, "TRANSACTIONS_PER_STEP", 1),
         (sandbox, "Sandbox", _compile_once),
         (run_ledger, "ApiServer", _LedgerPort),
         (run_committer, "Path", _SocketPath),
@@ -321,7 +331,8 @@ def simulated_venue(layout: str = SEPARATE, committers: int = 0, gateways: int =
         processes=processes,
         instruments=tuple(structs.replace(each, **INSTRUMENTS.get(each.symbol, {})) for each in venue.instruments),
         participants=tuple(
-            structs.replace(each, credit_check=each.name == CREDIT_CHECKED) for each in venue.participants
+            structs.replace(each, credit_check=each.name == CREDIT_CHECKED, opening_balances={}, credit_lines={})
+            for each in venue.participants
         ),
         accounts=(Account(name=ACCOUNT, participant="ACME"),),
         sessions=tuple(structs.replace(each, **SESSIONS.get(each.comp_id, {})) for each in sessions),

@@ -16,12 +16,11 @@ from ordinal.exchange.ledger.service.service import LedgerService, Receipt
 from ordinal.exchange.records.ledger import operations as op
 from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
 from ordinal.exchange.records.ledger.transactions import Transaction
-from ordinal.exchange.records.trading.credit import SetAside
 from tests.exchange.ledger.functions.modules import load_example
-from tests.simulation.hosting import CREDIT_CHECKED, QUOTE, resolve
+from tests.simulation.hosting import CONTRACT, CREDIT_CHECKED, FRACTIONAL, QUOTE, TRADERS, resolve
 from tests.simulation.world import SimulatedProcess, start
 
-ACCOUNTS = ("ACME", "BOLT", CREDIT_CHECKED, "treasury")
+ACCOUNTS = (*TRADERS, "treasury")
 EXAMPLES = {"trade_fee": "tiered_fee", "split": "split_payment"}
 """The example module that is registered under each name."""
 HISTORY_LIMIT = 3
@@ -64,6 +63,7 @@ class LedgerUser:
         self._symbols = symbols
         self._committed_id = 0
         self._holds = 0
+        self._frozen: str | None = None
         self._sent: list[op.Submission] = []
         self._ids: list[int] = []
         """The ids of all answers. After a crash, a provisional one may belong to another transaction or to none."""
@@ -111,7 +111,7 @@ class LedgerUser:
         async def read(service: LedgerService) -> Reading:
             queries = service.queries
             index = queries.last_id
-            balances = queries.balances(account)
+            balances = {asset: (each.total, each.held) for asset, each in queries.balances(account).items()}
             return Reading(known, index, account, balances, (await queries.history(account, limit=HISTORY_LIMIT)).items)
 
         self.readings.append(await self._request(read))
@@ -150,10 +150,11 @@ class LedgerUser:
         """Draw the first operations, which race with the reference data and with the other submitter's."""
         lots = self._rng.choice((10, 30, 200))
         deposits = [op.Deposit(account, QUOTE, lots * 2_000) for account in ACCOUNTS]
-        deposits += [op.Deposit(CREDIT_CHECKED, symbol, lots) for symbol in self._symbols]
+        scales = {symbol: int(symbol == FRACTIONAL) for symbol in self._symbols if symbol != CONTRACT}
+        deposits += [op.Deposit(CREDIT_CHECKED, symbol, lots * 10**scale) for symbol, scale in scales.items()]
         return [
             op.DefineAsset(QUOTE, 2),
-            *(op.DefineAsset(symbol, 0) for symbol in self._symbols),
+            *(op.DefineAsset(symbol, scale) for symbol, scale in scales.items()),
             *map(op.OpenAccount, ACCOUNTS),
             op.Chain(tuple(deposits)),
             *map(_register, EXAMPLES),
@@ -168,11 +169,17 @@ class LedgerUser:
             return op.Submission(self._draw_operation(), rng.choice(self._sent).reference, self.name)
         if draw < 7:
             return self._add_reference(rng.choice((_register, _register, RemoveFunction))(rng.choice([*EXAMPLES])))
-        if draw < 10:
-            return self._add_reference(SetAside(CREDIT_CHECKED, QUOTE, rng.choice((0, 10_000, 50_000))))
-        if draw < 16:
+        if draw < (15 if self._frozen else 8):
+            return self._add_reference(self._draw_freeze())
+        if draw < 11:
+            return self._add_reference(op.Withdrawal(CREDIT_CHECKED, QUOTE, rng.choice((5_000, 20_000, 50_000))))
+        if draw < 17:
             return self._add_reference(op.Chain(tuple(self._draw_operation() for _ in range(rng.choice((2, 3))))))
         return self._add_reference(self._draw_operation())
+
+    def _draw_freeze(self) -> op.FreezeAccount | op.UnfreezeAccount:
+        account, self._frozen = self._frozen, None if self._frozen else self._rng.choice(ACCOUNTS)
+        return op.UnfreezeAccount(account) if account else op.FreezeAccount(self._frozen)
 
     def _draw_operation(self) -> op.ChainableOperation:
         rng = self._rng

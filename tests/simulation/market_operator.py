@@ -1,8 +1,15 @@
-"""The operator's part of the load: a schedule, phases, halts, busts and corrections."""
+"""The operator's part of the load: a schedule, phases, halts, busts, corrections, fees and credit."""
 
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any
 
+from msgspec import structs
+
+from ordinal.admin.plan import Wanted
+from ordinal.config.entity_checks import Entities
+from ordinal.config.venue import Venue
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.entities import WEEKDAYS, TradingHours
@@ -14,7 +21,9 @@ from ordinal.exchange.records.trading.operator_commands import (
     PhaseSet,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.reference.venue_state import VenueState
 from tests.simulation.checkers.evidence import ObservedRecord
+from tests.simulation.hosting import CONTRACT, QUOTE, TRADERS
 
 _SCHEDULES = (
     {"opening_auction": "23:58", "continuous": "23:59:01", "closing_auction": "23:59:02", "close": "23:59:03"},
@@ -23,6 +32,13 @@ _SCHEDULES = (
 )
 """A run starts at 23:59:00 and takes a little over two seconds, unless a clock jumps."""
 _WHO, _WHY = "operator", "simulated"
+_MAKER_FEES = ("-0.02", "-0.5", "0", "0.033", "4")
+_TAKER_FEES = ("0", "0.1", "0.777", "30")
+"""A rate that is as large as the last makes it likely that an order's funds cover all but its fee."""
+_SETTLEMENT_PRICES = ("0", "9.99375", "10.5", "60")
+
+Change = Callable[[VenueState], Wanted]
+"""A change of the venue's entities. Repeating it changes nothing."""
 
 
 def draw_schedule(rng: random.Random) -> TradingHours | None:
@@ -30,12 +46,73 @@ def draw_schedule(rng: random.Random) -> TradingHours | None:
     return TradingHours(**rng.choice(_SCHEDULES), weekdays=WEEKDAYS) if rng.random() < 1 / 3 else None
 
 
+def draw_terms(rng: random.Random, venue: Venue) -> Venue:
+    """Return the venue with fees, credit lines and opening balances. One run in five starts without."""
+    if rng.random() < 0.2:
+        return venue
+    symbols = [each.symbol for each in venue.instruments]
+    participants = (
+        structs.replace(
+            each,
+            credit_check=each.credit_check or rng.random() < 0.3,
+            opening_balances={QUOTE: rng.choice(("0.01", "300"))},
+            **_draw_lines(rng, symbols) | _draw_overrides(rng, symbols),
+        )
+        if each.name in TRADERS
+        else each
+        for each in venue.participants
+    )
+    instruments = (structs.replace(each, **_draw_rates(rng)) for each in venue.instruments)
+    return replace(venue, instruments=tuple(instruments), participants=tuple(participants))
+
+
+def draw_change(rng: random.Random, symbols: Sequence[str]) -> Change:
+    """Draw new rates for one of `symbols`, or new rates, credit lines or a switch of the check for a participant."""
+    symbol, name = rng.choice(symbols), rng.choice(TRADERS)
+    rates, switch = _draw_rates(rng), {"credit_check": rng.random() < 0.6}
+    settings = rng.choice((None, switch, switch, _draw_lines(rng, symbols), _draw_overrides(rng, symbols)))
+
+    def change(state: VenueState) -> Wanted:
+        if settings is not None:
+            return Wanted(Entities(participants=(structs.replace(state.participants[name].participant, **settings),)))
+        if symbol not in state.instruments:
+            return Wanted()
+        return Wanted(Entities(instruments=(structs.replace(state.instruments[symbol].instrument, **rates),)))
+
+    return change
+
+
+def draw_settlement(rng: random.Random) -> Change:
+    """Draw the settlement of the contract."""
+    wanted = Wanted(settled={CONTRACT: rng.choice(_SETTLEMENT_PRICES)})
+    return lambda _: wanted
+
+
+def _draw_rates(rng: random.Random) -> dict[str, Any]:
+    return {"maker_fee": rng.choice(_MAKER_FEES), "taker_fee": rng.choice(_TAKER_FEES)}
+
+
+def _draw_overrides(rng: random.Random, symbols: Sequence[str]) -> dict[str, Any]:
+    def draw(rates: Sequence[str]) -> dict[str, str]:
+        return {key: rng.choice(rates) for key in ("*", rng.choice(symbols)) if rng.random() < 0.3}
+
+    return {"maker_fees": draw(_MAKER_FEES), "taker_fees": draw(_TAKER_FEES)}
+
+
+def _draw_lines(rng: random.Random, symbols: Sequence[str]) -> dict[str, Any]:
+    lines = {symbol: rng.choice(("0", "15", "40", "200")) for symbol in symbols}
+    return {"credit_lines": lines | {QUOTE: rng.choice(("0", "150.55", "1000"))}}
+
+
 def draw_commands(rng: random.Random, symbol: str, settled: Sequence[ObservedRecord]) -> list[Payload]:
     """Draw commands for an instrument's partition, given its settled records. The matcher rejects some of them."""
     tape = [trade_tape.decode_tape(payload) for stream, _, _, payload in settled if stream == trade_tape.STREAM]
     trades = [each for each in tape if isinstance(each, trade_tape.Trade)]
+    trades = [each for each in trades if each.symbol == symbol] or trades
     phases = {each.symbol: each.phase for each in tape if isinstance(each, trade_tape.InstrumentStateChanged)}
     commands = [_draw_amendment(rng, rng.choice(trades[-4:])) for _ in range(rng.randrange(4) if trades else 0)]
+    if phases.get(symbol) is TradingPhase.DELISTED:
+        return commands
     if symbol in phases and phases[symbol] is not TradingPhase.CONTINUOUS:
         commands.append(_draw_reopening(rng, symbol, phases[symbol]))
     elif rng.random() < 0.4:

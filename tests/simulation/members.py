@@ -6,7 +6,7 @@ from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.fix.session.events import Event, RejectReceived
 from tests.simulation.fix_client import FixClient, ReportBody, body_of
-from tests.simulation.hosting import ACCOUNT
+from tests.simulation.hosting import ACCOUNT, FRACTIONAL
 from tests.simulation.world import MILLISECOND, SimulatedProcess
 
 
@@ -158,7 +158,7 @@ class Member(FixClient):
         self._live.append((cl_ord_id, symbol, side))
         account = b"1=%b\x01" % ACCOUNT.encode() if rng.random() < self._account_rate else b""
         poss_resend = rng.choice((b"",) * 7 + (POSS_RESEND,))
-        terms, time_in_force = self._quantity_and_price(side), rng.choice((0, 0, 1, 1, 3, 4))
+        terms, time_in_force = self._quantity_and_price(symbol, side), rng.choice((0, 0, 1, 1, 3, 4))
         if self.requests % 4 == 1:
             terms = self._add_timing(terms, side)
         else:
@@ -174,7 +174,7 @@ class Member(FixClient):
         good_till_date = b"%b59=6\x01126=%b\x01" % (terms, expiry)
         market, stop = quantity + b"40=1\x01", quantity + b"40=3\x0199=%b\x01" % (b"10.02" if side == 1 else b"9.98")
         for_auctions = market + b"59=7\x01", terms + b"59=7\x01", terms + b"59=2\x01"
-        return self._rng.choice((good_till_date, good_till_date, market, stop, *for_auctions))
+        return self._rng.choice((good_till_date, good_till_date, market, market, stop, stop, *for_auctions))
 
     def _add_instruction(self, terms: bytes, side: int) -> bytes:
         """Make one order in four an iceberg, post-only or stop-limit order, or give it self-trade prevention."""
@@ -185,16 +185,17 @@ class Member(FixClient):
 
     def _replacement(self, cl_ord_id: bytes, order: bytes, symbol: str, side: int) -> bytes:
         self._live.append((cl_ord_id, symbol, side))
-        return self._request(cl_ord_id, order, symbol, side) + self._quantity_and_price(side)
+        return self._request(cl_ord_id, order, symbol, side) + self._quantity_and_price(symbol, side)
 
     def _request(self, cl_ord_id: bytes, order: bytes, symbol: str, side: int) -> bytes:
         return b"11=%b\x0141=%b\x01%b60=%b\x01" % (cl_ord_id, order, _instrument(symbol, side), self._time())
 
-    def _quantity_and_price(self, side: int) -> bytes:
+    def _quantity_and_price(self, symbol: str, side: int) -> bytes:
         """Draw a quantity and a price around 10.00, with bids mostly below asks unless the member is aggressive."""
         middle = 1000 + (-self._spread if (side == 1) != self._is_aggressive else self._spread) // 2
         price = middle + self._rng.randrange(-self._spread, self._spread + 1)
-        return b"38=%d\x0140=2\x0144=%d.%02d\x01" % (self._rng.randrange(1, 20), price // 100, price % 100)
+        tenths = b".%d" % self._rng.randrange(10) if symbol == FRACTIONAL else b""
+        return b"38=%d%b\x0140=2\x0144=%d.%02d\x01" % (self._rng.randrange(1, 20), tenths, price // 100, price % 100)
 
     def _time(self) -> bytes:
         return timestamp_text(self.now().wall)

@@ -12,7 +12,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged, OrderExpired, OrderTriggered, Trade
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
 from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
@@ -25,8 +24,10 @@ from tests.simulation.checkers import (
     causes,
     checkpoints,
     consequences,
+    credit_lines,
     derivation,
     drop_copies,
+    fees,
     market_data,
     mass_requests,
     positions,
@@ -37,9 +38,10 @@ from tests.simulation.checkers import (
     trades,
 )
 from tests.simulation.checkers.evidence import Evidence, read_evidence
+from tests.simulation.events import name_events
 from tests.simulation.faults import Faults, Hits
 from tests.simulation.flipped_bits import FlippedBits
-from tests.simulation.hosting import DATA, hosted
+from tests.simulation.hosting import CONTRACT, DATA, hosted
 from tests.simulation.mutations import EXPOSING_FAULTS, MUTATIONS
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
@@ -47,6 +49,8 @@ from tests.simulation.world import MILLISECOND, SECOND, World
 CHAOS_NS = 1_500 * MILLISECOND
 MARKET_COMMANDS = (0, 5, 15)
 """Alternative numbers of times in a run that the operator changes phases or amends trades."""
+TERM_CHANGES = (0, 4, 10)
+"""The same for changes of fees and credit."""
 TRADING_AFTER_NS = 100 * MILLISECOND
 LONGEST_FAULT_NS = 750 * MILLISECOND
 """All freezes and stalls end within this time after the faults are cleared."""
@@ -59,7 +63,9 @@ CHECKERS = (
     positions,
     causes,
     submissions,
+    fees,
     balances,
+    credit_lines,
     budgets,
     derivation,
     consequences,
@@ -95,8 +101,8 @@ class SeedResult:
     requests: int = 0
     accepted: Counter[str] = field(default_factory=Counter)
     """The ledger's accepted transactions, by operation."""
-    market_events: Counter[str] = field(default_factory=Counter)
-    """The trades, triggered stops and expiries on the tapes. Auction trades are counted by phase."""
+    events: Counter[str] = field(default_factory=Counter)
+    """The trades and the other events of interest, by name."""
     log: list[str] = field(default_factory=list)
 
 
@@ -124,9 +130,9 @@ def _simulate(seed: int, layout: str, mutation: str | None, kinds: Sequence[str]
         try:
             evidence = _run(venue, faults)
             outcome.accepted.update(type(each.operation).__name__ for each in evidence.transactions if not each.status)
-            outcome.market_events.update(_name_market_events(evidence))
             for checker in CHECKERS:
                 checker.check(evidence)
+            outcome.events.update(name_events(evidence))
         except (AssertionError, LogError, DamagedBlockError) as error:
             outcome.failure = "\n".join([f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())])
         outcome.hits, outcome.steps = faults.hits, world.steps
@@ -138,8 +144,7 @@ def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
     world = venue.world
     venue.open()
     faults.begin(venue.world.rng.choice((0, 200 * MILLISECOND)), CHAOS_NS)
-    for _ in range(world.rng.choice(MARKET_COMMANDS)):
-        world.later(world.rng.randrange(CHAOS_NS), venue.command_market)
+    _schedule_operator(venue, faults)
     _advance(venue, CHAOS_NS)
     faults.heal()
     _advance(venue, world.now + TRADING_AFTER_NS)
@@ -149,9 +154,11 @@ def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
     _advance(venue, CHAOS_NS + LONGEST_FAULT_NS)
     _run_until(venue, "the operator has finished", lambda: venue.is_operator_idle)
     _run_until(venue, "every client has every answer", lambda: all(client.is_idle for client in clients))
-    world.are_clocks_stopped = True
-    _advance(venue, world.now + LAST_TICK_NS)
-    _run_until(venue, "every decoder has read everything", venue.is_caught_up)
+    _stop_clocks(venue)
+    while venue.is_converting:  # which takes clock ticks
+        world.are_clocks_stopped = False
+        _run_until(venue, "every position is converted", lambda: not venue.is_converting)
+        _stop_clocks(venue)
     feed_heartbeats = [copy.feed_heartbeats for copy in venue.drop_copies]
     _run_until(
         venue,
@@ -160,6 +167,27 @@ def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
     )
     assert not faults.bits.undetected, f"undetected replica mismatch: {faults.bits.undetected}"
     return _collect_evidence(venue)
+
+
+def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
+    world, rng = venue.world, venue.world.rng
+    for _ in range(rng.choice(MARKET_COMMANDS)):
+        world.later(rng.randrange(CHAOS_NS), venue.command_market)
+    for _ in range(rng.choice(TERM_CHANGES)):
+        world.later(rng.randrange(CHAOS_NS), venue.change_terms)
+    if rng.random() < 0.5:
+        settles_at = rng.randrange(CHAOS_NS // 2, CHAOS_NS - 100 * MILLISECOND)
+        world.later(settles_at, venue.settle)
+        for delay_ms in (-100, 100, 400):
+            world.later(settles_at + delay_ms * MILLISECOND, venue.command_market, CONTRACT)
+        if rng.random() < 0.5:
+            world.later(settles_at + 30 * MILLISECOND, faults.crash_soon)
+
+
+def _stop_clocks(venue: SimulatedVenue) -> None:
+    venue.world.are_clocks_stopped = True
+    _advance(venue, venue.world.now + LAST_TICK_NS)
+    _run_until(venue, "every decoder has read everything", venue.is_caught_up)
 
 
 def _collect_evidence(venue: SimulatedVenue) -> Evidence:
@@ -177,18 +205,6 @@ def _collect_evidence(venue: SimulatedVenue) -> Evidence:
         members=venue.members,
         drop_copies=venue.drop_copies,
     )
-
-
-def _name_market_events(evidence: Evidence) -> Iterator[str]:
-    phases: dict[str, str] = {}
-    for partition in evidence.symbol_partitions():
-        for _, record in evidence.tape(partition):
-            if isinstance(record, InstrumentStateChanged):
-                phases[record.symbol] = record.phase.name
-            elif isinstance(record, Trade) and record.is_auction:
-                yield f"AuctionTrade in {phases.get(record.symbol)}"
-            elif isinstance(record, Trade | OrderTriggered | OrderExpired):
-                yield type(record).__name__
 
 
 def _advance(venue: SimulatedVenue, until: int) -> None:

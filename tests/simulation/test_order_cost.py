@@ -8,11 +8,14 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from types import FrameType
 
 import pytest
+from msgspec import structs
 
 from ordinal.config.process_plan import OBSERVER
+from ordinal.config.venue import Venue
 from tests.simulation import venue as simulated
 from tests.simulation.hosting import hosted
 from tests.simulation.simulation import captured_log, deferred_gc
@@ -24,6 +27,9 @@ MAX_CALLS_PER_ORDER = {"standard": 312, "single": 203}
 
 Only `standard` has sockets and second replicas, and only `single` has the in-memory path.
 """
+
+MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 1, "single": 1}
+"""The same if the member is credit-checked, and each trade has a fee and a rebate."""
 
 ROUNDS = 100
 ROUND_NS = 5 * MILLISECOND
@@ -61,6 +67,19 @@ def count_calls(world: World) -> Iterator[Counter[str]]:
         sys.setprofile(previous)
 
 
+def add_fees_and_credit(venue: Venue) -> Venue:
+    """Return the venue with fee rates, and with ACME checked against ample funds."""
+    funds = {"USD": "10000000", "ALFA": "1000000"}
+    return replace(
+        venue,
+        instruments=tuple(structs.replace(each, maker_fee="-0.02", taker_fee="0.1") for each in venue.instruments),
+        participants=tuple(
+            structs.replace(each, credit_check=True, opening_balances=funds) if each.name == "ACME" else each
+            for each in venue.participants
+        ),
+    )
+
+
 def measure_calls_per_order(seed: int, layout: str) -> dict[str, float]:
     """Send the rounds to an otherwise quiet venue. Return the calls per order, by process."""
     world = World(seed)
@@ -87,11 +106,14 @@ def measure_calls_per_order(seed: int, layout: str) -> dict[str, float]:
 
 
 @pytest.mark.parametrize("layout", MAX_CALLS_PER_ORDER)
-def test_calls_per_order_are_bounded(layout: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_funded", [False, True], ids=["plain", "fees-and-credit"])
+def test_calls_per_order_are_bounded(layout: str, is_funded: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(simulated, "_limits", lambda _: {})
     monkeypatch.setattr(simulated, "draw_schedule", lambda _: None)
+    monkeypatch.setattr(simulated, "draw_terms", lambda _, venue: add_fees_and_credit(venue) if is_funded else venue)
     monkeypatch.setattr(simulated, "DURABILITIES", ((0, 1),))
     monkeypatch.setattr(simulated, "GATEWAYS", (1,))
     with deferred_gc():
         per_order = measure_calls_per_order(seed=1, layout=layout)
-    assert sum(per_order.values()) <= MAX_CALLS_PER_ORDER[layout], f"by process: {per_order}"
+    bounds = MAX_CALLS_WITH_FEES_AND_CREDIT if is_funded else MAX_CALLS_PER_ORDER
+    assert sum(per_order.values()) <= bounds[layout], f"by process: {per_order}"

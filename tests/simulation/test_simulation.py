@@ -34,12 +34,17 @@ IN_MEMORY_MUTATIONS = ("maker_fee_for_buyer", "live_partitioner", "unsynced_sett
 """These also run in one process. Many others need a process that outlives the sequencer."""
 LEDGER_OPERATIONS = (
     "Deposit", "Withdrawal", "Transfer", "PlaceHold", "PostHold", "ReleaseHold", "ExpireHold", "Chain", "Reversal",
-    "CallFunction", "RemoveFunction", "SetAside", "TradeExecuted", "AllocateBudget", "BudgetReturned", "BudgetExceeded",
-    "TradeBusted", "TradeCorrected",
+    "CallFunction", "RemoveFunction", "TradeExecuted", "TradeBusted", "TradeCorrected", "AdjustBudgets",
+    "BudgetRequested", "BudgetReturned", "BudgetsClosed", "FreezeAccount", "SettleContract", "ConvertPositions",
 )  # fmt: skip
-MARKET_EVENTS = (
+EVENTS = (
     "in OPENING_AUCTION", "in REOPENING_AUCTION", "in CLOSING_AUCTION", "in VOLATILITY_AUCTION", "OrderTriggered",
-    "OrderExpired",
+    "OrderExpired", "fee", "rebate", "fraction of a minor unit", "order accepted after parking", "checked fill",
+    "checked market buy", "checked stop buy", "fill of an order that awaits its cancel",
+    "cancel for INSUFFICIENT_CREDIT", "reject for INSUFFICIENT_CREDIT", "reject for ACCOUNT_FROZEN",
+    "reject for CONTRACT_ASSET", "withdrawal after a recall", "revocation for a freeze", "revocation of lost funds",
+    "alert for ParticipantSet", "alert for TradeBusted", "amendment before a settlement",
+    "amendment after a settlement", "crash during a settlement",
 )  # fmt: skip
 ROOT = Path(__file__).parents[2]
 
@@ -63,7 +68,7 @@ def test_invariants_hold_under_faults(options: str) -> None:
     run = run_simulator(*options.split())
     assert run.returncode == 0, run.stdout + run.stderr
     assert [name for name in LEDGER_OPERATIONS if name not in run.stdout] == [], "the ledger never accepted these"
-    assert [name for name in MARKET_EVENTS if name not in run.stdout] == [], "no tape has these"
+    assert [name for name in EVENTS if name not in run.stdout] == [], "no seed reached these"
 
 
 def test_run_is_independent_of_hash_seed() -> None:

@@ -16,6 +16,7 @@ from msgspec import structs
 
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.start import publish_reference_data
+from ordinal.admin.writer import VenueWriter
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.decoding.driver import DecoderDriver
@@ -33,10 +34,17 @@ from ordinal.exchange.streams.local.storage.disk import Disk
 from tests.kit.configs import SEPARATE
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
-from tests.simulation.hosting import DATA, plan_simulation, read_sequencer_status, run_host, simulated_venue
+from tests.simulation.hosting import CONTRACT, DATA, plan_simulation, read_sequencer_status, run_host, simulated_venue
 from tests.simulation.ledger_clients import LedgerUser
 from tests.simulation.machines import Machine
-from tests.simulation.market_operator import draw_commands, draw_schedule
+from tests.simulation.market_operator import (
+    Change,
+    draw_change,
+    draw_commands,
+    draw_schedule,
+    draw_settlement,
+    draw_terms,
+)
 from tests.simulation.members import Member
 from tests.simulation.network import Network
 from tests.simulation.observer import Settled, observe
@@ -81,9 +89,9 @@ class SimulatedVenue:
         self._is_ending = False
         self._operator_tasks: deque[Callable[[], Coroutine[Any, Any, None]]] = deque()
         """Pending operator tasks."""
-        self._operator_tasks.append(partial(_prepare, self._venue, draw_schedule(rng)))
+        self._operator_tasks.append(partial(_prepare, draw_terms(rng, self._venue), draw_schedule(rng)))
         self.symbols = {entry.symbol: entry.partition for entry in self._venue.instruments}
-        self._weighted_symbols = [*self.symbols, *[rng.choice([*self.symbols])] * 6]
+        self._weighted_symbols = [*self.symbols, *[rng.choice([*self.symbols, CONTRACT])] * 6]
         """Most orders and commands are for one instrument, so that even a short auction has orders to cross."""
         outside = Machine(world, "outside")
         sessions = {entry.comp_id: entry.purpose for entry in self._venue.sessions}
@@ -155,13 +163,30 @@ class SimulatedVenue:
         self._operator_tasks.append(partial(_reset_numbers, self._venue, session))
         self._start_operator()
 
-    def command_market(self) -> None:
+    def command_market(self, symbol: str = "") -> None:
         """Queue operator commands that change phases and amend trades in one symbol partition."""
-        symbol = self.world.rng.choice(self._weighted_symbols)
+        symbol = symbol or self.world.rng.choice(self._weighted_symbols)
         partition = self.symbols[symbol]
         if commands := draw_commands(self.world.rng, symbol, [*self.settled.get(partition, {}).values()]):
             self._operator_tasks.append(partial(_send_commands, self._venue, partition, commands))
             self._start_operator()
+
+    def change_terms(self) -> None:
+        """Queue a change of fee rates, of credit lines or of a credit check."""
+        self._queue_change(draw_change(self.world.rng, self._weighted_symbols))
+
+    def settle(self) -> None:
+        """Queue the settlement of the contract."""
+        self._queue_change(draw_settlement(self.world.rng))
+
+    def _queue_change(self, change: Change) -> None:
+        self._operator_tasks.append(partial(_apply_change, self._venue, change))
+        self._start_operator()
+
+    @property
+    def is_converting(self) -> bool:
+        """Whether the ledger has positions in a settled contract left to convert, or is unavailable."""
+        return self.ledger is None or any(each.has_positions for each in self.ledger._view.state.contracts.values())
 
     @property
     def is_operator_idle(self) -> bool:
@@ -303,6 +328,19 @@ async def _prepare(venue: Venue, schedule: TradingHours | None) -> None:
                 for kind, partition in sorted(venue.decoder_pairs, key=lambda pair: pair[1])
             ]
             await peer.publish(COMMAND, decoder_commands.STREAM, activated)
+
+
+async def _apply_change(venue: Venue, change: Change) -> None:
+    """Plan, commit and publish a change, as the operator service does. Repeat that until its outcome is known."""
+    while True:
+        writer = VenueWriter(venue, DATA)
+        with suppress(CheckFailedError):
+            async with operator_peer(venue, DATA) as peer:
+                plan = await writer.plan(change(await writer.claim(peer)))
+                await writer.commit(peer, plan.records)
+                await writer.reconcile(peer)
+                return
+        await asyncio.sleep(0.05)
 
 
 async def _reset_numbers(venue: Venue, session: str) -> None:

@@ -2,44 +2,51 @@
 
 Ids are gapless and each transaction sums to zero. After each one, all balances equal the trade tape plus the accepted
 operations. Trades are taken from the tape, not from the clearing partitioner's output, so each must be booked once.
+
+The budgets never exceed the funds for longer than one input record, and nothing is refused for funds that a recall
+could have freed. A balance that falls beyond its line raises an alert. A settlement converts each position once.
 """
 
 from collections import Counter, deque
+from fractions import Fraction
 
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
+from ordinal.exchange.records.ledger.credit import BudgetRequested, BudgetReturned, GrantBudget
+from ordinal.exchange.records.ledger.trades import ConvertPositions, SettleContract, TradeExecuted
+from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from ordinal.exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.checkers.reference_ledger import SlowLedger
+from tests.simulation.checkers.reference_ledger import SETTLEMENT, Key, SlowLedger
 from tests.simulation.ledger_clients import HISTORY_LIMIT, Reading
+from tests.simulation.world import SECOND
 
-_Balances = dict[tuple[str, str], tuple[int, int]]
+_Balances = dict[Key, tuple[int, int]]
+_Cleared = Trade | TradeAmended | ContractSettled
+_MAX_RECALL_NS = 2 * SECOND
 
 
 def check(evidence: Evidence) -> None:
     """Raise AssertionError at the first difference."""
-    slow = SlowLedger()
+    replay = _Replay(evidence)
+    slow, headrooms = replay.slow, {}
     written: _Balances = {}
-    unbooked = {
-        partition: deque(trade for _, trade in evidence.tape(partition) if isinstance(trade, Trade | TradeAmended))
-        for partition in evidence.symbol_partitions()
-    }
     for expected_id, transaction in enumerate(evidence.transactions, 1):
         assert transaction.id == expected_id, f"transaction {expected_id} has id {transaction.id}"
         _add_entries(written, transaction)
-        operation, partition = transaction.operation, transaction.source.removeprefix("trades/")
-        if isinstance(operation, TradeExecuted):
-            assert unbooked[partition], f"not on the tape: {transaction}"
-            operation = unbooked[partition].popleft()
-            assert transaction.trade_id == _format_trade_id(partition, operation), f"out of order: {transaction}"
+        if transaction.source != OWN_SOURCE:
+            _check_budgets_are_covered(slow, transaction.id)
         if transaction.status not in (Status.DUPLICATE, Status.REFERENCE_CONFLICT):  # see the submissions checker
-            accepted = slow.apply(transaction.id, transaction.time, partition, operation)
-            assert accepted == (transaction.status is Status.OK), f"wrong outcome: {transaction}"
-        for key in (*written, *slow.totals):
+            replay.apply(transaction)
+        for key in {*written, *slow.totals}:
             found, expected = written.get(key, (0, 0)), (slow.totals[key], slow.held[key])
             assert found == expected, f"balance of {key} is {found}, expected {expected}, after {transaction}"
-    assert not any(unbooked.values()), f"trades not booked: {unbooked}"
+        before, headrooms = headrooms, slow.find_headrooms()
+        overdrawn = sorted(key for key, headroom in headrooms.items() if headroom < min(0, before.get(key, 0)))
+        alerted = sorted((alert.account, alert.asset) for alert in transaction.details.alerts)
+        assert alerted == overdrawn, f"expected alerts for {overdrawn}: {transaction}"
+    assert not any(replay.unbooked.values()), f"trades not booked: {replay.unbooked}"
+    _check_budgets_are_covered(slow, len(evidence.transactions) + 1)
+    _check_settlements(slow)
     last_tick = max((record.sequencing_time for record in evidence.stream(CLEARING, "clock")), default=0)
     assert all(deadline > last_tick for _, deadline in slow.holds.values()), f"a hold did not expire: {slow.holds}"
     _check_view(evidence, slow, written)
@@ -48,7 +55,75 @@ def check(evidence: Evidence) -> None:
             _check_reading(reading, evidence.transactions)
 
 
-def _format_trade_id(partition: str, record: Trade | TradeAmended) -> str:
+class _Replay:
+    """Gives the reference ledger the cause of each transaction."""
+
+    def __init__(self, evidence: Evidence) -> None:
+        self.slow = SlowLedger()
+        self.unbooked = {
+            partition: deque(record for _, record in evidence.tape(partition) if isinstance(record, _Cleared))
+            for partition in evidence.symbol_partitions()
+        }
+        self._evidence = evidence
+        self._requests: dict[tuple[str, str, str, int], deque[tuple[int, Fraction | None]]] = {}
+        """The time and the amount of the open requests, by account, asset, partition and cause."""
+        self._recalled_at: Counter[tuple[str, str, str]] = Counter()
+
+    def apply(self, transaction: Transaction) -> None:
+        slow, now = self.slow, transaction.time
+        operation, partition = transaction.operation, transaction.source.removeprefix("trades/")
+        match operation:
+            case TradeExecuted() | SettleContract():
+                assert self.unbooked[partition], f"not on the tape: {transaction}"
+                operation = self.unbooked[partition].popleft()
+                assert transaction.trade_id == _format_trade_id(partition, operation), f"out of order: {transaction}"
+            case ConvertPositions(asset):
+                accounts = (entry.account for entry in transaction.entries if entry.asset == asset)
+                slow.convert(asset, (account for account in accounts if account != SETTLEMENT))
+            case BudgetRequested(account, asset, request, amount):
+                wanted = None if amount is None else slow.read_exact(asset, amount)
+                self._requests.setdefault((account, asset, partition, request), deque()).append((now, wanted))
+            case BudgetReturned(account, asset) if operation.recall:
+                self._recalled_at[account, asset, partition] = now
+        accepted = slow.apply(transaction.id, now, partition, operation)
+        assert accepted == (transaction.status is Status.OK), f"wrong outcome: {transaction}"
+        if slow.lacking is not None:
+            self._check_recalled(slow.lacking, self._evidence.find_input(transaction).sequencing_time, transaction)
+        for effect in transaction.details.effects:
+            if isinstance(effect, GrantBudget):
+                self._grant(effect, transaction)
+
+    def _grant(self, grant: GrantBudget, transaction: Transaction) -> None:
+        key, wanted = (grant.account, grant.asset), None
+        if int(grant.amount) >= 0:
+            requests = self._requests.get((*key, grant.partition, grant.request))
+            assert requests, f"a grant without a request: {transaction}"
+            since, wanted = requests.popleft()
+            if grant.is_short:
+                self._check_recalled(key, since, transaction, grant.partition)
+        self.slow.grant(grant, wanted)
+
+    def _check_recalled(self, key: Key, since: int, refusal: Transaction, requester: str = "") -> None:
+        for partition in self.unbooked:
+            if partition != requester and self.slow.budgets.get((*key, partition), 0) > 0:
+                has_waited = self._recalled_at[*key, partition] >= since or refusal.time - since >= _MAX_RECALL_NS
+                assert has_waited, f"refused without a recall of {key} from {partition}: {refusal}"
+
+
+def _check_budgets_are_covered(slow: SlowLedger, next_id: int) -> None:
+    for key in {budget[:2] for budget, amount in slow.budgets.items() if amount > 0}:
+        assert slow.find_spare(key) >= 0, f"the budgets of {key} exceed its funds before transaction {next_id}"
+
+
+def _check_settlements(slow: SlowLedger) -> None:
+    for (account, asset), total in slow.totals.items():
+        assert not total or slow.contracts.get(asset) is None, f"{total} {asset} of {account} were not converted"
+        assert account != SETTLEMENT or not (total or slow.rests[account, asset]), f"{account} ends with {asset}"
+
+
+def _format_trade_id(partition: str, record: _Cleared) -> str | None:
+    if isinstance(record, ContractSettled):
+        return None
     if isinstance(record, Trade):
         return f"{partition}-{record.cause}-T{record.number}"
     return f"{partition}-{record.trade_cause}-T{record.trade_number}"
@@ -70,21 +145,23 @@ def _check_view(evidence: Evidence, slow: SlowLedger, written: _Balances) -> Non
         (name, asset): each for name, account in view.accounts.items() for asset, each in account.balances.items()
     }
     budgets = {
-        (account, asset, partition): amount
-        for account, assets in view.credit.items()
-        for asset, credit in assets.items()
-        for partition, amount in credit.budgets.items()
+        (account, asset, partition): slow.read_exact(asset, budget.amount)
+        for account, partitions in view.budgets.items()
+        for partition, assets in partitions.items()
+        for asset, budget in assets.items()
     }
     fee_state = view.values.get("trade_fee", {})
-    volumes, rests = (Counter({key[0]: it for key, it in fee_state.items() if key[2] == n}) for n in (0, 1))
+    rests = {key: slow.read_exact(key[1], rest) for key, rest in view.remainders.items()}
+    volumes, fee_rests = (Counter({key[0]: it for key, it in fee_state.items() if key[2] == n}) for n in (0, 1))
     alerts = Counter(alert.reason for transaction in evidence.transactions for alert in transaction.details.alerts)
     for found, expected in (
         (view.last_id, len(evidence.transactions)),
         (balances, written),
         (view.holds.keys(), slow.holds.keys()),
         (budgets, slow.budgets),
+        (rests, {key: rest for key, rest in slow.rests.items() if rest}),
         (volumes, slow.volumes),
-        (rests, slow.fee_rests),
+        (fee_rests, slow.fee_rests),
         (view.alert_counts, alerts),
     ):
         assert found == expected, f"the view has {found}, expected {expected}"
@@ -98,6 +175,7 @@ def _check_reading(reading: Reading, transactions: list[Transaction]) -> None:
     own = [each for each in transactions[:index] if any(entry.account == account for entry in each.entries)]
     entries = [entry for each in own for entry in each.entries if entry.account == account]
     expected = {entry.asset: (entry.total, entry.held) for entry in entries}
+    expected |= {asset: (0, 0) for asset in balances if asset not in expected}  # these have only a credit line
     assert balances == expected, f"the view had {balances} for {account} at {index}, expected {expected}"
     assert 1 <= len(history) <= HISTORY_LIMIT, f"the view had a page of {len(history)} for {account} at {index}"
     assert history == own[::-1][: len(history)], f"the view had another history for {account} at {index}: {history}"

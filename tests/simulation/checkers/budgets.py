@@ -1,66 +1,78 @@
-"""Checks that a matcher's credit budget never exceeds the ledger's hold for it, wherever a crash cuts the log.
+"""Checks that a matcher's credit budget never exceeds the ledger's account of it, wherever a crash cuts the log.
 
-A hold grows, durably, before the matcher receives the grant. It shrinks only after the matcher's trade or return is
-durable. At the end, both are equal. The books checker keeps orders within budgets, and the balances checker keeps
-holds within funds.
+The ledger's rises, durably, before the matcher receives the grant. It falls only after the matcher's trade or return is
+durable. At the end, both are equal, cover the open orders, and nothing waits for funds. The credit lines checker keeps
+orders within budgets, and the balances checker keeps budgets within funds.
 """
 
 from collections.abc import Iterator
 from typing import Any
 
+from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.ledger.credit import CREDIT, BudgetInstruction, BudgetReport
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.credit import BUDGETS, CREDIT, BudgetChanged, BudgetReturned, GrantBudget
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from ordinal.exchange.records.trading.trade_tape import BudgetReported, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.hosting import CREDIT_CHECKED
 
-_Event = tuple[tuple[Any, ...], tuple[int, int]]
-"""The identifying fields of a record, and its extent in the log."""
-_AMOUNT = ("account", "asset", "amount")
-_TRADE = ("symbol",)
-"""The balances checker compares the other fields of trades and amendments."""
+_Event = tuple[Any, tuple[int, int]]
+"""What identifies a record, and its extent in the log."""
 
 
 def check(evidence: Evidence) -> None:
     """Raise AssertionError for the first budget that is not covered."""
     for partition in evidence.symbol_partitions():
-        grants = [event for event in _select(evidence, partition, CREDIT, GrantBudget, _AMOUNT) if event[0][-1]]
-        _check_order(f"{partition} grant", list(_find_allocations(evidence, partition)), grants)
-        _check_order(
-            f"{partition} return",
-            _select(evidence, partition, BUDGETS, BudgetReturned, _AMOUNT),
-            _select(evidence, CLEARING, trades_stream(partition), BudgetReturned, _AMOUNT),
-        )
-        _check_order(
-            f"{partition} trade",
-            _select(evidence, partition, TAPE, Trade | TradeAmended, _TRADE),
-            _select(evidence, CLEARING, trades_stream(partition), TradeExecuted, _TRADE),
-        )
+        instructions = list(_find_instructions(evidence, partition))
+        _check_order(f"{partition} instruction", instructions, list(_select(evidence, partition, CREDIT)))
+        booked = list(_select(evidence, CLEARING, trades_stream(partition)))
+        _check_order(f"{partition} trade or report", list(_select(evidence, partition, TAPE)), booked)
     for partition, _, decoder in evidence.decoders:
         if isinstance(decoder, Matcher):
-            for asset, budget in decoder._market.budgets[CREDIT_CHECKED].by_asset.items():
-                held = evidence.view.credit[CREDIT_CHECKED][asset].budgets[partition]
-                assert 0 <= budget.reserved <= budget.amount == held, f"{partition}: {budget}, but {held} is held"
+            _check_idle_matcher(evidence, partition, decoder)
+        elif isinstance(decoder, Transactor):
+            waiting = decoder.ledger.demands, decoder.ledger.queued
+            assert not any(waiting), f"still waiting for a recall: {waiting}"
 
 
-def _select(evidence: Evidence, partition: str, stream: str, schema: Any, fields: tuple[str, ...]) -> list[_Event]:
-    return [
-        (tuple(getattr(payload, name) for name in fields), evidence.extents[partition][record.position])
-        for record in evidence.stream(partition, stream)
-        if isinstance(payload := decode_record(record.payload), schema)
-    ]
+def _check_idle_matcher(evidence: Evidence, partition: str, matcher: Matcher) -> None:
+    booked = {
+        (name, asset): budget
+        for name, partitions in evidence.view.budgets.items()
+        for asset, budget in partitions.get(partition, {}).items()
+    }
+    for name, credit in matcher.credit.items():
+        assert not credit.parked and not credit.parked_replaces, f"{partition}: still parked: {credit.parked}"
+        for asset, budget in credit.budgets.items():
+            assert not budget.requested_at, f"{partition}: {name} still waits for {asset}: {budget}"
+            assert 0 <= budget.reserved <= max(0, budget.amount), f"{partition}: uncovered orders of {name}: {budget}"
+            found = booked.pop((name, asset), None)
+            amount, reserved = (0, 0) if found is None else (int(found.amount), int(found.reserved))
+            is_reported = (name, asset) not in matcher._market.funds.changed
+            agrees = amount == budget.amount and (reserved == budget.reserved or not is_reported)
+            assert agrees, f"{partition}: the matcher has {budget} for {name}, but the ledger has {found}"
+    assert not booked, f"{partition}: only the ledger has {booked}"
 
 
-def _find_allocations(evidence: Evidence, partition: str) -> Iterator[_Event]:
+def _select(evidence: Evidence, partition: str, stream: str) -> Iterator[_Event]:
+    for record in evidence.stream(partition, stream):
+        payload, extent = decode_record(record.payload), evidence.extents[partition][record.position]
+        if isinstance(payload, Trade | TradeAmended | TradeExecuted):
+            yield payload.symbol, extent  # the balances checker compares the other fields
+        elif isinstance(payload, BudgetReported):
+            yield payload.report, extent
+        elif isinstance(payload, BudgetInstruction | BudgetReport):
+            yield payload, extent
+
+
+def _find_instructions(evidence: Evidence, partition: str) -> Iterator[_Event]:
     for record, transaction in zip(evidence.stream(CLEARING, TRANSACTIONS), evidence.transactions, strict=True):
         for effect in transaction.details.effects:
-            if isinstance(effect, BudgetChanged) and effect.partition == partition and effect.change > 0:
-                yield (effect.account, effect.asset, effect.change), evidence.extents[CLEARING][record.position]
+            if isinstance(effect, BudgetInstruction) and effect.partition == partition:
+                yield effect, evidence.extents[CLEARING][record.position]
 
 
 def _check_order(what: str, causes: list[_Event], effects: list[_Event]) -> None:

@@ -7,10 +7,13 @@ from typing import Any
 
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import Record
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
@@ -64,6 +67,21 @@ class Evidence:
     def transactions(self) -> list[Transaction]:
         """The ledger's transactions, in stream order."""
         return [decode_transaction(record.payload) for record in self.stream(CLEARING, TRANSACTIONS)]
+
+    def find_input(self, transaction: Transaction) -> Record:
+        """Return the record that a transaction responds to."""
+        return self._clearing_records[transaction.source, transaction.source_position]
+
+    @cached_property
+    def _clearing_records(self) -> dict[tuple[str, int], Record]:
+        return {(record.stream, record.stream_position): record for record in self.records[CLEARING]}
+
+    def list_events(self, partition: str) -> list[tuple[int, Any]]:
+        """Return the reference data, budget instructions and tape, each with the position at which it took effect."""
+        inputs = (each for each in self.records[partition] if each.stream in (REFERENCE_DATA, CREDIT))
+        events = [(record.position, decode_record(record.payload)) for record in inputs]
+        events += ((output.cause, output) for _, output in self.tape(partition))
+        return sorted(events, key=lambda event: event[0])
 
     def tape(self, partition: str) -> list[tuple[Record, TapePayload]]:
         """Return the trade tape's records with their decoded payloads."""

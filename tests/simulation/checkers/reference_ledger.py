@@ -1,25 +1,37 @@
-"""A reference ledger for the simulated load. It shares only record classes with the product, and reads no entries.
+"""A reference ledger for the simulated load. It shares only record classes with the product, and reads no balances.
 
-It decides whether an operation is accepted, but not the status of a reject. The example functions are restated in
-Python. Rounding and overflow are not covered: a tick is one cent, a lot is one unit, and amounts are small.
+It decides whether an operation is accepted, but not the status of a reject. The transactor may choose the size of a
+grant and the order of a settlement, so those are checked against the rules and then followed. The example functions are
+restated in Python. Amounts are fractions of minor units. Overflow is not covered.
 """
 
 from collections import Counter
+from collections.abc import Iterable
 from copy import copy
+from fractions import Fraction
+from math import ceil
 from typing import Any
 
 from ordinal.exchange.records.ledger import credit
 from ordinal.exchange.records.ledger import operations as op
 from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
-from ordinal.exchange.records.ledger.trades import ParticipantListed
 from ordinal.exchange.records.ledger.transactions import ExpireHold
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
-from tests.exchange.matching.oracle_books import BUY
+from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
+from ordinal.exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
+from tests.simulation.checkers.payments import EXACT, list_payments, read_fee, read_value
 from tests.simulation.hosting import QUOTE
 from tests.simulation.world import SECOND
 
+SETTLEMENT = "@settlement"
 _EXTERNAL = "@external"
+_ROUNDING = "@rounding"
+_UNLIMITED = _EXTERNAL, _ROUNDING, SETTLEMENT
 _SECOND_FEE_TIER = 100_000_00
+
+Key = tuple[str, str]
+"""An account and an asset."""
+_Leg = tuple[str, str, Any]
 
 
 class _NotAcceptedError(Exception):
@@ -32,51 +44,128 @@ def _require(condition: object) -> None:
 
 
 class SlowLedger:
-    """`totals` and `held` are by (account, asset), and `budgets` by (account, asset, symbol partition)."""
+    """`totals`, `held` and `lines` are by Key, and `budgets` by (account, asset, symbol partition)."""
 
     def __init__(self) -> None:
-        self.totals: Counter[tuple[str, str]] = Counter()
-        self.held: Counter[tuple[str, str]] = Counter()
-        self.budgets: Counter[tuple[str, str, str]] = Counter()
+        self.totals: Counter[Key] = Counter()
+        self.held: Counter[Key] = Counter()
+        self.lines: Counter[Key] = Counter()
+        self.rests: dict[Key, Fraction] = {}
+        """What the exact balances exceed the totals by."""
+        self.budgets: dict[tuple[str, str, str], Fraction] = {}
+        self.lacking: Key | None = None
+        """The funds in budgets without which the last operation was rejected."""
         self.holds: dict[str, tuple[op.PlaceHold, float]] = {}
         """The open holds and their deadlines."""
         self.volumes: Counter[str] = Counter()
         self.fee_rests: Counter[str] = Counter()
         """The state of the fee function."""
+        self.contracts: dict[str, Fraction | None] = {}
+        """The settlement price of each, if it has one."""
+        self.scales: dict[str, int] = {}
         self._accounts: set[str] = set()
+        self._participants: set[str] = set()
+        self._frozen: set[str] = set()
         self._functions: set[str] = set()
-        self._set_aside: dict[tuple[str, str], int] = {}
-        self._moves: list[tuple[str, str, str, int]] = []
-        self._reversible: dict[int, list[tuple[str, str, str, int]]] = {}
-        self._trades: dict[tuple[str, int, int], list[tuple[str, str, str, int]]] = {}
-        """The moves that stand for each trade, by partition, cause and number."""
+        self._legs: list[_Leg] = []
+        self._reversible: dict[int, list[_Leg]] = {}
+        self._trades: dict[tuple[str, int, int], list[_Leg]] = {}
+        """The legs that stand for each trade, by partition, cause and number."""
 
     def apply(self, transaction_id: int, now: int, partition: str, operation: Any) -> bool:
-        """Execute an operation, or a trade or report of `partition`. Return whether it is accepted."""
-        self._moves = []
+        """Execute an operation, or a tape record or report of `partition`. Return whether it is accepted."""
+        self._legs, self.lacking = [], None
         if not isinstance(operation, op.Operation):
             self._book(operation, partition, now)
+            if isinstance(operation, ParticipantSet):
+                self._reversible[transaction_id] = self._legs
             return True
-        saved = {name: copy(table) for name, table in vars(self).items()}
+        saved = {name: copy(table) for name, table in vars(self).items() if name != "lacking"}
         try:
             for linked in operation.operations if isinstance(operation, op.Chain) else (operation,):
-                before = Counter({key: self._available(key) for key in self.totals})
-                self._execute(linked, now)
-                keys = [key for key in (*self.totals, *self.held) if key[0] != _EXTERNAL]
-                _require(all(self._available(key) >= min(0, before[key]) for key in keys))
+                self._execute_and_check(linked, now)
         except _NotAcceptedError:
             vars(self).update(saved)
             return False
-        self._reversible[transaction_id] = self._moves
+        self._reversible[transaction_id] = self._legs
         return True
 
-    def _available(self, key: tuple[str, str]) -> int:
+    def find_headrooms(self) -> dict[Key, int]:
+        """Return how far each available balance is above its credit line."""
+        keys = {*self.totals, *self.lines}
+        return {key: self._available(key) + self.lines[key] for key in keys if key[0] not in _UNLIMITED}
+
+    def find_spare(self, key: Key) -> Fraction:
+        """Return the funds and the credit line that are in no budget."""
+        funds = 0 if key[0] in self._frozen else self._available(key) + self.rests.get(key, 0) + self.lines[key]
+        return funds - self._budgeted(key)
+
+    def grant(self, grant: credit.GrantBudget, wanted: Fraction | None) -> None:
+        """Follow a revocation, or a grant for a request of `wanted`."""
+        key, amount = (grant.account, grant.asset), self.read_exact(grant.asset, grant.amount)
+        budget, spare = self.budgets[*key, grant.partition], self.find_spare(key)
+        most = max(spare, 0) + max(-budget, 0)
+        if amount < 0:
+            assert -amount <= min(-spare, budget), f"revoked although {spare} is spare: {grant}"
+        elif wanted is None or wanted > most:
+            assert grant.is_short and amount == most, f"the spare funds are {most}, for {wanted}: {grant}"
+        else:
+            assert not grant.is_short and wanted <= amount <= most, f"the spare funds are {most}, for {wanted}: {grant}"
+        self.budgets[*key, grant.partition] += amount
+
+    def convert(self, asset: str, holders: Iterable[str]) -> None:
+        """Convert the whole positions of some holders of a contract."""
+        price = self.contracts[asset]
+        assert price is not None, f"{asset} was converted before its settlement"
+        for holder in holders:
+            position = self.totals[holder, asset]
+            assert position, f"{holder} has no position in {asset} to convert"
+            self._move(holder, SETTLEMENT, asset, position)
+            self._move(SETTLEMENT, holder, QUOTE, self._to_minor(QUOTE, price * position / 10 ** self.scales[asset]))
+
+    def read_exact(self, asset: str, stored: int | str) -> Fraction:
+        """Convert the amount of a credit record to minor units."""
+        return self._to_minor(asset, int(stored) * EXACT)
+
+    def _to_minor(self, asset: str, amount: Fraction) -> Fraction:
+        return amount * 10 ** self.scales[asset]
+
+    def _available(self, key: Key) -> int:
         return self.totals[key] - self.held[key]
 
-    def _move(self, source: str, target: str, asset: str, amount: int) -> None:
-        self.totals[source, asset] -= amount
-        self.totals[target, asset] += amount
-        self._moves.append((source, target, asset, amount))
+    def _budgeted(self, key: Key) -> Fraction:
+        return sum((amount for each, amount in self.budgets.items() if each[:2] == key and amount > 0), Fraction())
+
+    def _add(self, account: str, asset: str, amount: Fraction | int) -> None:
+        """Change an exact balance. The total is that, rounded down, and `@rounding` has the fractions."""
+        key = account, asset
+        whole, self.rests[key] = divmod(self.rests.get(key, 0) + amount, 1)
+        self.totals[key] += whole
+        self.totals[_ROUNDING, asset] -= whole
+        if amount:
+            self._legs.append((account, asset, amount))
+
+    def _move(self, source: str, target: str, asset: str, amount: Fraction | int) -> None:
+        self._add(source, asset, -amount)
+        self._add(target, asset, amount)
+
+    # --- submitted operations
+
+    def _execute_and_check(self, operation: op.Operation, now: int) -> None:
+        before, first = Counter({key: self._available(key) for key in self.totals}), len(self._legs)
+        self._execute(operation, now)
+        for account, asset, _ in self._legs[first:]:
+            _require(account not in self._frozen and self._is_movable(asset))
+        keys = {*self.totals, *self.held}
+        lowered = [key for key in keys if key[0] not in _UNLIMITED and self._available(key) < before[key]]
+        _require(all(self._available(key) >= 0 for key in lowered))
+        short = [key for key in lowered if self._available(key) + self.rests.get(key, 0) < self._budgeted(key)]
+        if len(short) == 1:  # with several, the first that a recall does not cure ends the wait
+            (self.lacking,) = short
+        _require(not short)
+
+    def _is_movable(self, asset: str) -> bool:
+        return asset in self.scales and asset not in self.contracts
 
     def _execute(self, operation: op.Operation, now: int) -> None:
         match operation:
@@ -84,39 +173,47 @@ class SlowLedger:
                 self._move(_EXTERNAL, account, asset, amount)
             case op.Withdrawal(account, asset, amount):
                 self._move(account, _EXTERNAL, asset, amount)
-                if (account, asset) in self._set_aside:
-                    self._set_aside[account, asset] = max(0, self._set_aside[account, asset] - amount)
             case op.Transfer(source, target, asset, amount):
                 self._move(source, target, asset, amount)
             case op.PlaceHold() | op.PostHold() | op.ReleaseHold():
                 self._change_hold(operation, now)
             case op.Reversal(original, legs):
                 _require(legs and self._reversible.get(original))  # the submissions checker covers missing legs
-                for source, target, asset, amount in self._reversible.pop(original):
-                    self._move(target, source, asset, amount)
+                self._reverse(self._reversible.pop(original))
             case CallFunction(name, (payer, payee, agent), (asset,), (amount, rate)):
                 _require(name in self._functions and rate <= 10_000)
-                self._move(payer, payee, asset, amount)
-                self._move(payee, agent, asset, amount * rate // 10_000)
+                commission = amount * rate // 10_000
+                self._move(payer, payee, asset, amount - commission)
+                self._move(payer, agent, asset, commission)
             case _:
                 self._configure(operation)
 
+    def _reverse(self, legs: list[_Leg]) -> None:
+        for account, asset, amount in legs:
+            self._add(account, asset, -amount)
+
     def _configure(self, operation: op.Operation) -> None:
         match operation:
+            case op.DefineAsset(asset, scale):
+                _require(self.scales.setdefault(asset, scale) == scale)
             case op.OpenAccount(account):
                 _require(account not in self._accounts)
                 self._accounts.add(account)
+            case op.FreezeAccount(account):
+                self._frozen.add(account)
+            case op.UnfreezeAccount(account):
+                self._frozen.discard(account)
             case RegisterFunction(name):
                 self._functions.add(name)
             case RemoveFunction(name):
                 _require(name in self._functions)
                 self._functions.remove(name)
-            case credit.SetAside(account, asset, amount):
-                _require((account, asset) in self._set_aside)
-                self._set_aside[account, asset] = amount
 
     def _change_hold(self, operation: op.PlaceHold | op.PostHold | op.ReleaseHold, now: int) -> None:
         if isinstance(operation, op.PlaceHold):
+            _require(
+                self._is_movable(operation.asset) and self._frozen.isdisjoint((operation.source, operation.target))
+            )
             self.holds[operation.hold] = operation, now + (operation.timeout_s * SECOND or float("inf"))
             self.held[operation.source, operation.asset] += operation.amount
             return
@@ -133,51 +230,65 @@ class SlowLedger:
         self.held[hold.source, hold.asset] -= hold.amount
         return hold, deadline
 
+    # --- the venue's own records
+
     def _book(self, record: Any, partition: str, now: int) -> None:
         match record:
             case Trade():
-                self._book_trade(record, partition, record.is_auction)
-                self._trades[partition, record.cause, record.number] = self._moves
+                self._book_trade(record)
+                self._trades[partition, record.cause, record.number] = self._legs
+                for half, asset, cost in list_payments(record):
+                    if (half.participant, asset, partition) in self.budgets:
+                        self.budgets[half.participant, asset, partition] -= self._to_minor(asset, cost)
             case TradeAmended():
                 self._amend_trade(record, partition)
-            case ParticipantListed(account):
-                self._accounts.add(account)
+            case ParticipantSet(participant):
+                self._set_participant(participant)
+            case InstrumentSet(instrument):
+                self.contracts.setdefault(instrument.symbol, None)
+            case ContractSettled(symbol=symbol, price=(mantissa, decimals)):
+                assert self.contracts[symbol] is None, f"{symbol} was settled twice"
+                self.contracts[symbol] = Fraction(mantissa, 10**decimals)
             case ExpireHold(name):
                 _, deadline = self._close_hold(name)
                 assert deadline <= now, f"hold {name} expired early"
-            case credit.BudgetOpened(account, asset):
-                self.budgets[account, asset, partition] = 0
-                self._set_aside.setdefault((account, asset), 0)
-            case credit.BudgetReturned(account, asset, amount):
-                self._change_budget(account, asset, partition, -amount)
-            case credit.AllocateBudget(account, asset, amount, target):
-                spare = self._available((account, asset)) - self._set_aside[account, asset]
-                self._change_budget(account, asset, target, max(0, min(amount, spare)))
+            case credit.BudgetRequested(account, asset):
+                self.budgets.setdefault((account, asset, partition), Fraction())
+            case credit.BudgetReturned(account, asset, amount) if amount:
+                self.budgets[account, asset, partition] -= self.read_exact(asset, amount)
+            case credit.BudgetsClosed(account):
+                self.budgets = {key: it for key, it in self.budgets.items() if key[::2] != (account, partition)}
 
-    def _change_budget(self, account: str, asset: str, partition: str, change: int) -> None:
-        self.budgets[account, asset, partition] += change
-        self.held[account, asset] += change
-        assert self.budgets[account, asset, partition] >= 0, f"{partition} used more {asset} of {account} than is held"
+    def _set_participant(self, participant: Participant) -> None:
+        name = participant.name
+        for asset in self.scales:
+            self.lines[name, asset] = int(self._to_minor(asset, Fraction(participant.credit_lines.get(asset, 0))))
+        for asset, amount in () if name in self._participants else participant.opening_balances.items():
+            self._move(_EXTERNAL, name, asset, self._to_minor(asset, Fraction(amount)))
+        self._participants.add(name)
+        self._accounts.add(name)
 
     def _amend_trade(self, amendment: TradeAmended, partition: str) -> None:
         key = partition, amendment.trade_cause, amendment.trade_number
-        for source, target, asset, amount in self._trades.pop(key):
-            self._move(target, source, asset, amount)
+        self._reverse(self._trades.pop(key))
         if amendment.quantity:
-            self._moves = self._trades[key] = []
-            self._book_trade(amendment, None, amendment.is_auction)
+            self._legs = self._trades[key] = []
+            self._book_trade(amendment)
 
-    def _book_trade(self, trade: Trade | TradeAmended, partition: str | None, is_auction: bool) -> None:
-        """Book a trade or a correction. The payments spend the budgets of `partition`, if any."""
-        maker, taker, cash = trade.maker.participant, trade.taker.participant, trade.price * trade.quantity
-        buyer, seller = (maker, taker) if trade.maker.attributes.side == BUY else (taker, maker)
-        for payer, payee, asset, amount in (buyer, seller, QUOTE, cash), (seller, buyer, trade.symbol, trade.quantity):
-            self._move(payer, payee, asset, amount)
-            if (payer, asset, partition) in self.budgets:
-                self._change_budget(payer, asset, partition, -amount)
+    def _book_trade(self, trade: Trade | TradeAmended) -> None:
+        """Book a trade or a correction, with the fees that the tape states and those of the fee function."""
+        (buyer, _, _), (seller, base, quantity) = list_payments(trade)
+        cash = self._to_minor(QUOTE, read_value(trade))
+        self._move(buyer.participant, seller.participant, QUOTE, cash)
+        self._move(seller.participant, buyer.participant, base, self._to_minor(base, quantity))
+        for half in (buyer, seller):
+            self._move(half.participant, "@fees", QUOTE, self._to_minor(QUOTE, read_fee(half)))
         if "trade_fee" in self._functions:
-            for account, rate in (maker, 10), (taker, 10 if is_auction else 20):
+            for account, rate in (
+                (trade.maker.participant, 10),
+                (trade.taker.participant, 10 if trade.is_auction else 20),
+            ):
                 assert self.volumes[account] < _SECOND_FEE_TIER, "the load has grown; add the other fee tiers"
-                fee, self.fee_rests[account] = divmod(cash * rate + self.fee_rests[account], 10_000)
+                fee, self.fee_rests[account] = divmod(ceil(cash) * rate + self.fee_rests[account], 10_000)
                 self._move(account, "@fees", QUOTE, fee)
-                self.volumes[account] += cash
+                self.volumes[account] += ceil(cash)

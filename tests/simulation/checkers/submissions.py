@@ -1,14 +1,15 @@
 """Checks that no committed answer is lost or changed, and that no ledger operation is executed twice.
 
-Each input record has one transaction. A repeated reference names its first outcome. A request that failed with a
-promise that nothing was submitted has no transaction. Provisional answers promise nothing and are not checked.
+Each input record has one transaction, in the order of its stream. A repeated reference names its first outcome. A
+request that failed with a promise that nothing was submitted has no transaction. Provisional answers promise nothing
+and are not checked.
 """
 
 from collections import Counter
 
 from ordinal.exchange.records.ledger.operations import Chain, Operation, Reversal, decode_submission
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
+from ordinal.exchange.records.ledger.trades import ConvertPositions, TradeExecuted
+from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.ledger_clients import LedgerUser
@@ -30,13 +31,16 @@ def check(evidence: Evidence) -> None:
 
 
 def _check_inputs(evidence: Evidence) -> None:
-    streams = ("operations/", "trades/", "refdata", "risk")
+    streams = ("operations/", "trades/", "refdata")
     inputs = [record for record in evidence.records[CLEARING] if record.stream.startswith(streams)]
-    outputs = [transaction for transaction in evidence.transactions if transaction.source != "clock"]
+    outputs = [transaction for transaction in evidence.transactions if transaction.source not in ("clock", OWN_SOURCE)]
     assert len(inputs) == len(outputs), f"{len(inputs)} input records have {len(outputs)} transactions"
+    inputs.sort(key=lambda record: record.stream)
+    outputs.sort(key=lambda transaction: transaction.source)
     for record, transaction in zip(inputs, outputs, strict=True):
-        source = transaction.source, transaction.source_position, transaction.time
-        assert source == (record.stream, record.stream_position, record.sequencing_time), f"{record}: {transaction}"
+        source, delay = (transaction.source, transaction.source_position), transaction.time - record.sequencing_time
+        assert source == (record.stream, record.stream_position), f"{record}: {transaction}"
+        assert delay == 0 or (delay > 0 and transaction.submitter), f"{record} has another time: {transaction}"
         if transaction.submitter:
             assert transaction.operation == decode_submission(record.payload).operation, f"{record}: {transaction}"
 
@@ -61,7 +65,9 @@ def _check_reversals(user: LedgerUser, own: list[Transaction], transactions: lis
             case Reversal(original_id, ()) if original_id <= user.known_at_submission[transaction.reference]:
                 original = transactions[original_id - 1]
                 moved = any(entry.amount for entry in original.entries)
-                assert not moved or isinstance(original.operation, TradeExecuted), f"no legs: {transaction}"
+                assert not moved or isinstance(original.operation, TradeExecuted | ConvertPositions), (
+                    f"no legs: {transaction}"
+                )
 
 
 def _without_legs(operation: Operation) -> Operation:

@@ -1,32 +1,36 @@
 """Checks properties of trades that hold under any auction or expiry rules, and that all readers follow amendments.
 
-A trade respects its phase and both orders' limits and expiry. The fills that stand in each member's FIX reports and
-the trades of the public feed are those that stand on the tape.
+A trade respects its phase and both orders' limits and expiry. The fills and fees that stand in each member's FIX
+reports and the trades of the public feed are those that stand on the tape.
 """
 
 from collections.abc import Iterable
-from decimal import Decimal
+from fractions import Fraction
 
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.records.trading.order_entry import Side, TimeInForce
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
+from tests.simulation.checkers.payments import read_fee, read_quantity
 from tests.simulation.fix_client import ReportBody
 
 _Standing = dict[tuple[int, int], Trade | TradeAmended]
 """The last record of each trade that is not busted, by cause and number."""
+_Fill = tuple[str, Fraction, Fraction, Fraction]
+"""The trade ID, the price in cents, the quantity and the fee."""
 
 
 def check(evidence: Evidence) -> None:
     """Raise AssertionError for the first wrong trade, or reader that disagrees with the tape."""
-    fills: dict[str, list[tuple[str, int, int]]] = {member.name: [] for member in evidence.members}
+    fills: dict[str, list[_Fill]] = {member.name: [] for member in evidence.members}
     for partition in evidence.symbol_partitions():
         standing, phases = _check_tape(evidence, partition)
         _check_feed(evidence, partition, standing, phases)
         for (cause, number), trade in standing.items():
             for half in (trade.maker, trade.taker):
-                fills[half.session].append((f"{partition}-{cause}-T{number}", trade.price, trade.quantity))
+                terms = Fraction(trade.price), read_quantity(trade), read_fee(half)
+                fills[half.session].append((f"{partition}-{cause}-T{number}", *terms))
     for member in evidence.members:
         found, expected = _find_standing_fills(member.stored_reports), sorted(fills[member.name])
         assert found == expected, f"{member.name} has the fills {found}, expected {expected}"
@@ -89,13 +93,17 @@ def _ends_mid_event(evidence: Evidence, partition: str) -> bool:
     )
 
 
-def _find_standing_fills(reports: Iterable[ReportBody]) -> list[tuple[str, int, int]]:
-    """Return (trade ID, price in cents, quantity) of each fill, following ExecRefID(19) as a member does."""
+def _find_standing_fills(reports: Iterable[ReportBody]) -> list[_Fill]:
+    """Return the fills, following ExecRefID(19) as a member does."""
     executions = {tags[b"17"]: tags for tags in map(dict, reports) if tags.get(b"150") in (b"F", b"G", b"H")}
     amended = [tags[b"19"] for tags in executions.values() if tags[b"150"] != b"F"]
     assert len(amended) == len(executions.keys() & amended), f"ExecRefIDs are unknown or repeated: {sorted(amended)}"
     return sorted(
-        (tags[b"527"].decode(), int(100 * Decimal(tags[b"31"].decode())), int(tags[b"32"]))
+        (tags[b"527"].decode(), 100 * _read(tags[b"31"]), _read(tags[b"32"]), _read(tags.get(b"12", b"0")))
         for exec_id, tags in executions.items()
         if tags[b"150"] != b"H" and exec_id not in amended
     )
+
+
+def _read(text: bytes) -> Fraction:
+    return Fraction(text.decode())

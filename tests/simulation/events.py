@@ -1,0 +1,82 @@
+"""Names the events of a run, so that a test can tell whether the seeds reach those that the checkers are about."""
+
+from collections.abc import Iterator
+
+from ordinal.exchange.records.ledger.credit import GrantBudget
+from ordinal.exchange.records.ledger.operations import Withdrawal
+from ordinal.exchange.records.ledger.trades import ConvertPositions, Remainder, SettleContract
+from ordinal.exchange.records.ledger.transactions import Status
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.platform import epochs
+from ordinal.exchange.records.trading import trade_tape as tape
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from tests.simulation.checkers.credit_lines import list_checked_fills
+from tests.simulation.checkers.evidence import Evidence
+from tests.simulation.checkers.payments import list_payments, read_fee
+from tests.simulation.hosting import CONTRACT, QUOTE
+
+
+def name_events(evidence: Evidence) -> Iterator[str]:
+    """Yield a name for each event of interest."""
+    for partition in evidence.symbol_partitions():
+        yield from _name_tape_events(evidence, partition)
+    yield from _name_checked_fills(evidence)
+    yield from _name_ledger_events(evidence)
+
+
+def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
+    phases: dict[str, str] = {}
+    for _, record in evidence.tape(partition):
+        match record:
+            case tape.InstrumentStateChanged():
+                phases[record.symbol] = record.phase.name
+            case tape.Trade():
+                yield f"AuctionTrade in {phases.get(record.symbol)}" if record.is_auction else "Trade"
+                yield from (
+                    "fee" if fee > 0 else "rebate" for fee in map(read_fee, (record.maker, record.taker)) if fee
+                )
+            case tape.OrderTriggered() | tape.OrderExpired():
+                yield type(record).__name__
+            case tape.TradeAmended() if record.symbol == CONTRACT:
+                yield f"amendment {'after' if phases.get(CONTRACT) == 'DELISTED' else 'before'} a settlement"
+            case tape.OrderAccepted() if record.cause != record.order_position:
+                yield "order accepted after parking"
+            case tape.OrderCanceled(reason=tape.CancelReason.INSUFFICIENT_CREDIT):
+                yield "cancel for INSUFFICIENT_CREDIT"
+            case tape.OrderRejected(reject_reason=RejectReason.INSUFFICIENT_CREDIT | RejectReason.CREDIT_UNAVAILABLE):
+                yield f"reject for {record.reject_reason.name}"
+
+
+def _name_checked_fills(evidence: Evidence) -> Iterator[str]:
+    for fills in list_checked_fills(evidence).values():
+        for fill in fills:
+            yield "checked fill" if fill.is_covered else "fill of an order that awaits its cancel"
+            order = list_payments(fill.trade)[fill.asset != QUOTE][0].attributes
+            if order.side == Side.BUY and order.price is None:
+                yield "checked stop buy" if order.options and order.options.stop_price else "checked market buy"
+
+
+def _name_ledger_events(evidence: Evidence) -> Iterator[str]:
+    restarts = [record.sequencing_time for record in evidence.stream(CLEARING, epochs.STREAM)]
+    settled_at = converted_at = 0
+    for transaction in evidence.transactions:
+        operation = transaction.operation
+        if isinstance(operation, SettleContract):
+            settled_at = transaction.time
+        elif isinstance(operation, ConvertPositions) and transaction.entries:
+            converted_at = transaction.time
+        elif isinstance(operation, Withdrawal) and transaction.status is Status.OK:
+            if transaction.time > evidence.find_input(transaction).sequencing_time:
+                yield "withdrawal after a recall"
+        elif transaction.status in (Status.ACCOUNT_FROZEN, Status.CONTRACT_ASSET):
+            yield f"reject for {transaction.status.name}"
+        if transaction.details.alerts:
+            yield f"alert for {type(operation).__name__}"
+        for effect in transaction.details.effects:
+            if isinstance(effect, Remainder):
+                yield "fraction of a minor unit"
+            elif isinstance(effect, GrantBudget) and int(effect.amount) < 0:
+                yield "revocation for a freeze" if effect.is_frozen else "revocation of lost funds"
+    if any(settled_at < time <= converted_at for time in restarts):
+        yield "crash during a settlement"
