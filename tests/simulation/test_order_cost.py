@@ -22,13 +22,13 @@ from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 
-MAX_CALLS_PER_ORDER = {"standard": 312, "single": 203}
+MAX_CALLS_PER_ORDER = {"standard": 307, "single": 200}
 """About 3 % above the count, because any change of scheduling moves it a little. Lower it when the count falls.
 
 Only `standard` has sockets and second replicas, and only `single` has the in-memory path.
 """
 
-MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 1, "single": 1}
+MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 398, "single": 249}
 """The same if the member is credit-checked, and each trade has a fee and a rebate."""
 
 ROUNDS = 100
