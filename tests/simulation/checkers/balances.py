@@ -27,8 +27,8 @@ _MAX_RECALL_NS = 2 * SECOND
 
 def check(evidence: Evidence) -> None:
     """Raise AssertionError at the first difference."""
-    replay = _Replay(evidence)
-    slow, headrooms = replay.slow, {}
+    bookings = _Bookings(evidence)
+    slow, headrooms = bookings.slow, {}
     written: _Balances = {}
     for expected_id, transaction in enumerate(evidence.transactions, 1):
         assert transaction.id == expected_id, f"transaction {expected_id} has id {transaction.id}"
@@ -36,7 +36,7 @@ def check(evidence: Evidence) -> None:
         if transaction.source != OWN_SOURCE:
             _check_budgets_are_covered(slow, transaction.id)
         if transaction.status not in (Status.DUPLICATE, Status.REFERENCE_CONFLICT):  # see the submissions checker
-            replay.apply(transaction)
+            bookings.apply(transaction)
         for key in {*written, *slow.totals}:
             found, expected = written.get(key, (0, 0)), (slow.totals[key], slow.held[key])
             assert found == expected, f"balance of {key} is {found}, expected {expected}, after {transaction}"
@@ -44,7 +44,7 @@ def check(evidence: Evidence) -> None:
         overdrawn = sorted(key for key, headroom in headrooms.items() if headroom < min(0, before.get(key, 0)))
         alerted = sorted((alert.account, alert.asset) for alert in transaction.details.alerts)
         assert alerted == overdrawn, f"expected alerts for {overdrawn}: {transaction}"
-    assert not any(replay.unbooked.values()), f"trades not booked: {replay.unbooked}"
+    assert not any(bookings.unbooked.values()), f"trades not booked: {bookings.unbooked}"
     _check_budgets_are_covered(slow, len(evidence.transactions) + 1)
     _check_settlements(slow)
     last_tick = max((record.sequencing_time for record in evidence.stream(CLEARING, "clock")), default=0)
@@ -55,7 +55,7 @@ def check(evidence: Evidence) -> None:
             _check_reading(reading, evidence.transactions)
 
 
-class _Replay:
+class _Bookings:
     """Gives the reference ledger the cause of each transaction."""
 
     def __init__(self, evidence: Evidence) -> None:
