@@ -2,13 +2,13 @@
 
 from collections.abc import Iterator
 
-from ordinal.exchange.records.ledger.credit import GrantBudget
 from ordinal.exchange.records.ledger.operations import Withdrawal
 from ordinal.exchange.records.ledger.trades import ConvertPositions, Remainder, SettleContract
 from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.trading import trade_tape as tape
+from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.simulation.checkers.credit_lines import list_checked_fills

@@ -10,11 +10,11 @@ from typing import Any
 
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.ledger.credit import CREDIT, BudgetInstruction, BudgetReport
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.credit import CREDIT, BudgetInstruction, BudgetReport
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from ordinal.exchange.records.trading.trade_tape import BudgetReported, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence

@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import NamedTuple
 
-from ordinal.exchange.records.ledger.credit import BudgetRequested, BudgetReturned, GrantBudget
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Transaction
+from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import BudgetReported, OrderAccepted, OrderReplaced, Trade
 from tests.simulation.checkers.evidence import Evidence

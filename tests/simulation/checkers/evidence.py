@@ -7,12 +7,12 @@ from typing import Any
 
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.credit import CREDIT
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape

@@ -12,10 +12,10 @@ from fractions import Fraction
 from math import ceil
 from typing import Any
 
-from ordinal.exchange.records.ledger import credit
 from ordinal.exchange.records.ledger import operations as op
 from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
 from ordinal.exchange.records.ledger.transactions import ExpireHold
+from ordinal.exchange.records.trading import credit
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
