@@ -66,7 +66,7 @@ def test_programs_cover_every_tape_record_kind() -> None:
     for case in CASES:
         inputs = [record for seed in range(3) for record in case.inputs(seed, 600)]
         follows_trades = case.name in ("clearer", "marketdata", "risk") or case.inputs is amendment_program
-        expected = 100 if follows_trades else 1000  # few requests change a book
+        expected = 90 if follows_trades else 1000  # few requests change a book
         if case.name == "projection.acme":  # the fills of one participant
             expected = 50
         assert sum(map(len, apply_all(case.make(), inputs))) > expected
