@@ -46,6 +46,7 @@ PARTS = {
     "ingestion": Part("bench.ingestion", arguments=lambda options, scratch: (options, scratch)),
     "ledger": Part("bench.ledger.throughput"),
     "ledger_history": Part("bench.ledger.history"),
+    "settlement": Part("bench.ledger.settlement", arguments=lambda options, scratch: (options.rounds,)),
     "clearing": Part("bench.ledger.clearing"),
     "market_data": Part("bench.market_data"),
     "fairness": Part("bench.fairness"),
