@@ -200,6 +200,8 @@ EXPOSING_FAULTS = {
     "view_without_function_state": ("lose_transactions",),
     "live_risk_decoder": ("slow_disk",),
     "live_clearer": ("slow_disk",),
+    "fee_not_reserved": ("flip_bit",),
+    "late_bust_not_converted": ("flip_bit",),
     "unsettled_market_data": ("lose_tail",),
     "live_partitioner": ("lose_tail",),
     "failed_sync_trusted": ("fail_sync", "crash"),

@@ -178,8 +178,8 @@ def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
     if rng.random() < 0.5:
         settles_at = rng.randrange(CHAOS_NS // 2, CHAOS_NS - 100 * MILLISECOND)
         world.later(settles_at, venue.settle)
-        for delay_ms in (-100, 100, 400):
-            world.later(settles_at + delay_ms * MILLISECOND, venue.command_market, CONTRACT)
+        for time in (settles_at - 100 * MILLISECOND, settles_at + 100 * MILLISECOND, CHAOS_NS + LONGEST_FAULT_NS - 1):
+            world.later(time, venue.command_market, CONTRACT)
         if rng.random() < 0.5:
             world.later(settles_at + 30 * MILLISECOND, faults.crash_soon)
 

@@ -28,9 +28,14 @@ CI_MUTATIONS = (
     ("fencing_tokens_lost", SEPARATE),
     ("answer_before_commit", SEPARATE),
     ("maker_fee_for_buyer", "single"),
+    ("uncovered_orders_stay", "single"),
+    ("no_recall", "single"),
 )
 """Each is detected within a few seeds. The others run in `make soak`."""
-IN_MEMORY_MUTATIONS = ("maker_fee_for_buyer", "live_partitioner", "unsynced_settled", "sequenced_twice")
+IN_MEMORY_MUTATIONS = (
+    "maker_fee_for_buyer", "uncovered_orders_stay", "no_recall", "live_partitioner", "unsynced_settled",
+    "sequenced_twice",
+)  # fmt: skip
 """These also run in one process. Many others need a process that outlives the sequencer."""
 LEDGER_OPERATIONS = (
     "Deposit", "Withdrawal", "Transfer", "PlaceHold", "PostHold", "ReleaseHold", "ExpireHold", "Chain", "Reversal",

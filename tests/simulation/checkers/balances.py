@@ -42,6 +42,8 @@ def check(evidence: Evidence) -> None:
             assert found == expected, f"balance of {key} is {found}, expected {expected}, after {transaction}"
         before, headrooms = headrooms, slow.find_headrooms()
         overdrawn = sorted(key for key, headroom in headrooms.items() if headroom < min(0, before.get(key, 0)))
+        if isinstance(transaction.operation, TradeExecuted):  # a position in a settled contract is converted at once
+            overdrawn = [key for key in overdrawn if slow.contracts.get(key[1]) is None]
         alerted = sorted((alert.account, alert.asset) for alert in transaction.details.alerts)
         assert alerted == overdrawn, f"expected alerts for {overdrawn}: {transaction}"
     assert not any(bookings.unbooked.values()), f"trades not booked: {bookings.unbooked}"

@@ -115,7 +115,7 @@ class SlowLedger:
 
     def convert(self, asset: str, holders: Iterable[str]) -> None:
         """Convert the whole positions of some holders of a contract."""
-        price = self.contracts[asset]
+        self._legs, price = [], self.contracts[asset]
         assert price is not None, f"{asset} was converted before its settlement"
         for holder in holders:
             position = self.totals[holder, asset]
