@@ -4,6 +4,7 @@ from collections import OrderedDict
 
 import msgspec
 
+from ordinal.exchange.matching.cl_ord_ids import ClOrdIds
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS
@@ -60,17 +61,16 @@ class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
 class Credit:
     """One participant's budgets by asset, and its parked requests. Its check was turned on at position `since`."""
 
-    __slots__ = ("budgets", "estimates", "parked", "parked_replaces", "since")
+    __slots__ = ("_ids", "budgets", "estimates", "parked", "since")
 
-    def __init__(self, since: int) -> None:
+    def __init__(self, since: int, ids: ClOrdIds) -> None:
+        self._ids = ids
         self.since = since
         self.budgets: dict[str, Budget] = {}
         self.estimates: dict[int, int] = {}
         """The price in ticks at which each live buy order without a limit is reserved, by order position."""
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
         """By position, oldest first."""
-        self.parked_replaces: dict[str, int] = {}
-        """The order position of each parked replace, by its ClOrdID."""
 
     def open_budget(self, asset: str) -> Budget:
         """Return a budget, which is empty on first use."""
@@ -85,13 +85,13 @@ class Credit:
         if is_oldest:
             self.parked.move_to_end(parked.position, last=False)
         if isinstance(parked.request, ReplaceOrder):
-            self.parked_replaces[parked.request.cl_ord_id] = parked.order_position
+            self._ids.parked_replaces[parked.request.cl_ord_id] = parked.order_position
 
     def unpark(self, position: int) -> ParkedRequest:
         """Remove a parked request."""
         parked = self.parked.pop(position)
         if isinstance(parked.request, ReplaceOrder):
-            del self.parked_replaces[parked.request.cl_ord_id]
+            del self._ids.parked_replaces[parked.request.cl_ord_id]
         return parked
 
     def state(self) -> CreditSnapshot:
@@ -103,9 +103,9 @@ class Credit:
         return CreditSnapshot(self.since, budgets, self.estimates, list(self.parked.values()))
 
     @classmethod
-    def restore(cls, state: CreditSnapshot) -> "Credit":
+    def restore(cls, state: CreditSnapshot, ids: ClOrdIds) -> "Credit":
         """Rebuild the result of `state`, without the reservations."""
-        credit = cls(state.since)
+        credit = cls(state.since, ids)
         credit.budgets = {asset: Budget(int(saved[0]), 0, *saved[1:]) for asset, saved in state.budgets.items()}
         credit.estimates = state.estimates
         for parked in state.parked:

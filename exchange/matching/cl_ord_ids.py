@@ -158,19 +158,26 @@ class ClOrdIds:
     freeing it at once would stall the matcher for tens of milliseconds.
     """
 
-    __slots__ = ("_evicted", "_groups", "live", "live_positions", "older", "younger")
+    __slots__ = ("_evicted", "_groups", "live", "live_positions", "older", "parked_replaces", "younger")
 
     def __init__(self) -> None:
         self.live: dict[str, Order] = {}
         self.live_positions: dict[int, Order] = {}
+        self.parked_replaces: dict[str, int] = {}
+        """The order position of each replace that waits for funds, by its ClOrdID. Credit maintains it."""
         self.younger = Generation(1)
         self.older = Generation(0)
         self._evicted = Generation(0)
         self._groups: dict[OrderGroup, dict[int, Order]] | None = None
 
     def is_used(self, cl_ord_id: str) -> bool:
-        """Return whether a live or remembered order or request has this ClOrdID."""
-        return cl_ord_id in self.live or cl_ord_id in self.younger.positions or cl_ord_id in self.older.positions
+        """Return whether a live, parked or remembered order or request has this ClOrdID."""
+        return (
+            cl_ord_id in self.live
+            or cl_ord_id in self.younger.positions
+            or cl_ord_id in self.older.positions
+            or cl_ord_id in self.parked_replaces
+        )
 
     def add_live(self, order: Order) -> None:
         """Register a resting order. Its ClOrdID must be unused."""
@@ -305,14 +312,14 @@ class ResolvedOrder(msgspec.Struct, frozen=True):
 
 
 def resolve_order(ids: ClOrdIds | None, cl_ord_id: str, order_position: int | None) -> ResolvedOrder | None:
-    """Find a live or remembered order by position or, if that is None, by its current or an earlier ClOrdID."""
+    """Find a live or remembered order by position or, if that is None, by a current, earlier or parked ClOrdID."""
     if ids is None:
         return None
     if order_position is None:
         order = ids.live.get(cl_ord_id)
         if order is not None:
             return ResolvedOrder(order)
-        order_position = ids.position_of(cl_ord_id)
+        order_position = ids.parked_replaces.get(cl_ord_id) or ids.position_of(cl_ord_id)
     order = ids.live_positions.get(order_position)
     if order is not None:
         return ResolvedOrder(order)

@@ -120,14 +120,12 @@ class Executor:
         if not order.leaves:
             return
         interrupts = instrument.volatility_auction_s and _can_join_auction(attributes)
-        if interrupts and not self._interrupt_if_crossing(instrument, order, opposite, limit):
+        if interrupts and not self._interrupt_if_crossing(instrument, order, opposite, limit, is_limited):
             return
         if attributes.order_type == MARKET and instrument.phase is _CONTINUOUS:
             self._cancel_remainder(order, CancelReason.MARKET_REMAINDER)
         elif time_in_force == IMMEDIATE_OR_CANCEL:
             self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
-        elif is_limited and order.price and self._market.funds.count_affordable(order, order.price) < order.leaves:
-            self._cancel_remainder(order, CancelReason.INSUFFICIENT_CREDIT)  # it would join an auction at its bound
         else:
             self.rest(instrument, order, traded)
 
@@ -449,7 +447,7 @@ class Executor:
         return True
 
     def _interrupt_if_crossing(
-        self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
+        self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None, is_limited: bool
     ) -> bool:
         """Start a volatility auction if only the band has stopped the order. Return False if it is canceled instead."""
         maker = opposite.first()
@@ -457,6 +455,11 @@ class Executor:
             return True
         if not may_start_auction(self._market, instrument, taker, self._tape.now):
             self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
+            return False
+        # With a bound it would rest like a limit order. Without one, its funds are checked again at the uncross.
+        price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
+        if is_limited and self._market.funds.count_affordable(taker, price) < lots:
+            self._cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
             return False
         if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade
             max_visits = self._find_search_limit(taker)

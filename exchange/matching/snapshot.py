@@ -144,7 +144,8 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
         ids.younger.adopted = state.adopted_ids.get(participant, 0)
         ids.older.amended, ids.younger.amended = state.amended_orders.get(participant, ({}, {}))
     market.trades.restore(state.trades, parts)
-    market.credit.update((participant, Credit.restore(saved)) for participant, saved in state.credit.items())
+    for participant, saved in state.credit.items():
+        market.credit[participant] = Credit.restore(saved, market.participants[participant])
     share_name: _ShareName = create_sharer()
     for instrument in state.instruments:
         _restore_instrument(market, instrument, share_name)

@@ -2,14 +2,15 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from fractions import Fraction
 from typing import Any
 
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.ledger.amounts import pack_amount, to_exact
+from ordinal.exchange.records.ledger.credit import GrantBudget
 from ordinal.exchange.records.positions import Outputs, Record
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import (
@@ -23,7 +24,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
+from ordinal.exchange.records.trading.trade_tape import BudgetReported, Trade, decode_tape
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, instrument_set, participant_set
 
@@ -49,6 +50,8 @@ class EmptyPartition:
         """Nanoseconds added to `time_of`."""
         self.delay = 0
         """Nanoseconds from the event time of a record to its sequencing."""
+        self.reports: list[Any] = []
+        """The budget reports that the last `put` has caused."""
         self._stream_ends: Counter[str] = Counter()
 
     @property
@@ -64,12 +67,13 @@ class EmptyPartition:
         return self.matcher.apply(*record)
 
     def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
-        """Sequence one record (None for a clock tick) and return its decoded tape records."""
+        """Sequence one record (None for a clock tick) and return its tape records, except the budget reports."""
         outputs = self.put_bytes(stream, b"" if request is None else encode(request))
-        outputs = [output for output in outputs if output[0] not in (("sym-1", "heartbeat"), ("sym-1", "budgets"))]
+        outputs = [output for output in outputs if output[0] != ("sym-1", "heartbeat")]
         records = [decode_tape(payload) for _, payload in outputs]
         assert outputs == [(("sym-1", "tape"), encode(record)) for record in records]
-        return records
+        self.reports = [record.report for record in records if isinstance(record, BudgetReported)]
+        return [record for record in records if not isinstance(record, BudgetReported)]
 
     def restart(self) -> None:
         """Replace the matcher with one restored from a snapshot."""
@@ -216,28 +220,44 @@ def make_order(cl_ord_id: str, price: int, quantity: int, position: int = 0) -> 
     )
 
 
+SCALES = {"USD": 2, "ALFA": 0, "BETA": 0}
+
+
+def exact(amount: int, asset: str = "USD") -> int | str:
+    """Convert minor units to the exact amount in a credit record."""
+    return pack_amount(to_exact(amount, SCALES[asset]))
+
+
 class CreditPartition(SymbolPartition):
-    """DUNE is credit-checked, with 100.00 USD and 10 ALFA. The matcher is restored after every record."""
+    """DUNE is credit-checked, with budgets of 100.00 USD and 10 ALFA. The matcher is restored after every record."""
 
     def __init__(self, price_band: int | None = None) -> None:
-        self.reports: list[Any] = []
         super().__init__(price_band=price_band)
         self.put("refdata", participant_set("DUNE", credit_check=True))
-        self.put("credit", GrantBudget("DUNE", "USD", 10_000, 2))
-        self.put("credit", GrantBudget("DUNE", "ALFA", 10, 0))
+        self.grant(10_000)
+        self.grant(10, "ALFA")
 
     def put(self, stream: str, request: Any) -> list[Any]:
-        """Return the tape records, and keep the budget reports in `reports`."""
-        outputs = self.put_bytes(stream, b"" if request is None else encode(request))
-        budgets = [each.by_asset for each in self.matcher.budgets.values()]
+        records = super().put(stream, request)
+        budgets = [each.budgets for each in self.matcher.credit.values()]
         self.restart()  # computes the reservations from the book
-        assert [each.by_asset for each in self.matcher.budgets.values()] == budgets
-        self.reports = [decode_record(payload) for (_, to), payload in outputs if to == "budgets"]
-        return [decode_record(payload) for (_, to), payload in outputs if to == "tape"]
+        assert [each.budgets for each in self.matcher.credit.values()] == budgets
+        return records
 
-    def budget(self, asset: str = "USD") -> tuple[int, int]:
-        budget = self.matcher.budgets["DUNE"].by_asset[asset]
-        return budget.amount, budget.reserved
+    def grant(self, amount: int, asset: str = "USD", request: int | None = None, **flags: bool) -> list[Any]:
+        """Grant DUNE minor units, by default for a request that the previous record has caused."""
+        request = self.next_position - 1 if request is None else request
+        grant = GrantBudget("DUNE", asset, "sym-1", request, exact(amount, asset), SCALES[asset], **flags)
+        return self.put("credit", grant)
+
+    def refuse(self, asset: str = "USD") -> list[Any]:
+        """Respond that DUNE has no further funds."""
+        return self.grant(0, asset, is_short=True)
+
+    def budget(self, asset: str = "USD") -> tuple[Fraction, Fraction]:
+        """Return DUNE's budget and the part that is reserved, in minor units."""
+        budget, unit = self.matcher.credit["DUNE"].budgets[asset], to_exact(1, SCALES[asset])
+        return Fraction(budget.amount, unit), Fraction(budget.reserved, unit)
 
 
 def shortfall(records: list[Any]) -> str:

@@ -103,7 +103,7 @@ class CreditHandler:
         with self.changing_costs(self._market.participants[name].live_positions.values() if is_affected else ()):
             self._market.fees.set_participant(participant)
             if participant.credit_check and name not in credit:
-                credit[name] = Credit(self._tape.cause)
+                credit[name] = Credit(self._tape.cause, self._market.participants[name])
             elif not participant.credit_check and name in credit:
                 ended = credit.pop(name)
                 for asset in ended.budgets:
@@ -131,12 +131,12 @@ class CreditHandler:
             self._tape.write_input_rejected(CREDIT)
             return None
         credit = self._funds.credit.get(record.account)
-        budget = None if credit is None else credit.budgets.get(record.asset)
         if isinstance(record, RecallBudget):
+            budget = None if credit is None else credit.budgets.get(record.asset)
             self._return_unused(record, budget or Budget())
         # The ledger has already dropped a grant for a request from before the check was last turned off.
-        elif credit is not None and budget is not None and record.request >= credit.since:
-            self._apply_grant(record, budget)
+        elif credit is not None and record.request >= credit.since:
+            self._apply_grant(record, credit.open_budget(record.asset))
             return record.account
         return None
 

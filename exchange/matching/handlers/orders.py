@@ -137,8 +137,8 @@ class OrderHandler:
     def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
         """Cancel an order, or reject the request. A cancel is never late or stale."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
-        if target is None and (target := self._resolve_parked_replace(source, request)):
-            request = structs.replace(request, order_position=target.order.position)
+        if source.ids is not None and target is not None and request.orig_cl_ord_id in source.ids.parked_replaces:
+            request = structs.replace(request, order_position=target.order.position)  # that ID is not superseded
         reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or _validate_target(request, target)
         if reject is not None:
             self._reject_change(source, request, target, reject)
@@ -158,10 +158,11 @@ class OrderHandler:
     ) -> None:
         """Replace an order, park the request until it has funds, or reject it."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+        if parked is not None and target is not None and target.order.position != parked.order_position:
+            target = None  # its order is forgotten, and a later one has the same ClOrdID
         reject = self._validate_request(source, request.cl_ord_id, delay_ns, stale, is_charged=parked is not None)
         if reject is None and parked is None and source.participant in self._market.credit:
-            target = target or self._resolve_parked_replace(source, request)
-            reject = self._check_earlier_requests(source, request, target)
+            reject = MUST_WAIT if target is not None and self._has_parked_request(target.order) else None
         reject = reject or self._try_replace(source, request, target, parked.position if parked else self._tape.cause)
         if reject is MUST_WAIT:
             assert target is not None
@@ -278,22 +279,10 @@ class OrderHandler:
     ) -> ParkedRequest:
         return ParkedRequest(self._tape.cause, self._tape.now, source.session, request, order_position)
 
-    def _resolve_parked_replace(self, source: OrderSource, request: CancelOrder | ReplaceOrder) -> ResolvedOrder | None:
-        """Find the order of a request whose OrigClOrdID(41) is that of a replace that is still parked."""
-        credit = self._market.credit.get(source.participant)
-        if credit is None or request.order_position is not None or request.orig_cl_ord_id not in credit.parked_replaces:
-            return None
-        return resolve_order(source.ids, "", credit.parked_replaces[request.orig_cl_ord_id])
-
-    def _check_earlier_requests(
-        self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder | None
-    ) -> Reject | None:
-        """Return MUST_WAIT if a replace can be validated only after a parked request about the same order."""
-        credit = self._market.credit[source.participant]
-        if request.cl_ord_id in credit.parked_replaces:
-            return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
-        position = None if target is None else target.order.position
-        return MUST_WAIT if position in credit.parked or position in credit.parked_replaces.values() else None
+    def _has_parked_request(self, order: Order) -> bool:
+        """Return whether an order or a replace of it is parked. A further replace can be validated only after that."""
+        replaced = self._market.participants[order.participant].parked_replaces.values()
+        return order.position in self._market.credit[order.participant].parked or order.position in replaced
 
     def _validate_request(
         self,

@@ -62,7 +62,7 @@ class ScriptHandler:
         """Apply a step, or write a CommandRejected."""
         ids = self._market.participants.get(step.participant)
         position = self._tape.cause if step.order_position is None else step.order_position
-        target = resolve_order(ids, "", position)
+        target = None if self._is_parked(step.participant, position) else resolve_order(ids, "", position)
         if target is not None:
             target.order.set_overrides(step.overrides, step.status)
         if isinstance(step, ReleaseRequest):
@@ -71,8 +71,13 @@ class ScriptHandler:
             self._amendments.on_command(step.amendment, step.status)
         elif reject := self._try_change(step, target):
             self._tape.write_command_rejected(reject.reason, reject.detail)
-        if ids is not None and (order := ids.live_positions.get(position)) is not None:
+        order = None if ids is None else ids.live_positions.get(position)
+        if order is not None and not self._is_parked(step.participant, position):
             order.set_overrides(b"", step.status)
+
+    def _is_parked(self, participant: str, position: int) -> bool:
+        """Return whether an order waits for funds. It has not been accepted, so a script cannot change it."""
+        return participant in self._market.credit and position in self._market.credit[participant].parked
 
     def _release(self, source: OrderSource, step: ReleaseRequest) -> None:
         request = unwrap(step.request)

@@ -34,7 +34,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 
 ATTRIBUTES = ("account", "side", "order_type", "time_in_force", "quantity", "price", "options")
-FILLED, CANCELED, EXPIRED = 2, 4, 12
+FILLED, CANCELED, PENDING_NEW, EXPIRED = 2, 4, 10, 12
 TRIGGERED_TYPES = {OrderType.STOP: OrderType.MARKET, OrderType.STOP_LIMIT: OrderType.LIMIT}
 
 
@@ -87,7 +87,7 @@ class ReportChecker:
                 case TradeAmended():
                     self.apply_amendment(record)
                 case OrderAccepted():
-                    assert record.order_position == record.cause not in self.orders
+                    assert record.cause >= record.order_position not in self.orders
                     assert record.attributes.quantity > 0
                     self.orders[record.order_position] = ReportedOrder(record.attributes.symbol, attributes_of(record))
                 case Trade():
@@ -101,6 +101,8 @@ class ReportChecker:
                     assert attributes_of(record) == reported.attributes
                     assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
                     assert record.leaves_qty == reported.leaves
+                case StatusReport() if record.ord_status == PENDING_NEW:
+                    assert record.order_position not in self.orders
                 case StatusReport():
                     reported = self.orders[record.order_position]
                     assert attributes_of(record) in (
@@ -113,8 +115,7 @@ class ReportChecker:
                     assert record is tape[-1]
                     assert record.orders == sum(map(is_mass_report, tape))
                 case CancelRejected() | ReplaceRejected():
-                    assert record is tape[-1]
-                    if record.order_position is not None:
+                    if record.order_position is not None and record.ord_status != PENDING_NEW:
                         assert record.ord_status == self.orders[record.order_position].state
             if isinstance(record, OrderChange):
                 self.check_display(record, record.display)
@@ -259,7 +260,7 @@ def check_book(matcher: Matcher, reports: ReportChecker) -> None:
                     order.attributes.price is None and not reports.is_continuous(symbol)
                 )
                 assert order.attributes.order_type not in TRIGGERED_TYPES
-        for order in instrument.orders():
+        for order in set(instrument.orders()) - set(instrument.waiting.parked.orders()):
             assert order.leaves > 0
             live[order.position] = (symbol, attributes_of(order), order.leaves, order.notional)
         bid, ask = instrument.book.bids.best(), instrument.book.asks.best()

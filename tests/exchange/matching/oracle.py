@@ -5,6 +5,7 @@ matcher, and assumes well-formed input. This module has the requests, the calend
 are in the modules `oracle_*`.
 """
 
+from bisect import insort
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -14,6 +15,8 @@ from typing import Any
 
 from msgspec import structs
 
+from ordinal.exchange.records.ledger.credit import BudgetInstruction, RecallBudget
+from ordinal.exchange.records.trading.entities import Participant, parse_decimal
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
@@ -34,7 +37,6 @@ from ordinal.exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     NewOrder,
-    OrderOptions,
     PossDupRequest,
     ReplaceOrder,
     ScopedStatusRequest,
@@ -57,6 +59,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
     ConnectionStateReported,
+    ContractSettled,
     KillSwitchChanged,
     ListingChanged,
     MassCanceled,
@@ -93,6 +96,7 @@ from tests.exchange.matching.oracle_books import (
     MARKET,
     MARKET_TO_LIMIT,
     NO_TERMS,
+    PENDING_NEW,
     SECOND,
     SELL,
     STOP,
@@ -108,6 +112,7 @@ from tests.exchange.matching.oracle_books import (
     sign,
     state_entry_ends,
 )
+from tests.exchange.matching.oracle_credit import MAX_WAIT, MUST_WAIT, SlowAccount
 from tests.exchange.matching.oracle_trading import has_reached
 
 ELSEWHERE = -2
@@ -125,7 +130,7 @@ FREELY_WORDED = (
     RejectReason.UNSUPPORTED_ORDER_TYPE,
     RejectReason.UNSUPPORTED_TIME_IN_FORCE,
     RejectReason.UNSUPPORTED_TERM,
-    RejectReason.PRICE_BOUND_REQUIRED,
+    RejectReason.CREDIT_UNAVAILABLE,
     RejectReason.NOTIONAL_TOO_SMALL,
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
 )
@@ -176,18 +181,19 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         """(participant, session, time) of each cancel on disconnect."""
 
     def apply(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
-        """Apply one input and return its tape records."""
+        """Apply one input and return its tape records, except the budget reports."""
         self.position, self.event_time, self.now = position, event_time, now
         self.trade_number = self.stops_executed = self.refills = 0
         due = self.apply_deadlines() if stream.startswith("orders/") else []
-        tape = assign_ordinals(state_entry_ends(due + self.dispatch(stream, request)))
+        tape = assign_ordinals(state_entry_ends(self.add_late_acks(due + self.dispatch(stream, request))))
         self.ordinals |= {(position, record.number): record.ordinal for record in tape if isinstance(record, Trade)}
         return tape
 
     def dispatch(self, stream: str, request: Any) -> list[Any]:
         if stream == "credit":
-            self.on_instruction(request)
-            return []
+            return self.apply_deadlines() + self.on_instruction(request)
+        if isinstance(request, ParticipantSet):
+            return self.on_participant(request.participant)
         if isinstance(request, CalendarSet):
             tape = self.apply_deadlines() + self.set_schedule(request.schedule)
             self.on_reference_data(request)
@@ -258,23 +264,29 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return [self.reject_command(reason, symbol)]
         if isinstance(record, InstrumentDelisted):
             tape = self.cancel_all(symbol, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
-            return [*tape, self.publish_phase(old, TradingPhase.DELISTED)]
-        listing = record.instrument
+            tape.append(self.publish_phase(old, TradingPhase.DELISTED))
+            if record.settlement_price is not None:
+                tape.append(ContractSettled(*self.head(), symbol, parse_decimal(record.settlement_price)))
+            return tape
+        listing, self.quote_scales[symbol] = record.instrument, record.quote_scale
+        assets = listing.base_asset, listing.quote_asset
         new = SlowInstrument(symbol, listing.units, listing.max_order_qty, listing, TradingPhase.HALTED)
         tape = []
         if old is None and not record.halted:
             self.instruments[symbol] = new
             published = self.publish_phase(new, self.scheduled_phase)
             return [] if new.phase == TradingPhase.CONTINUOUS else [published]
-        if is_listed and old.units == new.units:
+        if is_listed and (old.units, old.options.base_asset, old.options.quote_asset) == (new.units, *assets):
             new = replace(old, max_order_qty=listing.max_order_qty, options=listing)
             new.band_trades = old.band_trades if old.band else []
         elif is_listed:
             tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
             tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
         self.instruments[symbol] = new
+        if is_listed and old.options.fee_rates != listing.fee_rates:
+            self.estimate_again(self.all_live(symbol))
         settings = listing.units, listing.max_order_qty, listing.price_band_bps
-        return [*tape, ListingChanged(*self.head(), symbol, new.phase, *settings, symbol, "USD", listing.min_value)]
+        return [*tape, ListingChanged(*self.head(), symbol, new.phase, *settings, *assets, listing.min_value)]
 
     def cancel_all(self, symbol: str, reason: CancelReason) -> list[Any]:
         return [self.mark_canceled(order, UNSOLICITED, reason) for order in self.all_live(symbol)]
@@ -293,11 +305,6 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def on_reference_data(self, added: Any) -> None:
         match added:
-            case ParticipantSet(participant=participant):
-                if participant.name not in self.used and participant.credit_check:
-                    self.credit_checked.add(participant.name)
-                self.used.setdefault(participant.name, UsedIds())
-                self.limits[participant.name] = participant
             case LimitSet(name="remembered_trades"):
                 self.set_trade_window(added.value)
             case AccountSet() if all(account != added.account.name for account, _ in self.accounts):
@@ -346,20 +353,21 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
 
     def apply_deadlines(self) -> list[Any]:
-        tape = end_event(
-            [self.expire(order) for order in self.orders if order.leaves and self.has_expired(order.terms)]
-        )
+        tape = end_event([self.expire(order) for order in self.orders if order.leaves and self.has_expired(order)])
         if self.is_day_over():
             tape += self.end_day()
         return tape + self.advance_phases()
 
     def tick(self) -> list[Any]:
         tape = self.apply_deadlines() + self.cancel_disconnected()
+        for participant in self.checked:
+            tape += self.release(participant)
         for instrument in self.instruments.values():
             tape += self.execute_stops(instrument)
         return tape + self.publish_indications()
 
-    def has_expired(self, terms: OrderOptions) -> bool:
+    def has_expired(self, order: SlowOrder) -> bool:
+        terms = NO_TERMS if order.place == Place.PARKED else order.terms  # a parked order is validated again instead
         if terms.expire_date:
             return terms.expire_date < self.trade_date() and not self.is_day_over()
         return 0 < terms.expire_time <= self.now
@@ -374,8 +382,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return order.time_in_force != GOOD_TILL_CANCEL and self.day_end is not None and self.today()[1] <= end
 
     def expire(self, order: SlowOrder) -> OrderExpired:
-        order.terminal_status = EXPIRED
-        self.use(order.participant, order.cl_ord_id, order.position)
+        self.end_order(order, EXPIRED)
         return OrderExpired(*self.report(order))
 
     def end_day(self) -> list[Any]:
@@ -384,9 +391,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         tape = [
             self.expire(order)
             for order in orders
-            if order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE) or self.has_expired(order.terms)
+            if order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE) or self.has_expired(order)
         ]
-        return end_event(tape) + [OrderRestated(*self.report(order)) for order in orders if order.leaves]
+        carried = [order for order in orders if order.leaves and order.place != Place.PARKED]
+        return end_event(tape) + [OrderRestated(*self.report(order)) for order in carried]
 
     def find_kill_switch(self, participant: str, session: str) -> str | None:
         """Describe the oldest active switch that covers a session."""
@@ -436,22 +444,67 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 return [self.mark_canceled(matches[0], UNSOLICITED, CancelReason.OPERATOR)]
         return []  # SessionReset is handled by gateways
 
+    # Credit
+
+    def on_participant(self, participant: Participant) -> list[Any]:
+        name = participant.name
+        tape = self.apply_deadlines() if name in self.checked else []
+        self.used.setdefault(name, UsedIds())
+        self.limits[name] = participant
+        if participant.credit_check:
+            self.checked.setdefault(name, SlowAccount(self.position))
+            self.estimate_again([order for order in self.orders if order.participant == name])
+            return tape
+        self.checked.pop(name, None)
+        return tape + self.release(name)
+
+    def on_instruction(self, instruction: BudgetInstruction) -> list[Any]:
+        if isinstance(instruction, RecallBudget):
+            self.on_recall(instruction.account, instruction.asset)
+        elif instruction.account in self.checked and instruction.request >= self.checked[instruction.account].since:
+            return self.on_grant(instruction) + self.release(instruction.account)
+        return []
+
+    def release(self, participant: str) -> list[Any]:
+        """Handle a participant's parked requests again, until one stays parked."""
+        tape = []
+        for parked in self.parked_of(participant):
+            self.parked.remove(parked)
+            self.orders = [order for order in self.orders if order.position != parked.position]
+            self.sender = participant, parked.session
+            request, is_order = parked.request, isinstance(parked.request, NewOrder)
+            if 0 <= self.now - parked.time < MAX_WAIT:
+                self.released = parked
+                tape += (self.enter if is_order else self.replace)(*self.sender, request)
+                self.released = None
+            else:
+                reason = next(self.validate_ids(participant, request.cl_ord_id), RejectReason.CREDIT_UNAVAILABLE)
+                reject = self.reject_order if is_order else self.reject_request
+                rejected = reject(*self.sender, request, reason, ANY_TEXT)
+                tape.append(structs.replace(rejected, parked_at=parked.position) if is_order else rejected)
+            if parked in self.parked:
+                break
+            self.reached["released order" if is_order else "released replace"] += 1
+        return tape
+
     # ClOrdIDs and order lookup
 
     def is_duplicate(self, participant: str, cl_ord_id: str) -> bool:
         live = [order.cl_ord_id for order in self.orders if order.participant == participant and order.leaves > 0]
-        return cl_ord_id in live or cl_ord_id in [used for used, _ in self.used[participant].all()]
+        return cl_ord_id in (*live, *dict(self.used[participant].all()), *self.parked_replaces(participant))
 
     def find_order(self, participant: str, cl_ord_id: str, order_position: int | None) -> SlowOrder | None:
-        """Find a live or remembered order by position, current ClOrdID or superseded ClOrdID."""
+        """Find a live or remembered order by position, or by a current, superseded or parked ClOrdID."""
         if participant not in self.used:
             return None
         known = [order for order in self.orders if order.participant == participant and self.is_remembered(order)]
+        if self.released is not None:
+            known = [order for order in known if order.position == self.released.order_position]
         if order_position is None:
             for order in known:
                 if order.cl_ord_id == cl_ord_id:
                     return order
-            order_position = dict(self.used[participant].all()).get(cl_ord_id)
+            order_position = (dict(self.used[participant].all()) | self.parked_replaces(participant)).get(cl_ord_id)
         return next((order for order in known if order.position == order_position), None)
 
     # Orders
@@ -460,7 +513,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         """Return the order that a request for a known instrument would create."""
         units = self.instruments[request.attributes.symbol].units
         attributes = structs.asdict(request.attributes)
-        order = SlowOrder(*self.sender, request.route, self.position, request.cl_ord_id, **attributes, units=units)
+        position = self.position if self.released is None else self.released.position
+        order = SlowOrder(*self.sender, request.route, position, request.cl_ord_id, **attributes, units=units)
         if order.order_type in (MARKET, STOP):
             order.price = None
         elif order.order_type == MARKET_TO_LIMIT:
@@ -475,13 +529,21 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
         reject_reason = next(self.validate_order(participant, request), None)
+        if reject_reason == MUST_WAIT and self.park(participant, session, request, self.position):
+            order = self.draft_order(request)
+            order.place, order.options = Place.PARKED, structs.replace(order.terms, status=PENDING_NEW)
+            self.add_order(order)
+            return []
         if reject_reason is not None:
             detail = self.detail(participant, request, reject_reason)
             return [self.reject_order(participant, session, request, reject_reason, detail)]
         order = self.draft_order(request)
-        self.orders.append(order)
+        self.add_order(order)
         accepted = OrderAccepted(*self.report(order), request.sequence_index, request.msg_seq_num)
         return [accepted, *self.place_order(order), *self.execute_stops(self.instruments[order.symbol])]
+
+    def add_order(self, order: SlowOrder) -> None:
+        insort(self.orders, order, key=lambda each: each.position)
 
     # Cancel, replace and status requests
 
@@ -523,10 +585,12 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
         reject_reason = next(self.validate_request(participant, request), None)
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        if reject_reason == MUST_WAIT and self.park(participant, session, request, order.position):
+            return []
         if reject_reason is not None:
             detail = self.detail(participant, request, reject_reason)
             return [self.reject_request(participant, session, request, reject_reason, detail)]
-        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         old, new = replace(order), self.draft_replacement(order, request)
         loses_priority = self.loses_priority(order, new)
         self.use(participant, old.cl_ord_id, order.position)
@@ -813,7 +877,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         yield from validate_phase(draft, instrument.phase)
         yield from self.validate_prices(draft)
         yield from self.validate_minimum(draft)
-        yield from self.validate_limits(draft)
+        yield from self.validate_limits(draft, is_new=self.released is None)
         yield from self.validate_credit(draft)
 
     def validate_prices(self, order: SlowOrder) -> Iterator[RejectReason]:
@@ -847,6 +911,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if isinstance(request, ReplaceOrder) and self.find_kill_switch(*self.sender):
             yield RejectReason.KILL_SWITCH
         order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        awaited = [parked.order_position for parked in self.parked_of(participant) if self.released is None]
+        if isinstance(request, ReplaceOrder) and order is not None and order.position in awaited:
+            yield MUST_WAIT
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
             yield from self.validate_listing(request, request.symbol)
@@ -861,7 +928,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.ORDER_MISMATCH
         if order.leaves == 0:
             yield RejectReason.ORDER_ENDED
-        if request.order_position is None and request.orig_cl_ord_id != order.cl_ord_id:
+        current_ids = order.cl_ord_id, *(self.parked_replaces(participant) if isinstance(request, CancelOrder) else ())
+        if request.order_position is None and request.orig_cl_ord_id not in current_ids:
             yield RejectReason.SUPERSEDED_CL_ORD_ID
         if isinstance(request, ReplaceOrder):
             new = self.draft_replacement(order, request)
@@ -873,10 +941,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)
                 yield from self.validate_minimum(new)
-                yield from self.validate_limits(new, order)
+                yield from self.validate_limits(new, is_new=False)
+                yield from self.validate_credit(new, order)
             elif new.leaves > 0 and new.quantity < order.quantity:
                 yield from self.validate_minimum(new)
-            yield from self.validate_credit(new, order)
 
     def choose_reject_reason(
         self, participant: str, request: InvalidOrder | InvalidCancel | InvalidReplace
@@ -899,7 +967,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if reject_reason in FREELY_WORDED:
             return ANY_TEXT
         if reject_reason == RejectReason.INSUFFICIENT_CREDIT:
-            return self.describe_shortfall()
+            return self.shortfall
         if reject_reason == RejectReason.UNITS_CHANGED:
             tick, tick_decimals, lot, lot_decimals = self.instruments[request.symbol].units
             return f"tick size {Decimal(tick).scaleb(-tick_decimals)}, lot size {Decimal(lot).scaleb(-lot_decimals)}"
@@ -944,7 +1012,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return OrderRejected(
             *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
             request.cl_ord_id, order.account, order.symbol, order.side, attributes, units, reject_reason, detail,
-            getattr(request, "amounts", b""),
+            getattr(request, "amounts", b""), parked_at=self.released and self.released.position,
         )  # fmt: skip
 
     def reject_request(

@@ -9,6 +9,7 @@ from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import TradeAmended
 from tests.exchange.matching.oracle_books import CANCELED, FILLED, SlowBooks, SlowOrder, SlowTrade
+from tests.exchange.matching.oracle_credit import reprice
 
 
 class SlowAmendments(SlowBooks):
@@ -51,9 +52,12 @@ class SlowAmendments(SlowBooks):
             order.last_report = order.half(), order.state
         trade.price, trade.lots, trade.amended_by = price, lots, self.position
         reference = (record.cause, self.ordinals[trade.key]) if reported_by is None else (reported_by, 0)
+        originals = record.maker.fee, record.taker.fee
+        fees = (fee and reprice(fee, record.units, price, lots or old[1]) for fee in originals)
+        halves = (structs.replace(order.half(), fee=fee) for order, fee in zip(trade.orders, fees, strict=True))
         return TradeAmended(
             *self.head(), *trade.key, record.transact_time, *reference, record.is_auction, record.units,
-            *old, price, lots, *(order.half() for order in trade.orders), *(order.state for order in trade.orders),
+            *old, price, lots, *halves, *(order.state for order in trade.orders),
         )  # fmt: skip
 
 

@@ -113,7 +113,10 @@ class SlowAuctions(SlowTrading):
         if instrument.halted:
             instrument.band_trades = []
         if phase == CONTINUOUS or (phase == CLOSED and instrument.phase in AUCTIONS):
-            price = self.indicate(instrument)[0]
+            while (price := self.indicate(instrument)[0]) and (
+                unfunded := self.cancel_unfunded(self.list_market_buys(instrument), price)
+            ):
+                tape += unfunded
             tape += self.uncross(instrument)
             tape += self.cancel_remainders(instrument, (AT_THE_OPENING, AT_THE_CLOSE), MARKET)
         elif phase in AUCTIONS:
@@ -141,6 +144,9 @@ class SlowAuctions(SlowTrading):
     def ranked(self, symbol: str, side: int) -> list[SlowOrder]:
         market = [order for order in self.live(symbol, Place.AUCTION_QUEUE) if book_of(order) == (symbol, side)]
         return sorted(market, key=lambda order: order.priority) + self.queue(symbol, side)
+
+    def list_market_buys(self, instrument: SlowInstrument) -> list[SlowOrder]:
+        return [order for order in self.ranked(instrument.symbol, BUY) if order.limit is None]
 
     def indicate(self, instrument: SlowInstrument) -> tuple[int | None, int, int]:
         """Return the auction price, the volume, and the demand less the supply."""

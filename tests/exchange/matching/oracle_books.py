@@ -1,5 +1,6 @@
 """The reference matcher's state: instruments, one list of all orders, trades and ClOrdIDs."""
 
+from collections import Counter
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
@@ -27,7 +28,7 @@ BUY, SELL = 1, 2
 MARKET, LIMIT, STOP, STOP_LIMIT, MARKET_TO_LIMIT = 1, 2, 3, 4, 20
 DAY, GOOD_TILL_CANCEL, AT_THE_OPENING, IMMEDIATE_OR_CANCEL, FILL_OR_KILL = range(5)
 GOOD_TILL_DATE, AT_THE_CLOSE = 6, 7
-NEW, PARTLY_FILLED, FILLED, CANCELED, EXPIRED = 0, 1, 2, 4, 12
+NEW, PARTLY_FILLED, FILLED, CANCELED, PENDING_NEW, EXPIRED = 0, 1, 2, 4, 10, 12
 SECOND = 1_000_000_000
 UNSOLICITED = None
 NO_TERMS = OrderOptions()
@@ -51,6 +52,7 @@ class Place(Enum):
     AWAITING_CLOSE = 4
     AWAITING_TRIGGER = 5
     TRIGGERED = 6
+    PARKED = 7
 
 
 @dataclass
@@ -126,6 +128,8 @@ class SlowOrder:
     """The price bound with which a market order has joined an auction."""
     stop_bound: int | None = None
     """The bound that price protection gave to a stop order when it was entered or replaced."""
+    estimate: int = 0
+    """The price at which it reserves credit if it has neither a limit nor a bound."""
     fills: list[tuple[int, int]] = field(default_factory=list)
     terminal_status: int | None = None
     cancel_id: str | None = None
@@ -165,6 +169,8 @@ class SlowOrder:
             return self.terminal_status
         if self.leaves == 0:
             return FILLED
+        if self.place == Place.PARKED:
+            return PENDING_NEW
         return PARTLY_FILLED if self.cum_qty else NEW
 
     @property
@@ -264,8 +270,8 @@ class SlowBooks:
         self.remembered_trades = 100_000
         self.ordinals: dict[tuple[int, int], int] = {}
         """The ordinal of each trade."""
-        self.all_fills: list[tuple[SlowOrder, int, int]] = []
-        """The order, price and quantity of every fill as it first happened."""
+        self.reached: Counter[str] = Counter()
+        """How often each rule applied that leaves no record of its own on the tape."""
 
     def head(self) -> tuple[int, int, int]:
         """Return the leading fields of a tape record. `assign_ordinals` sets the ordinal later."""
@@ -318,9 +324,12 @@ class SlowBooks:
     def end_entry(self, order: SlowOrder) -> "EntryEnd":
         return EntryEnd(self.head(), order, order.display)
 
-    def mark_canceled(self, order: SlowOrder, requester: Requester | None, reason: CancelReason) -> OrderCanceled:
-        order.terminal_status = CANCELED
+    def end_order(self, order: SlowOrder, status: int) -> None:
+        order.terminal_status = status
         self.use(order.participant, order.cl_ord_id, order.position)
+
+    def mark_canceled(self, order: SlowOrder, requester: Requester | None, reason: CancelReason) -> OrderCanceled:
+        self.end_order(order, CANCELED)
         is_alone = reason in (CancelReason.REQUESTED, CancelReason.OPERATOR)
         return OrderCanceled(
             *self.report(order), requester, reason, ends_event=is_alone or order.place == Place.INCOMING
@@ -331,7 +340,6 @@ class SlowBooks:
         for order in (maker, taker):
             order.fills.append((price, lots))
             order.last_report = order.half(), order.state
-            self.all_fills.append((order, price, lots))
         self.trade_number += 1
         record = Trade(
             *self.head(), self.trade_number, instrument.units, price, lots, maker.half(), taker.half(), is_auction

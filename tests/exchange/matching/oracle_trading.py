@@ -1,6 +1,5 @@
 """The reference matcher's continuous trading: order types, self-trade prevention, icebergs and stops."""
 
-from collections import Counter
 from itertools import takewhile
 from typing import Any
 
@@ -26,7 +25,7 @@ from tests.exchange.matching.oracle_books import (
     SlowOrder,
     sign,
 )
-from tests.exchange.matching.oracle_limits import SlowLimits
+from tests.exchange.matching.oracle_credit import SlowCredit
 
 FILL_OR_KILL_LEVELS = 1_000
 FILL_OR_KILL_ORDERS = 10_000
@@ -34,7 +33,7 @@ MAX_REFILLS = 100
 MAX_STOPS_PER_RECORD = 1_000
 
 
-class SlowTrading(SlowLimits):
+class SlowTrading(SlowCredit):
     """Adds matching to the books."""
 
     def __init__(self) -> None:
@@ -45,8 +44,6 @@ class SlowTrading(SlowLimits):
         """The number of refills that the current input has caused."""
         self.bars: dict[tuple[str, str], int] = {}
         """By symbol and participant, the trading day on which it may start no volatility auction."""
-        self.reached: Counter[str] = Counter()
-        """How often each rule applied that leaves no record of its own on the tape."""
 
     def trade_date(self) -> int:
         """Return the current trading day as the number YYYYMMDD."""
@@ -55,6 +52,7 @@ class SlowTrading(SlowLimits):
     def place_order(self, order: SlowOrder) -> list[Any]:
         """Process an accepted order, or one that a replace has cost its priority."""
         instrument = self.instruments[order.symbol]
+        self.estimate_again([order])
         if order.order_type in (STOP, STOP_LIMIT):
             self.move(order, Place.AWAITING_TRIGGER)
             return [self.end_entry(order)]
@@ -103,7 +101,7 @@ class SlowTrading(SlowLimits):
         is_fill_or_kill = order.time_in_force == FILL_OR_KILL
         minimum = order.leaves if is_fill_or_kill else min(order.terms.min_qty, order.leaves)
         in_auction = instrument.phase != TradingPhase.CONTINUOUS
-        if minimum and (in_auction or self.count_tradable(order, bound, band) < minimum):
+        if minimum and (in_auction or not self.can_trade(order, bound, band, minimum)):
             reason = CancelReason.FILL_OR_KILL if is_fill_or_kill else CancelReason.MIN_QTY_NOT_MET
             return [self.mark_canceled(order, UNSOLICITED, reason)]
         can_join = not minimum and order.time_in_force != IMMEDIATE_OR_CANCEL
@@ -118,6 +116,7 @@ class SlowTrading(SlowLimits):
             return tape
         if order.order_type == MARKET and instrument.phase != TradingPhase.CONTINUOUS:
             order.book_price = bound
+            self.estimate_again([order])
             self.reached["market order joins" if bound is None else "bounded order joins"] += 1
         elif order.order_type == MARKET:
             self.reached["price bound"] += bool(self.opposite(order))
@@ -125,6 +124,16 @@ class SlowTrading(SlowLimits):
         if order.time_in_force == IMMEDIATE_OR_CANCEL:
             return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER)]
         return tape + self.rest(order, order.cum_qty - filled_before)
+
+    def can_trade(self, order: SlowOrder, bound: int | None, band: range | None, minimum: int) -> bool:
+        """Return whether an order passes the check for FOK or MinQty."""
+        if self.is_limited_by_funds(order) and prevention_of(order):
+            bound = min(bound or 2**63, self.count_affordable(order, 1) // minimum)
+        elif self.is_limited_by_funds(order):
+            cost = self.sweep_cost(order, self.reachable(order, bound, band), minimum)
+            if cost > self.unused(order.participant, self.spent_asset(order)):
+                return False
+        return self.count_tradable(order, bound, band) >= minimum
 
     def expires_in_auction(self, order: SlowOrder, end: int) -> bool:
         """Return whether an order would expire in an auction with a time limit of `end`."""
@@ -136,6 +145,9 @@ class SlowTrading(SlowLimits):
         duration_s = instrument.options.volatility_auction_s
         if self.is_barred(order) or self.expires_in_auction(order, self.now + duration_s * SECOND):
             return [self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED)]
+        price, lots = (bound, order.leaves) if bound else (makers[0].price, 1)
+        if self.is_limited_by_funds(order) and self.count_affordable(order, price) < lots:
+            return [self.mark_canceled(order, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT)]
         tape, ahead = [], 0
         for maker in makers[:FILL_OR_KILL_ORDERS] if prevention_of(order) else []:
             if not is_own(order, maker):
@@ -192,6 +204,9 @@ class SlowTrading(SlowLimits):
             if band is not None and maker.price not in band:
                 break
             lots = min(taker.leaves, maker.displayed if self.refills < MAX_REFILLS else maker.leaves)
+            if self.is_limited_by_funds(taker) and not (lots := min(lots, self.count_affordable(taker, maker.price))):
+                self.reached["funds used up"] += 1
+                return [*tape, self.mark_canceled(taker, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT)]
             self.reached["refill bound"] += lots > maker.displayed
             trade = self.fill(maker, taker, maker.price, lots)
             self.trigger_stops(self.instruments[maker.symbol], maker.price)

@@ -64,6 +64,7 @@ from tests.exchange.matching.oracle_books import (
     STOP_LIMIT,
     SlowOrder,
 )
+from tests.exchange.matching.oracle_credit import EXACT
 from tests.kit.records import UNITS, account_set, amend, calendar_set, day_end_at, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX
 
@@ -74,8 +75,8 @@ SIDES = (BUY, BUY, BUY, *SELLS)
 ROUTES = (b"", b"57=DESK\x01", b"128=FIRM\x01")
 BANDS = (None, None, 150, 333, 500, 20_000)
 ALL_UNITS = (UNITS, (5, 1, 1, 0), (1, 2, 25, 2))
-SCALES = {"USD": 4, "ALFA": 2, "BETA": 2}
-"""The decimals of each asset: enough for exact amounts in all of ALL_UNITS."""
+SCALES = {"USD": 2, "ALFA": 2, "BETA": 0}
+RATES = ("0", "0.1", "0.1", "2.5", "-0.02", "-1")
 TIMES_IN_FORCE = (DAY, DAY, DAY, GTC, GTC, GTC, IOC, FOK)
 FEATURES = ("stop", "iceberg", "prevention", "post-only", "market-to-limit", "expiry", "auction only", "minimum")
 A_DAY = 86_400 * SECOND
@@ -110,8 +111,8 @@ class RandomProgram:
             self.set_schedule: choice.choice((0, 0, 1)),
             self.tick_at_deadline: choice.choice((2, 6)),
             self.amend_trade: choice.choice((0, 2, 10)),
-            self.set_limits: choice.choice((0, 0, 1)),
-            self.change_budget: choice.choice((0, 0, 4)),
+            self.set_participant: choice.choice((0, 1, 3)),
+            self.change_budget: choice.choice((0, 0, 4, 12)),
         }
         self.features = {feature: choice.choice((0, 0.1, 0.2, 0.4)) for feature in FEATURES}
         """The share of the orders that use each feature."""
@@ -122,6 +123,7 @@ class RandomProgram:
             self.steps[self.tick] = 20
         self.is_volatile = self.one_in(3)
         """Whether the band is so narrow that orders often meet it."""
+        self.has_fees = self.one_in(2)
         self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
@@ -130,16 +132,14 @@ class RandomProgram:
         """Return the reference data needed for the first order. The rest is published later, or never."""
         records = [
             instrument_set("ALFA", UNITS, LARGEST_ORDER, **self.draw_instrument_options()),
-            participant_set("ACME"),
-            participant_set("BOLT", "user-2", credit_check=bool(self.steps[self.change_budget])),
+            participant_set("ACME", credit_check=self.draw_credit_check()),
+            participant_set("BOLT", "user-2", credit_check=self.draw_credit_check()),
             LimitSet("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
             day_end_at(self.choice.choice((0, 54_500, 86_399))),
         ]
         records += [participant_set("CRUX")] * self.choice.randrange(2)
         records += [LimitSet("remembered_trades", 20)] * self.choice.randrange(2)
-        grants = [GrantBudget("BOLT", asset, 60 * 10 ** SCALES[asset], SCALES[asset]) for asset in ("USD", "ALFA")]
-        steps = [(0, "credit", grant) for grant in grants if self.steps[self.change_budget]]
-        return [(0, "refdata", record) for record in records] + steps
+        return [(0, "refdata", record) for record in records]
 
     def step(self, position: int, now: int) -> Step:
         """Return the next input, to be sequenced at `position` and at `now` plus the step's delay."""
@@ -152,6 +152,8 @@ class RandomProgram:
             return self.leave_phase()
         if self.slow.kill_switches and self.one_in(8):
             return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
+        if self.slow.parked and self.one_in(4):
+            return self.change_budget()
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
         step = make()
         if make != self.tick_at_deadline and self.one_in(40):  # a deadline passes without a clock tick
@@ -184,6 +186,7 @@ class RandomProgram:
         if used is not None and self.one_in(20):
             live = [order.cl_ord_id for order in self.slow.orders if order.leaves]
             ids = live + [cl_ord_id for cl_ord_id, _ in used.all()]
+            ids += [parked.request.cl_ord_id for parked in self.slow.parked] * 5
             if ids:
                 return self.choice.choice(ids)
         return f"N{self.choice.randrange(self.position) if self.one_in(30) else self.position}"
@@ -294,6 +297,9 @@ class RandomProgram:
     def pick_order_ids(self, session: str, order: SlowOrder) -> tuple[str, int | None]:
         """Pick a ClOrdID and an order position to refer to the order by: current, superseded or wrong."""
         draw = self.choice.randrange(12)
+        parked = [name for name, of in self.slow.parked_replaces(order.participant).items() if of == order.position]
+        if parked and self.one_in(2):
+            return self.choice.choice(parked), None
         if draw < 6:
             return order.cl_ord_id, None
         if draw < 8:
@@ -501,25 +507,40 @@ class RandomProgram:
         quantity = None if lots is None else f"{Decimal(lots * lot).scaleb(-lot_decimals):f}"
         return 0, "operator", AmendTrade(*trade.key, price, quantity, "jane", "")
 
-    def set_limits(self) -> Step:
-        max_notional = self.choice.choice((None, "10", "10.05", "0.9", "500"))
-        participant = self.choice.choice(("ACME", "BOLT"))
-        return (
-            0,
-            "refdata",
-            participant_set(
-                participant, max_notional=max_notional, max_open_orders=self.choice.choice((None, 1, 4, 10))
-            ),
-        )
+    def draw_credit_check(self) -> bool:
+        return bool(self.steps[self.change_budget]) and not self.one_in(4)
+
+    def set_participant(self) -> Step:
+        keys: dict[str, Any] = {"credit_check": self.draw_credit_check()}
+        if self.one_in(2):
+            keys["max_notional"] = self.choice.choice((None, "10", "10.05", "0.9", "500"))
+            keys["max_open_orders"] = self.choice.choice((None, 1, 4, 10))
+        for key in ("maker_fees", "taker_fees") if self.has_fees else ():
+            keys[key] = {symbol: self.choice.choice(RATES) for symbol in ("*", "ALFA", "BETA") if self.one_in(3)}
+        return 0, "refdata", participant_set(self.choice.choice(("ACME", "BOLT")), **keys)
 
     def change_budget(self) -> Step:
-        asset = self.choice.choice(("USD", *self.slow.instruments))
-        amount = self.choice.choice((1, 20, 100)) * 10 ** SCALES[asset]
-        if self.one_in(4):
-            return 0, "credit", RecallBudget("BOLT", asset, amount, self.one_in(2))
-        return 0, "credit", GrantBudget("BOLT", asset, amount, SCALES[asset])
+        """Return a recall, or a grant that may be short, negative or stale. It is usually for a parked request."""
+        account, asset = self.choice.choice(("ACME", "BOLT")), self.choice.choice(("USD", *self.slow.instruments))
+        request = self.position - self.choice.choice((1, 1, 3, 40))
+        if self.slow.parked and not self.one_in(5):
+            parked = self.slow.parked[0]
+            terms = getattr(parked.request, "attributes", parked.request)
+            account, asset = parked.participant, "USD" if terms.side == BUY or terms.symbol == "NONE" else terms.symbol
+            request = self.choice.choice((parked.position, request))
+        if self.one_in(8):
+            return 0, "credit", RecallBudget(account, asset, "sym-1", self.position)
+        amount = self.choice.choice((-20, 0, 1, 5, 20, 20, 100)) * EXACT
+        amount = amount * self.first_price // 100 if asset == "USD" else amount
+        is_short = amount >= 0 and self.one_in(2)
+        fields = "sym-1", request, str(amount) if amount else 0, SCALES[asset], is_short, is_short and self.one_in(20)
+        return 0, "credit", GrantBudget(account, asset, *fields)
 
     def draw_instrument_options(self) -> dict[str, Any]:
+        fees = {key: self.choice.choice(RATES) for key in ("maker_fee", "taker_fee") if self.has_fees}
+        return fees | self.draw_price_options()
+
+    def draw_price_options(self) -> dict[str, Any]:
         if self.is_volatile:
             protection, duration_s = self.choice.choice((None, 15)), self.choice.choice((None, 2, 2))
             return {"price_band_bps": 100, "protection_ticks": protection, "volatility_auction_s": duration_s}
@@ -547,8 +568,10 @@ class RandomProgram:
             ids = sorted({*known, *(f"N{self.position + offset}" for offset in range(-10, 10))})
             ids = self.choice.sample(ids, 8)
             return 0, "moved-orders", ClOrdIdsMoved(symbol, "sym-2", "ACME", tuple(ids[:5]), tuple(ids[5:]))
-        if draw < 5:
-            return 0, "refdata", InstrumentDelisted(symbol, moved_to="sym-2" if draw == 3 else None)
+        if draw == 3:
+            return 0, "refdata", InstrumentDelisted(symbol, moved_to="sym-2")
+        if draw == 4:
+            return 0, "refdata", InstrumentDelisted(symbol, settlement_price=self.choice.choice((None, "0.5")))
         return 0, "refdata", self.draw_listing(symbol)
 
     def set_kill_switch(self) -> Step:
@@ -578,7 +601,7 @@ class RandomProgram:
         records = (
             instrument_set("BETA", (5, 1, 1, 0), 12, **self.draw_instrument_options()),
             participant_set("CRUX"),
-            participant_set("ACME", "user-9"),
+            participant_set("ACME", "user-9", credit_check=self.draw_credit_check()),
             account_set("HOUSE", self.choice.choice(("ACME", "BOLT"))),
             account_set("DESK", "BOLT"),
             LimitSet("remembered_orders", self.choice.choice((1, 3, 50))),

@@ -581,7 +581,7 @@ def test_participant_keeps_its_orders_and_its_unchangeable_keys() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 1, 990)
     state = encode_snapshot(partition.matcher.snapshot())
-    partition.put("refdata", participant_set("ACME", "user-9", credit_check=True))
+    partition.put("refdata", participant_set("ACME", "user-9"))
     assert encode_snapshot(partition.matcher.snapshot()) == state
 
 
@@ -618,6 +618,7 @@ def test_snapshot_layout_is_stable() -> None:
     order = ("ACME", "ACME-1", b"57=DESK\x01", 3, "A1", (None, "ALFA", BUY, LIMIT, DAY, 10, 990, None), 6, 3960, 990)
     instrument = {
         "symbol": "ALFA", "units": UNITS, "max_order_qty": 1_000, "base_asset": "ALFA", "quote_asset": "USD",
+        "quote_scale": 2, "fee_rates": (-200, 1_000),
         "min_notional": None, "price_band": 150, "protection": 5, "reference_price": 1_000, "volatility_auction_s": 60,
         "phase": 2, "last_trade_price": 990, "prices_start": 1, "band_center": 990, "band_start": 2, "barred": {},
         "orders": [order], "peaks": {}, "waiting": [], "auction_end": None, "indicated": None, "starter": None,
@@ -645,7 +646,9 @@ def test_snapshot_layout_is_stable() -> None:
         "trades": ((100_000, 0, 0, 0, ((), ())), (), {"ALFA": (2, 990)}),
         "max_open_orders": 10_000,
         "quotas": (5_000, {"ACME": [(400_000, 1_750_000_000_000_000_000)] * 4}),
-        "budgets": {},
+        "credit": {"ACME": (1, {"USD": ("1" + "0" * 38, 2, 0, -1, False)}, {}, ())},
+        "changed_budgets": [("ACME", "USD")],
+        "fees": ({"ACME": ({"*": 100}, {})},),
         "adopted_ids": {},
         "kill_switches": [],
         "limits": {"ACME": ((5, 1), 2)},

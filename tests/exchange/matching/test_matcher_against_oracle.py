@@ -13,12 +13,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ordinal.exchange.matching import connection_tracker, executor, self_trade
+from ordinal.exchange.matching.handlers import credit
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.credit import (
+    BudgetReturned,
+    BudgetsClosed,
+)
 from ordinal.exchange.records.trading.order_entry import SelfTradeMode
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason
-from tests.exchange.matching import oracle, oracle_trading
+from tests.exchange.matching import oracle, oracle_credit, oracle_trading
 from tests.exchange.matching.invariants import ReportChecker, check_book
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.exchange.matching.oracle_books import SECOND
@@ -43,11 +48,11 @@ BOUNDS = [
 KINDS = (
     *(kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED and kind != Kind.INPUT_REJECTED),
     Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED, Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED,
-    Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED,
+    Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED, Kind.CONTRACT_SETTLED,
 )  # fmt: skip
 REJECTS = (
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
-    RejectReason.PRICE_BOUND_REQUIRED, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
+    RejectReason.CREDIT_UNAVAILABLE, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
     RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED,
 )  # fmt: skip
 CANCELS = sorted(set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED})
@@ -56,7 +61,8 @@ EXPECTED_OUTCOMES = (
     *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),
     *(mode.name for mode in SelfTradeMode),
     "refill", "minimum with prevention", "price bound", "level bound", "order bound", "refill bound", "stop bound",
-    "market order joins", "bounded order joins",
+    "market order joins", "bounded order joins", "released order", "released replace", "parked order ends",
+    "too many parked", "uncovered", "funds used up", "unfunded in an auction",
 )  # fmt: skip
 
 
@@ -70,6 +76,8 @@ class Comparison:
         self.reports = ReportChecker()
         self.outcomes: Counter[str] = Counter()
         """The names of the record kinds, reasons and phases on the tape."""
+        self.reserved: dict[tuple[str, str], int] = {}
+        """The last reported reservation, by participant and asset."""
 
     def run(self, steps: int) -> None:
         """Run one program, with occasional restarts from a snapshot."""
@@ -101,10 +109,24 @@ class Comparison:
                 assert [order.position for order in resting.orders()] == queue, "priority"
             live = [order.position for order in self.slow.all_live(symbol)]
             assert [order.position for order in instrument.orders()] == live
-        for participant, budgets in self.partition.matcher.budgets.items():
-            for asset, budget in budgets.by_asset.items():
-                unused = self.slow.unused(participant, asset) * 10 ** self.slow.scales.get(asset, 0)
-                assert budget.amount - budget.reserved == unused, asset
+        self.check_budgets(stream)
+
+    def check_budgets(self, stream: str) -> None:
+        """Compare the budgets. After a clock tick, the ledger must know each reservation."""
+        for report in self.partition.reports:
+            if isinstance(report, BudgetReturned):
+                self.reserved[report.account, report.asset] = int(report.reserved)
+            elif isinstance(report, BudgetsClosed):
+                self.reserved = {key: amount for key, amount in self.reserved.items() if key[0] != report.account}
+        assert list(self.partition.matcher.credit) == list(self.slow.checked)
+        for participant, state in self.partition.matcher.credit.items():
+            assert list(state.parked) == [parked.position for parked in self.slow.parked_of(participant)]
+            for asset, budget in state.budgets.items():
+                assert budget.amount == self.slow.checked[participant].budgets[asset].amount * oracle_credit.EXACT
+                assert budget.unused == self.slow.unused(participant, asset) * oracle_credit.EXACT
+                assert stream != "clock" or budget.reserved == self.reserved.get((participant, asset), 0)
+            if stream == "clock" and state.parked:
+                assert any(budget.requested_at for budget in state.budgets.values()), "it waits for nothing"
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -128,6 +150,8 @@ def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None
         for module in (connection_tracker, oracle):
             monkeypatch.setattr(module, "GATEWAY_TIMEOUT_TICKS", 5)
             monkeypatch.setattr(module, "MAX_TRACKED_CONNECTIONS", 2 if seed % 2 else 16)
+        for module in (credit, oracle_credit):
+            monkeypatch.setattr(module, "MAX_PARKED", 4 if seed % 2 else 2_000)
         comparison = Comparison(random.Random(seed))
         try:
             comparison.run(PROGRAM_STEPS)

@@ -279,12 +279,9 @@ def test_orders_outside_the_book_are_canceled_after_it_and_free_their_credit(str
 
 def test_a_credit_checked_stop_keeps_the_bound_that_it_reserved() -> None:
     market = CreditPartition()
-    assert send(market, "D1", BUY, 2, None, STOP, stop_price=100)[0].reject_reason is RejectReason.PRICE_BOUND_REQUIRED
     configure(market, protection_ticks=10)
-    assert send(market, "D2", BUY, 2, None, MARKET, CLOSE)[0].reject_reason is RejectReason.PRICE_BOUND_REQUIRED
-    assert shortfall(send(market, "D3", BUY, 91, None, STOP, stop_price=100)) == (
-        "required 100.10 USD, available 100.00 USD"
-    )
+    assert send(market, "D3", BUY, 91, None, STOP, stop_price=100) == []
+    assert shortfall(market.refuse()) == "required 100.10 USD, available 100.00 USD"
     send(market, "D4", BUY, 3, None, STOP, stop_price=100)
     configure(market, protection_ticks=500)
     amend(market, "D41", BUY, 2, STOP)

@@ -2,6 +2,7 @@
 
 from decimal import Decimal
 
+from ordinal.exchange.matching.fee_rates import NO_FEES
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.matching.trade_history import TradeHistory
@@ -17,9 +18,9 @@ def test_maker_that_fills_twice_around_a_cancel() -> None:
     asks.add(make_order("M", 7, 10))
     fills = [*asks.match(7, 3), *asks.match(7, 7)]
     outputs = tape.begin(40, 1)
-    tape.write_trade(fills[0], taker, UNITS)
+    tape.write_trade(fills[0], taker, UNITS, NO_FEES)
     tape.write_canceled(make_order("C", 7, 1), CancelReason.OPERATOR, None, ends_event=False)
-    tape.write_trade(fills[1], taker, UNITS)
+    tape.write_trade(fills[1], taker, UNITS, NO_FEES)
     first, canceled, second = (decode_tape(payload) for _, payload in outputs)
     assert (first.ordinal, canceled.ordinal, second.ordinal) == (0, 2, 3)
     assert (first.number, first.maker.cum_qty, first.maker.leaves_qty, first.maker.notional) == (1, 3, 7, 21)
@@ -32,5 +33,5 @@ def test_volume_is_counted_in_the_units_of_each_trade() -> None:
     asks = instrument.book.asks
     asks.add(make_order("M", 7, 10))
     for lots, units in ((3, (1, 2, 100, 0)), (7, (1, 2, 5, 4))):
-        tape.write_trade(asks.match(7, lots)[0], make_order("T", 7, lots), units)
+        tape.write_trade(asks.match(7, lots)[0], make_order("T", 7, lots), units, NO_FEES)
     assert (tape.activity.trades, tape.activity.sum_volumes()) == ({"ALFA": 2}, {"ALFA": Decimal("300.0035")})

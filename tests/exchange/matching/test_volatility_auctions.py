@@ -18,7 +18,7 @@ from ordinal.exchange.records.trading.phases import UTC, Schedule
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, stream_of
 from tests.kit.records import UNITS, calendar_set, day_end_at, participant_set
-from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL
+from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL, exact
 
 STARTED = "VOLATILITY_AUCTION"
 GTD = TimeInForce.GOOD_TILL_DATE
@@ -83,16 +83,16 @@ def test_stop_in_an_auction_is_replaced_with_its_original_type() -> None:
 def test_credit_checked_stop_joins_with_the_bound_that_it_reserved() -> None:
     venue = banded_venue(protection_ticks=10)
     venue.send("refdata", participant_set("CRUX", credit_check=True))
-    venue.send("credit", GrantBudget("CRUX", "USD", 224, 2))
+    venue.send("credit", GrantBudget("CRUX", "USD", "sym-1", venue.next_position, exact(224), 2))
     attributes = OrderAttributes(None, "ALFA", BUY, OrderType.STOP, DAY, 2, None, OrderOptions(stop_price=102))
     venue.send("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", "S", attributes, UNITS))
     for name, price in (("A", 102), ("B", 112), ("C", 113)):
         venue.order(name, SELL, 1, price)
     assert venue.order("d", BUY, 1, 102)[2:] == ["Triggered S", STARTED, "displayed 2@112"]
-    assert venue.matcher.budgets["CRUX"].by_asset["USD"].reserved == 224
+    assert venue.matcher.credit["CRUX"].budgets["USD"].reserved == int(exact(224))
     assert venue.tick_at(2.1) == ["AuctionTrade S/B 1@112", "AUCTION_REMAINDER S", "CONTINUOUS"]
-    budget = venue.matcher.budgets["CRUX"].by_asset["USD"]
-    assert (budget.amount, budget.reserved) == (112, 0)
+    budget = venue.matcher.credit["CRUX"].budgets["USD"]
+    assert (budget.amount, budget.reserved) == (int(exact(112)), 0)
 
 
 def test_market_order_joins_and_its_remainder_ends_with_the_auction() -> None:

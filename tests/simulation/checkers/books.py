@@ -14,6 +14,7 @@ from ordinal.exchange.records.trading.operator_commands import is_command_stream
 from ordinal.exchange.records.trading.order_entry import GATEWAY_STREAMS
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.reference_data import decode_reference_data
+from ordinal.exchange.records.trading.trade_tape import BudgetReported
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
 
@@ -24,14 +25,11 @@ def check(evidence: Evidence) -> None:
         slow = SlowMatcher()
         expected: list[object] = []
         for record in evidence.records[partition]:
-            if record.stream == CREDIT:
-                slow.on_instruction(decode_record(record.payload))
-                continue
             if record.stream == REFERENCE_DATA:
                 request = decode_reference_data(record.payload)
             elif record.stream in ("clock", EPOCHS):
                 request = None
-            elif is_command_stream(record.stream) or record.stream.startswith(("orders/", GATEWAY_STREAMS)):
+            elif is_command_stream(record.stream) or record.stream.startswith(("orders/", GATEWAY_STREAMS, CREDIT)):
                 request = decode_record(record.payload)
             else:
                 continue
@@ -39,6 +37,7 @@ def check(evidence: Evidence) -> None:
             caused = slow.apply(record.position, *times, record.stream, request)
             expected += caused
         written = [decode_record(record.payload) for record, _ in evidence.tape(partition)]
+        written = [record for record in written if not isinstance(record, BudgetReported)]
         for position, (one, other) in enumerate(zip(expected, written, strict=False)):
             assert one == other, f"{partition} tape {position}: written {other!r}, expected {one!r}"
         assert len(expected) == len(written), f"{partition}: tape of {len(written)}, expected {len(expected)}"

@@ -1,0 +1,285 @@
+"""The reference matcher's fees and credit checks. It recomputes each reservation from the live orders.
+
+It writes no budget reports, because no response to a member depends on them.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from decimal import Decimal
+from fractions import Fraction
+from math import ceil, floor
+from typing import Any
+
+from msgspec import structs
+
+from ordinal.exchange.records.ledger.credit import GrantBudget
+from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.fees import Fee
+from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderAccepted, OrderCanceled, OrderExpired, Trade
+from tests.exchange.matching.oracle_books import (
+    ANY_TEXT,
+    BUY,
+    FILL_OR_KILL,
+    MARKET,
+    SECOND,
+    SELL,
+    STOP,
+    UNSOLICITED,
+    Place,
+    SlowOrder,
+)
+from tests.exchange.matching.oracle_limits import SlowLimits, value
+
+EXACT = 10**36
+WHOLE_RATE = 10**8
+MAX_WAIT = 5 * SECOND
+MAX_PARKED = 2_000
+MUST_WAIT = RejectReason.CREDIT_UNAVAILABLE
+"""A request with this reason is parked, unless too many are."""
+
+
+@dataclass
+class SlowBudget:
+    """What was granted of an asset, less what was spent and returned."""
+
+    amount: Fraction = Fraction()
+    last_grant: GrantBudget | None = None
+    refused_through: int = -1
+
+
+@dataclass
+class SlowParked:
+    """A request that waits, with the position of the order that it enters or replaces."""
+
+    position: int
+    time: int
+    participant: str
+    session: str
+    request: NewOrder | ReplaceOrder
+    order_position: int
+
+
+@dataclass
+class SlowAccount:
+    """The budgets of a participant whose check was turned on at position `since`."""
+
+    since: int
+    budgets: defaultdict[str, SlowBudget] = field(default_factory=lambda: defaultdict(SlowBudget))
+
+
+class SlowCredit(SlowLimits):
+    """Adds fees, budgets and parked requests to the books."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.checked: dict[str, SlowAccount] = {}
+        self.quote_scales: dict[str, int] = {}
+        self.parked: list[SlowParked] = []
+        """Of all participants, oldest first."""
+        self.released: SlowParked | None = None
+        """The parked request that is being handled again."""
+        self.late_acks: dict[int, OrderAccepted] = {}
+        """The acknowledgements of the parked orders that the current input has ended."""
+        self.shortfall = ""
+        """The detail of the last credit reject."""
+
+    # Fees
+
+    def rate(self, order: SlowOrder, role: str) -> Fraction:
+        """Return the share of a trade's value that an order pays as the "maker" or the "taker"."""
+        own = getattr(self.limits[order.participant], f"{role}_fees")
+        default = getattr(self.instruments[order.symbol].options, f"{role}_fee")
+        return Fraction(own.get(order.symbol, own.get("*", default)) or 0) / 100
+
+    def fill(self, maker: SlowOrder, taker: SlowOrder, price: int, lots: int, is_auction: bool = False) -> Trade:
+        record = super().fill(maker, taker, price, lots, is_auction)
+        asset, scale = self.instruments[maker.symbol].options.quote_asset, self.quote_scales[maker.symbol]
+        for role, order in (("maker", maker), ("taker", taker)):
+            rate = max(0, self.rate(order, "maker")) if is_auction else self.rate(order, role)
+            fee = reprice(Fee(0, scale, asset, int(rate * WHOLE_RATE)), order.units, price, lots) if rate else None
+            record = structs.replace(record, **{role: structs.replace(getattr(record, role), fee=fee)})
+            if order.participant in self.checked:
+                paid = Fraction(int(fee.amount), 10**scale) if rate > 0 and order.side == BUY else 0
+                self.budget_of(order).amount -= principal(order, price, lots) + paid
+        self.trades[-1].record = record
+        return record
+
+    # Reservations
+
+    def spent_asset(self, order: SlowOrder) -> str:
+        listing = self.instruments[order.symbol].options
+        return listing.quote_asset if order.side == BUY else listing.base_asset
+
+    def budget_of(self, order: SlowOrder) -> SlowBudget:
+        return self.checked[order.participant].budgets[self.spent_asset(order)]
+
+    def cost(self, order: SlowOrder, price: int, lots: int) -> Fraction:
+        """Return the most that a fill can spend."""
+        rate = max(0, self.rate(order, "maker"), self.rate(order, "taker")) if order.side == BUY else 0
+        return principal(order, price, lots) * (1 + rate)
+
+    def estimate_price(self, order: SlowOrder) -> int:
+        """Return the price at which an order without a limit or bound is reserved now, or 0."""
+        instrument = self.instruments[order.symbol]
+        if order.order_type == STOP:
+            return order.terms.stop_price
+        offers = [offer.limit for offer in self.queue(order.symbol, SELL)]
+        return next(filter(None, [instrument.indication[0], instrument.reference_price, *offers]), 0)
+
+    def estimate_again(self, orders: list[SlowOrder]) -> None:
+        for order in orders:
+            if order.leaves and order.limit is None:
+                order.estimate = self.estimate_price(order)
+
+    def reservation(self, order: SlowOrder) -> Fraction:
+        bound = order.stop_bound if order.order_type == STOP else None
+        return self.cost(order, order.limit or bound or order.estimate, order.leaves)
+
+    def reserving(self, participant: str, asset: str) -> list[SlowOrder]:
+        """Return the orders that reserve part of a budget, by OrderID."""
+        own = [order for order in self.orders if order.participant == participant and order.leaves]
+        return [it for it in own if it.place not in (Place.INCOMING, Place.PARKED) and self.spent_asset(it) == asset]
+
+    def unused(self, participant: str, asset: str) -> Fraction:
+        """Return the part of a budget that is neither spent nor reserved."""
+        reserved = sum(map(self.reservation, self.reserving(participant, asset)))
+        return self.checked[participant].budgets[asset].amount - reserved
+
+    # Market buys
+
+    def is_limited_by_funds(self, order: SlowOrder) -> bool:
+        return order.participant in self.checked and order.order_type == MARKET and order.side == BUY
+
+    def count_affordable(self, order: SlowOrder, price: int) -> int:
+        return max(0, self.unused(order.participant, self.spent_asset(order))) // self.cost(order, price, 1)
+
+    def sweep_cost(self, order: SlowOrder, makers: list[SlowOrder], lots: int) -> Fraction:
+        total = Fraction()
+        for maker in makers:
+            total += self.cost(order, maker.limit, min(lots, maker.leaves))
+            lots -= min(lots, maker.leaves)
+        return total
+
+    def cancel_unfunded(self, market_buys: list[SlowOrder], price: int) -> list[Any]:
+        """Reserve an auction's market buys at its price, and cancel those whose budgets do not allow that."""
+        unfunded = []
+        for order in filter(self.is_limited_by_funds, market_buys):
+            available = self.unused(order.participant, self.spent_asset(order)) + self.reservation(order)
+            if self.cost(order, price, order.leaves) > available:
+                unfunded.append(order)
+            else:
+                order.estimate = price
+        self.reached["unfunded in an auction"] += len(unfunded)
+        return [self.mark_canceled(order, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT) for order in unfunded]
+
+    # The check
+
+    def find_needs(self, order: SlowOrder) -> tuple[Fraction, Fraction | float]:
+        """Return the funds that an order must have, and those for which it waits."""
+        if self.is_limited_by_funds(order) and not self.waits(order):
+            bound = self.price_bound(order)
+            makers = [maker for maker in self.opposite(order) if order.accepts_price(maker.price, bound)]
+            least = order.leaves if order.time_in_force == FILL_OR_KILL else order.terms.min_qty or 1
+            return self.sweep_cost(order, makers, least), self.sweep_cost(order, makers, order.leaves)
+        price = order.price or order.stop_bound or self.estimate_price(order)
+        if order.side == BUY and not price:
+            return self.cost(order, 1, order.leaves), float("inf")
+        return self.cost(order, price, order.leaves), self.cost(order, price, order.leaves)
+
+    def validate_credit(self, order: SlowOrder, replaced: SlowOrder | None = None) -> Iterator[RejectReason]:
+        """Check a new order, or the state that a replace that loses priority would give to the order `replaced`."""
+        if order.participant not in self.checked:
+            return
+        required, wanted = self.find_needs(order)
+        available = self.unused(order.participant, self.spent_asset(order))
+        available += 0 if replaced is None else self.reservation(replaced)
+        position = self.position if self.released is None else self.released.position
+        if wanted > available and position > self.budget_of(order).refused_through:
+            yield MUST_WAIT
+        if any(parked.position < position for parked in self.parked_of(order.participant)):
+            yield MUST_WAIT
+        if required > available:
+            self.shortfall = describe_shortfall(self.budget_of(order).last_grant, required, available)
+            yield RejectReason.INSUFFICIENT_CREDIT
+
+    # Parking
+
+    def parked_of(self, participant: str) -> list[SlowParked]:
+        return [parked for parked in self.parked if parked.participant == participant]
+
+    def parked_replaces(self, participant: str) -> dict[str, int]:
+        replaces = [parked for parked in self.parked_of(participant) if isinstance(parked.request, ReplaceOrder)]
+        return {parked.request.cl_ord_id: parked.order_position for parked in replaces}
+
+    def park(self, participant: str, session: str, request: NewOrder | ReplaceOrder, order_position: int) -> bool:
+        """Park a request, or return False if there is no room."""
+        if len(self.parked_of(participant)) >= MAX_PARKED:
+            self.reached["too many parked"] += 1
+            return False
+        self.parked.append(
+            self.released or SlowParked(self.position, self.now, participant, session, request, order_position)
+        )
+        self.parked.sort(key=lambda parked: parked.position)
+        return True
+
+    def end_order(self, order: SlowOrder, status: int) -> None:
+        if order.place == Place.PARKED:
+            (parked,) = (each for each in self.parked if each.position == order.position)
+            self.parked.remove(parked)
+            request, order.options = parked.request, parked.request.attributes.options
+            ack = OrderAccepted(*self.report(order), request.sequence_index, request.msg_seq_num)
+            self.late_acks[order.position] = ack
+            self.reached["parked order ends"] += 1
+        super().end_order(order, status)
+
+    def add_late_acks(self, records: list[Any]) -> list[Any]:
+        """Acknowledge each order that has ended while it was parked, just before that report."""
+        tape = []
+        for record in records:
+            if isinstance(record, OrderCanceled | OrderExpired) and record.order_position in self.late_acks:
+                tape.append(self.late_acks.pop(record.order_position))
+            tape.append(record)
+        return tape
+
+    # The ledger's instructions
+
+    def on_recall(self, participant: str, asset: str) -> None:
+        if participant in self.checked and (unused := self.unused(participant, asset)) > 0:
+            budget = self.checked[participant].budgets[asset]
+            budget.amount, budget.refused_through = budget.amount - unused, -1
+
+    def on_grant(self, grant: GrantBudget) -> list[Any]:
+        """Apply a grant. After a short one, cancel the newest orders that are not covered."""
+        budget, tape = self.checked[grant.account].budgets[grant.asset], []
+        budget.amount, budget.last_grant = budget.amount + Fraction(int(grant.amount), EXACT), grant
+        if grant.is_short:
+            budget.refused_through = grant.request
+            for order in reversed(self.reserving(grant.account, grant.asset)):
+                if self.unused(grant.account, grant.asset) < 0:
+                    canceled = self.mark_canceled(order, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT)
+                    tape.append(structs.replace(canceled, ends_event=True))
+        self.reached["uncovered"] += len(tape)
+        return tape
+
+
+def principal(order: SlowOrder, price: int, lots: int) -> Fraction:
+    """Return the amount that an order spends on a fill, without fees."""
+    return value(order.units, price, lots) if order.side == BUY else value((1, 0, *order.units[2:]), 1, lots)
+
+
+def reprice(fee: Fee, units: Units, price: int, lots: int) -> Fee:
+    """Return a fee at the same rate for these terms, rounded towards zero."""
+    amount = int(value(units, price, lots) * Fraction(fee.rate, WHOLE_RATE) * 10**fee.decimals)
+    return structs.replace(fee, amount=amount if abs(amount) < 2**63 else str(amount))
+
+
+def describe_shortfall(grant: GrantBudget, required: Fraction, available: Fraction) -> str:
+    if grant.is_frozen:
+        return ANY_TEXT
+    amounts = ceil(required * 10**grant.scale), floor(max(0, available) * 10**grant.scale)
+    return "required {:f} {asset}, available {:f} {asset}".format(
+        *(Decimal(f"{amount}e-{grant.scale}") for amount in amounts), asset=grant.asset
+    )
