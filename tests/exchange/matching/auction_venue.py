@@ -113,7 +113,7 @@ def describe(record: Any) -> str:
             return f"{CancelReason(record.reason).name} {record.cl_ord_id}"
         case OrderRejected() | RequestRejected() | CommandRejected():
             return record.reject_reason.name
-    return f"{type(record).__name__.removeprefix('Order')} {record.cl_ord_id}"
+    return f"{type(record).__name__.removeprefix('Order')} {getattr(record, 'cl_ord_id', '')}".strip()
 
 
 def scheduled_venue(day_end: int = 17 * HOUR) -> Venue:

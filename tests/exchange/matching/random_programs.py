@@ -124,6 +124,10 @@ class RandomProgram:
         self.is_volatile = self.one_in(3)
         """Whether the band is so narrow that orders often meet it."""
         self.has_fees = self.one_in(2)
+        self.is_short_of_cash = self.steps[self.change_budget] > 0 and self.one_in(2)
+        """Whether buyers get little cash and send many market orders, also in auctions."""
+        if self.is_short_of_cash:
+            self.steps[self.set_phase] *= 3
         self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
@@ -152,7 +156,7 @@ class RandomProgram:
             return self.leave_phase()
         if self.slow.kill_switches and self.one_in(8):
             return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
-        if self.slow.parked and self.one_in(4):
+        if self.slow.parked and self.one_in(2 if self.is_short_of_cash else 4):
             return self.change_budget()
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
         step = make()
@@ -227,7 +231,7 @@ class RandomProgram:
 
     def draw_terms(self, side: int) -> tuple[int, int, int, int | None, OrderOptions]:
         """Return an order type, time in force, quantity, price and options that mostly go together."""
-        order_type = MARKET if self.one_in(8) else LIMIT
+        order_type = MARKET if self.one_in(2 if self.is_short_of_cash and side == BUY else 8) else LIMIT
         time_in_force = self.choice.choice(TIMES_IN_FORCE)
         price: int | None = self.price(side)
         options: dict[str, Any] = {}
@@ -272,7 +276,7 @@ class RandomProgram:
 
     def draw_changed_options(self, order: SlowOrder) -> OrderOptions | None:
         """Return the options of a replace: none, those that the order has, or new values for them."""
-        options: dict[str, Any] = structs.asdict(order.terms) if self.one_in(3) else {}
+        options: dict[str, Any] = structs.asdict(order.terms) | {"status": None} if self.one_in(3) else {}
         if self.one_in(2 if order.terms.stop_price else 60):
             options["stop_price"] = self.choice.choice((order.terms.stop_price, self.stop_price(order.side)))
         if self.one_in(2 if order.terms.max_floor else 25):
@@ -531,7 +535,8 @@ class RandomProgram:
         if self.one_in(8):
             return 0, "credit", RecallBudget(account, asset, "sym-1", self.position)
         amount = self.choice.choice((-20, 0, 1, 5, 20, 20, 100)) * EXACT
-        amount = amount * self.first_price // 100 if asset == "USD" else amount
+        if asset == "USD":
+            amount = amount * self.first_price // (500 if self.is_short_of_cash else 100)
         is_short = amount >= 0 and self.one_in(2)
         fields = "sym-1", request, str(amount) if amount else 0, SCALES[asset], is_short, is_short and self.one_in(20)
         return 0, "credit", GrantBudget(account, asset, *fields)

@@ -1,17 +1,11 @@
 """The matcher's credit check (docs/members/rules.md, credit checks)."""
 
 from collections.abc import Callable
-from typing import Any
+from fractions import Fraction
 
 import pytest
 
-from ordinal.exchange.records.trading.credit import (
-    BudgetExceeded,
-    BudgetOpened,
-    BudgetReturned,
-    GrantBudget,
-    RecallBudget,
-)
+from ordinal.exchange.records.ledger.credit import BudgetRequested, BudgetReturned, BudgetsClosed, RecallBudget
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import (
     MassCancel,
@@ -21,31 +15,25 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.times import DAY_NS
+from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, CreditPartition, outcomes, shortfall, trades
-
-ORDERS = "orders/DUNE/DUNE-1"
+from tests.kit.symbol_partition import BUY, FOK, IOC, SELL, CreditPartition, exact, outcomes, shortfall
 
 
-def test_each_asset_opens_one_budget() -> None:
+def test_budget_is_requested_on_first_use() -> None:
     market = CreditPartition()
     market.put("refdata", participant_set("ECHO", credit_check=True))
-    assert market.reports == [BudgetOpened("ECHO", asset) for asset in ("ALFA", "USD", "BETA")]
-    market.put("refdata", instrument_set("EURUSD", (1, 4, 1, 0), 9, base="EUR"))
-    assert market.reports == [BudgetOpened("DUNE", "EUR"), BudgetOpened("ECHO", "EUR")]
-    market.put("refdata", participant_set("ACME", credit_check=True))  # a duplicate
-    assert market.reports == []
-    assert shortfall(market.order("DUNE-1", "A", SELL, 1, 1, symbol="EURUSD")) == "required 1 EUR, available 0 EUR"
+    assert (market.reports, market.tick(), market.reports) == ([], [], [])
+    assert market.order("ECHO-1", "A", BUY, 6, 1000) == []
+    assert market.reports == [BudgetRequested("ECHO", "USD", market.next_position - 1, exact(6000))]
 
 
 def test_buys_of_all_instruments_share_the_quote_budget() -> None:
-    market = CreditPartition()
+    market = CreditMarket()
     market.order("DUNE-1", "A", BUY, 6, 1000)
-    rejected = market.order("DUNE-1", "B", BUY, 1, 4001, symbol="BETA")
-    assert shortfall(rejected) == "required 40.01 USD, available 40.00 USD"
-    assert market.reports == [BudgetExceeded("DUNE", "USD", 10_001)]
+    assert (market.order("DUNE-1", "B", BUY, 1, 4001, symbol="BETA"), market.requests()) == ([], [("USD", 1)])
+    assert shortfall(market.refuse()) == "required 40.01 USD, available 40.00 USD"
     market.order("DUNE-1", "C", BUY, 1, 4000, symbol="BETA")
     assert market.budget() == (10_000, 10_000)
 
@@ -53,7 +41,8 @@ def test_buys_of_all_instruments_share_the_quote_budget() -> None:
 @pytest.mark.parametrize("side", [2, 5, 6])
 def test_sells_and_short_sales_need_the_base_asset(side: int) -> None:
     market = CreditPartition()
-    assert shortfall(market.order("DUNE-1", "A", side, 11, 1000)) == "required 11 ALFA, available 10 ALFA"
+    market.order("DUNE-1", "A", side, 11, 1000)
+    assert shortfall(market.refuse("ALFA")) == "required 11 ALFA, available 10 ALFA"
     market.order("DUNE-1", "B", side, 10, 1000)
     market.order("ACME-1", "C", BUY, 4, 1000)
     assert (market.budget("ALFA"), market.budget()) == ((6, 6), (10_000, 0))
@@ -115,7 +104,8 @@ def test_replace_is_checked_for_its_unfilled_quantity() -> None:
     market = CreditPartition()
     market.order("DUNE-1", "A", BUY, 10, 1000)
     market.order("ACME-1", "S", SELL, 4, 1000)
-    assert shortfall(market.replace("DUNE-1", "B", "A", BUY, 10, 1001)) == "required 60.06 USD, available 60.00 USD"
+    market.replace("DUNE-1", "B", "A", BUY, 10, 1001)
+    assert shortfall(market.refuse()) == "required 60.06 USD, available 60.00 USD"
     assert market.budget() == (6000, 6000)
     market.replace("DUNE-1", "C", "A", BUY, 16, 500)
     assert market.book()[0] == [("C", 500, 12)]
@@ -125,52 +115,98 @@ def test_replace_is_checked_for_its_unfilled_quantity() -> None:
     assert market.budget() == (6000, 0)
 
 
-@pytest.mark.parametrize("price_band", [None, 1000])
-@pytest.mark.parametrize("side", [BUY, SELL])
-def test_market_order_is_rejected_while_no_band_is_in_effect(side: int, price_band: int | None) -> None:
-    (reject,) = CreditPartition(price_band).order("DUNE-1", "A", side, 1, None, order_type=MARKET)
-    assert reject.reject_reason is RejectReason.PRICE_BOUND_REQUIRED
+def test_iceberg_reserves_its_hidden_quantity() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1000, max_floor=2)
+    assert market.enter("a", SELL, 3, 1000) == ["Accepted a", "Trade A/a 2@1000", "Trade A/a 1@1000"]
+    assert market.budget() == (7000, 7000)
 
 
-@pytest.mark.parametrize(("side", "other", "edge", "beyond"), [(BUY, SELL, 1100, 1101), (SELL, BUY, 900, 899)])
-def test_market_order_trades_only_within_the_band(side: int, other: int, edge: int, beyond: int) -> None:
-    market = CreditPartition(price_band=1000)
-    for price in (1000, edge, beyond):
-        market.order("ACME-1", f"P{price}", other, 1, price)
-    market.order("BOLT-1", "T", side, 1, 1000)
-    rejected = market.order("DUNE-1", "A", BUY, 10, None, order_type=MARKET)
-    assert shortfall(rejected) == "required 110.00 USD, available 100.00 USD"
-    assert trades(market.order("DUNE-1", "B", side, 2, None, order_type=MARKET, time_in_force=FOK)) == []
-    assert trades(market.order("DUNE-1", "C", side, 2, None, order_type=MARKET)) == [(f"P{edge}", "C", edge, 1)]
-
-
-@pytest.mark.parametrize(("amount", "share", "returned"), [(1000, False, 1000), (1000, True, 2500), (9000, True, 4000)])
-def test_recall_returns_only_unused_budget(amount: int, share: bool, returned: int) -> None:
+def test_recall_returns_only_unused_budget() -> None:
     market = CreditPartition()
     market.order("DUNE-1", "A", BUY, 6, 1000)
-    market.put("credit", RecallBudget("DUNE", "USD", amount, share))
-    assert market.reports == [BudgetReturned("DUNE", "USD", returned)]
-    assert market.budget() == (10_000 - returned, 6000)
+    market.put("credit", RecallBudget("DUNE", "USD", "sym-1", 77))
+    assert market.reports == [BudgetReturned("DUNE", "USD", exact(4000), exact(6000), 77)]
+    assert market.budget() == (6000, 6000)
 
 
-@pytest.mark.parametrize(
-    "fields", [("ACME", "USD", 1, 2), ("DUNE", "EUR", 1, 2), ("DUNE", "USD", -1, 2), ("DUNE", "USD", 1, 3)]
-)
-def test_invalid_grant_is_rejected(fields: tuple[Any, ...]) -> None:
+@pytest.mark.parametrize(("account", "asset"), [("DUNE", "EUR"), ("ACME", "USD"), ("NOBODY", "USD")])
+def test_recall_of_an_unknown_budget_gets_a_response(account: str, asset: str) -> None:
     market = CreditPartition()
-    assert outcomes(market.put("credit", GrantBudget(*fields))) == ["InputRejected"]
-    assert market.budget() == (10_000, 0)
+    market.put("credit", RecallBudget(account, asset, "sym-1", 77))
+    assert market.reports == [BudgetReturned(account, asset, 0, 0, 77)]
 
 
-def test_order_is_rounded_up_once_however_it_is_filled() -> None:
+def test_malformed_instruction_is_rejected() -> None:
+    assert outcomes(CreditPartition().put("credit", BudgetsClosed("DUNE"))) == ["InputRejected"]
+
+
+def test_tick_reports_each_changed_reservation_once() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 2, 1000)
+    market.enter("B", BUY, 1, 1000)
+    market.tick()
+    assert market.reports == [BudgetReturned("DUNE", "USD", 0, exact(3000), 0)]
+    market.tick()
+    assert market.reports == []
+
+
+def test_revocation_cancels_the_newest_orders_only_if_the_ledger_cannot_cover_them() -> None:
+    market = CreditMarket()
+    for name in "ABC":
+        market.enter(name, BUY, 3, 1000)
+    market.enter("D", SELL, 1, 2000)
+    assert (market.grant(-2000), market.requests()) == ([], [("USD", 1000)])
+    assert (market.grant(1000), market.requests()) == ([], [])
+    assert (market.grant(-5000), market.requests()) == ([], [("USD", 5000)])
+    assert texts(market.grant(1999, is_short=True)) == ["INSUFFICIENT_CREDIT C", "INSUFFICIENT_CREDIT B"]
+    assert market.budget() == (5999, 3000)
+
+
+def test_order_can_be_reduced_while_its_budget_is_in_deficit() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1000)
+    market.grant(-5000)
+    assert texts(market.replace("DUNE-1", "B", "A", BUY, 5, 1000)) == ["Replaced B"]
+    assert market.refuse() == []
+
+
+def test_reject_says_that_the_account_is_frozen() -> None:
+    market = CreditMarket()
+    market.grant(-10_000, is_frozen=True)
+    market.enter("A", BUY, 1, 1)
+    assert shortfall(market.grant(0, is_short=True, is_frozen=True)) == "the operator has frozen the ledger account"
+
+
+def test_turning_the_check_on_requests_funds_for_the_resting_orders() -> None:
+    market = CreditMarket()
+    market.put("refdata", participant_set("DUNE"))
+    assert market.reports == [BudgetsClosed("DUNE")]
+    for name, side, price in (("A", BUY, 1000), ("B", BUY, 900), ("C", SELL, 2000)):
+        assert market.enter(name, side, 20, price) == [f"Accepted {name}"]
+    market.put("refdata", participant_set("DUNE", credit_check=True))
+    assert market.requests() == [("USD", 38_000), ("ALFA", 20)]
+    assert texts(market.grant(20_000, is_short=True) + market.grant(20, "ALFA")) == ["INSUFFICIENT_CREDIT B"]
+    assert (market.budget(), market.budget("ALFA")) == ((20_000, 20_000), (20, 20))
+
+
+def test_grant_from_before_the_check_was_turned_off_is_ignored() -> None:
+    market = CreditMarket()
+    request = market.next_position
+    market.enter("A", BUY, 11, 1000)
+    market.put("refdata", participant_set("DUNE"))
+    assert market.grant(1000, request=request) == []
+    market.put("refdata", participant_set("DUNE", credit_check=True))
+    assert market.grant(1000, request=request, is_short=True) == []
+    assert market.budget() == (0, 11_000)
+
+
+def test_amounts_finer_than_the_minor_unit_are_exact() -> None:
     market = CreditPartition()
     market.put("refdata", instrument_set("MILL", (1, 3, 1, 0), 100))
     market.order("DUNE-1", "A", BUY, 5, 1015, symbol="MILL")  # 5.075 USD
-    budgets = [market.budget()]
-    for number in range(5):
-        market.order("ACME-1", f"S{number}", SELL, 1, 1015, symbol="MILL")
-        budgets.append(market.budget())
-    assert budgets == [(10_000, 508), (9898, 406), (9797, 305), (9695, 203), (9594, 102), (9492, 0)]
+    market.order("ACME-1", "S", SELL, 1, 1015, symbol="MILL")
+    assert market.budget() == (Fraction("9898.5"), 406)
 
 
 def test_tiny_lots_can_use_the_whole_budget() -> None:
@@ -178,4 +214,5 @@ def test_tiny_lots_can_use_the_whole_budget() -> None:
     market.put("refdata", instrument_set("DUST", (1, 4, 1, 0), 10**6))
     for name, lots in (("A", 1), ("B", 199_999)):  # at 0.0005 USD
         assert outcomes(market.order("DUNE-1", name, BUY, lots, 5, symbol="DUST")) == ["OrderAccepted"]
-    assert shortfall(market.order("DUNE-1", "C", BUY, 1, 5, symbol="DUST")) == "required 0.01 USD, available 0.00 USD"
+    market.order("DUNE-1", "C", BUY, 1, 5, symbol="DUST")
+    assert shortfall(market.refuse()) == "required 0.01 USD, available 0.00 USD"

@@ -5,16 +5,22 @@ from msgspec.structs import replace
 
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.ledger.credit import BudgetRequested
 from ordinal.exchange.records.ledger.trades import (
     InstrumentListed,
     MarketRecord,
-    ParticipantListed,
+    SettleContract,
+    TradeBusted,
+    TradeCorrected,
     TradeExecuted,
     TradeNotCleared,
     decode_market_record,
 )
 from ordinal.exchange.records.positions import Outputs
+from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
+from ordinal.exchange.records.trading.trade_tape import BudgetReported
 from tests.kit.records import instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, time_of
 
@@ -45,7 +51,6 @@ def test_first_listing_of_an_instrument_sets_its_assets() -> None:
     assert apply(ClearingPartitioner("sym-1"), "refdata", PAIR, plain, repeated, participant_set("ACME")) == [
         InstrumentListed("BTC/EUR", "BTC", "EUR", 4),
         InstrumentListed("ALFA", "ALFA", "USD", 0),
-        ParticipantListed("ACME"),
     ]
 
 
@@ -65,6 +70,27 @@ def test_trade_is_forwarded_exactly(
     assert apply(partitioner, "tape", *cross(*sides, lots)) == [
         TradeExecuted(7, 1, time_of(7), "BTC/EUR", "BTC", "EUR", 1005, 2, quantity, 4, *parties)
     ]
+
+
+def test_fees_go_to_the_buyer_and_the_seller_of_a_trade_and_of_its_amendments() -> None:
+    market, partitioner = SymbolPartition(), ClearingPartitioner("sym-1")
+    tape = market.put("refdata", instrument_set("ALFA", maker_fee="-0.02", taker_fee="0.1"))
+    tape += market.order("ACME-1", "A", SELL, 100, 4225) + market.order("BOLT-1", "B", BUY, 100, 4225)
+    for quantity in ("50", "0"):
+        tape += market.put("operator", AmendTrade(7, 1, None, quantity, "jane", ""))
+    _, *forwarded = apply(partitioner, "tape", *tape)
+    assert [(type(each), each.buyer_fee, each.seller_fee, each.fee_decimals) for each in forwarded] == [
+        (TradeExecuted, 422, -84, 2),
+        (TradeCorrected, 211, -42, 2),
+        (TradeBusted, 211, -42, 2),
+    ]
+
+
+def test_settlements_and_budget_reports_are_forwarded() -> None:
+    request = BudgetRequested("ACME", "USD", 5, None)
+    tape = SymbolPartition().put("refdata", InstrumentDelisted("ALFA", settlement_price="0.125"))
+    forwarded = apply(ClearingPartitioner("sym-1"), "tape", BudgetReported(5, 0, 0, request), *tape)
+    assert forwarded == [request, SettleContract("ALFA", 125, 3)]
 
 
 def test_quarantined_malformed_and_unlisted_trades_are_reported() -> None:

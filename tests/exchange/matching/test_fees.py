@@ -1,0 +1,119 @@
+"""The fees on the tape (docs/operators/fees.md). The matcher is restored from a snapshot after every record."""
+
+from fractions import Fraction
+from typing import Any
+
+import pytest
+from msgspec import structs
+
+from ordinal.exchange.records.trading.fees import Fee
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from tests.kit.records import instrument_set, participant_set
+from tests.kit.symbol_partition import BUY, SELL, CreditPartition, shortfall
+
+
+@pytest.fixture
+def market() -> CreditPartition:
+    market = CreditPartition()
+    for symbol in ("ALFA", "BETA"):
+        market.put("refdata", instrument_set(symbol, maker_fee="-0.02", taker_fee="0.1"))
+    return market
+
+
+def fees(records: list[Any]) -> list[tuple[Any, ...]]:
+    """Return the maker's and the taker's fee of each trade or amendment, in minor units."""
+    trades = [record for record in records if isinstance(record, Trade | TradeAmended)]
+    return [tuple(half.fee and half.fee.amount for half in (trade.maker, trade.taker)) for trade in trades]
+
+
+def cross(market: CreditPartition, lots: int = 100, price: int = 4225, symbol: str = "ALFA") -> list[Any]:
+    """Let BOLT buy from ACME, which is the maker."""
+    market.order("ACME-1", f"A{market.next_position}", SELL, lots, price, symbol=symbol)
+    return market.order("BOLT-1", f"B{market.next_position}", BUY, lots, price, symbol=symbol)
+
+
+def test_taker_pays_and_maker_gets_a_rebate(market: CreditPartition) -> None:
+    _, trade = cross(market)
+    assert (trade.maker.fee, trade.taker.fee) == (Fee(-84, 2, "USD", -20_000), Fee(422, 2, "USD", 100_000))
+
+
+def test_side_without_a_rate_has_no_fee() -> None:
+    market = CreditPartition()
+    assert fees(cross(market)) == [(None, None)]
+    market.put("refdata", instrument_set("ALFA", taker_fee="0.1"))
+    assert fees(cross(market)) == [(None, 422)]
+
+
+@pytest.mark.parametrize(("price", "expected"), [(999, (0, 0)), (1000, (0, 1)), (4999, (0, 4)), (5000, (-1, 5))])
+def test_fee_is_rounded_towards_zero(market: CreditPartition, price: int, expected: tuple[int, int]) -> None:
+    assert fees(cross(market, 1, price)) == [expected]
+
+
+def test_fee_has_the_scale_of_the_quote_asset_and_can_exceed_64_bits(market: CreditPartition) -> None:
+    listing = instrument_set("ETH/BTC", (1, 5, 1, 3), base="ETH", quote="BTC", taker_fee="0.25")
+    market.put("refdata", structs.replace(listing, quote_scale=8))
+    fee = cross(market, 1500, 5123, "ETH/BTC")[-1].taker.fee  # 1.5 at 0.05123
+    assert (fee.amount, fee.decimals, fee.asset) == (19_211, 8, "BTC")
+    assert fees(cross(market, 10**6, 10**18)) == [("-2" + "0" * 20, "1" + "0" * 21)]
+
+
+def test_own_rate_for_the_symbol_precedes_that_for_all_and_the_instruments(market: CreditPartition) -> None:
+    market.put("refdata", participant_set("BOLT", taker_fees={"*": "0.05", "BETA": "0"}))
+    market.put("refdata", participant_set("ACME", maker_fees={"BETA": "-0.04"}, taker_fees={"*": "9"}))
+    assert fees(cross(market) + cross(market, symbol="BETA")) == [(-84, 211), (-169, None)]
+    market.put("refdata", participant_set("BOLT"))
+    assert fees(cross(market)) == [(-84, 422)]
+
+
+def test_each_fill_has_the_rate_that_is_in_force_then(market: CreditPartition) -> None:
+    market.order("ACME-1", "A", SELL, 100, 1000)
+    market.order("CRUX-1", "C", SELL, 100, 1000)
+    market.put("refdata", instrument_set("ALFA", maker_fee="0.3", taker_fee="0.5"))
+    market.put("refdata", participant_set("CRUX", maker_fees={"*": "0"}))
+    assert fees(market.order("BOLT-1", "B", BUY, 150, 1000)) == [(300, 500), (None, 250)]
+
+
+def test_both_sides_of_an_auction_pay_their_maker_rate_and_get_no_rebate(market: CreditPartition) -> None:
+    market.put("refdata", participant_set("ACME", maker_fees={"*": "0.04"}))
+    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    cross(market)
+    assert fees(market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))) == [(None, 169)]
+
+
+def test_correction_has_the_original_rates_and_a_bust_reverses_its_fees(market: CreditPartition) -> None:
+    _, trade = cross(market)
+    market.put("refdata", instrument_set("ALFA", taker_fee="5"))
+    terms = ("40", None), (None, "50"), (None, "0")
+    amendments = [market.put("operator", AmendTrade(trade.cause, 1, *each, "jane", ""))[0] for each in terms]
+    assert fees(amendments) == [(-80, 400), (-40, 200), (-40, 200)]
+
+
+def test_buyer_reserves_the_higher_rate_and_spends_the_fee_of_its_role(market: CreditPartition) -> None:
+    assert market.order("DUNE-1", "D1", BUY, 10, 1000) == []
+    assert shortfall(market.refuse()) == "required 100.10 USD, available 100.00 USD"
+    market.order("ACME-1", "A1", SELL, 3, 1000)
+    market.order("DUNE-1", "D2", BUY, 9, 1000)
+    assert market.budget() == (6997, 6006)
+    assert fees(market.order("ACME-1", "A2", SELL, 6, 1000)) == [(-1, 6)]
+    assert market.budget() == (997, 0)  # the rebate arrives through the ledger
+
+
+def test_seller_reserves_no_fee(market: CreditPartition) -> None:
+    market.order("ACME-1", "A", BUY, 10, 1000)
+    assert fees(market.order("DUNE-1", "D", SELL, 10, 1000)) == [(-2, 10)]
+    assert (market.budget("ALFA"), market.budget()) == ((0, 0), (10_000, 0))
+
+
+@pytest.mark.parametrize(
+    "change", [instrument_set("ALFA", maker_fee="2"), participant_set("DUNE", credit_check=True, taker_fees={"*": "2"})]
+)
+def test_higher_rate_cancels_the_newest_order_that_is_no_longer_covered(market: CreditPartition, change: Any) -> None:
+    market.order("DUNE-1", "OLD", BUY, 5, 1000)
+    market.order("DUNE-1", "NEW", BUY, 1, 4900)
+    assert market.budget() == (10_000, Fraction("9909.9"))
+    market.put("refdata", change)
+    assert [int(report.amount) for report in market.reports] == [98 * 10**34]
+    assert [(each.cl_ord_id, each.reason.name) for each in market.refuse()] == [("NEW", "INSUFFICIENT_CREDIT")]
+    assert market.budget() == (10_000, 5100)

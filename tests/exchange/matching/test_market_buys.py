@@ -1,0 +1,159 @@
+"""Credit-checked buys without a limit price. The matcher is restored from a snapshot after every record."""
+
+import pytest
+
+from ordinal.exchange.matching import funds
+from ordinal.exchange.records.trading.order_entry import SelfTradeMode, TimeInForce
+from tests.exchange.matching.credit_market import CreditMarket, texts
+from tests.kit.records import instrument_set
+from tests.kit.symbol_partition import BUY, FOK, IOC, SELL, shortfall
+
+
+@pytest.fixture
+def market() -> CreditMarket:
+    """Return a market with offers of 5 at 10.00 and 5 at 20.00. DUNE's 100.00 USD buy seven of them."""
+    market = CreditMarket()
+    market.enter("a", SELL, 5, 1000)
+    market.enter("b", SELL, 5, 2000)
+    return market
+
+
+def trade_at(market: CreditMarket, price: int) -> None:
+    market.enter("x", SELL, 1, price)
+    market.enter("y", BUY, 1, price)
+
+
+def test_covered_order_does_not_wait(market: CreditMarket) -> None:
+    assert market.enter("A", BUY, 7, None, FOK) == ["Accepted A", "Trade a/A 5@1000", "Trade b/A 2@2000"]
+    assert market.budget() == (1000, 0)
+
+
+def test_order_requests_the_cost_of_the_book_and_buys_what_the_funds_allow(market: CreditMarket) -> None:
+    assert (market.enter("A", BUY, 99, None), market.requests()) == ([], [("USD", 5000)])
+    expected = ["Accepted A", "Trade a/A 5@1000", "Trade b/A 3@2000", "INSUFFICIENT_CREDIT A"]
+    assert (texts(market.grant(2999, is_short=True)), market.budget()) == (expected, (1999, 0))
+
+
+def test_fee_counts_against_the_funds(market: CreditMarket) -> None:
+    market.put("refdata", instrument_set("ALFA", taker_fee="1"))
+    market.grant(-911)
+    market.enter("A", BUY, 7, None)
+    assert texts(market.refuse())[2:] == ["Trade b/A 1@2000", "INSUFFICIENT_CREDIT A"]
+    assert market.budget() == (2019, 0)
+
+
+@pytest.mark.parametrize(
+    ("time_in_force", "min_qty", "required"), [(FOK, 0, "150.00"), (IOC, 8, "110.00"), (IOC, 0, "10.00")]
+)
+def test_order_is_rejected_unless_its_minimum_is_covered(
+    market: CreditMarket, time_in_force: int, min_qty: int, required: str
+) -> None:
+    market.grant(-9001)
+    market.enter("A", BUY, 10, None, time_in_force, min_qty=min_qty)
+    assert shortfall(market.refuse()) == f"required {required} USD, available 9.99 USD"
+
+
+def test_order_in_an_empty_book_needs_no_funds() -> None:
+    assert CreditMarket().enter("A", BUY, 10**6, None) == ["Accepted A", "MARKET_REMAINDER A"]
+
+
+def test_order_that_reaches_deep_requests_all_funds(market: CreditMarket, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(funds, "MAX_SWEEP_LEVELS", 1)
+    assert (market.enter("A", BUY, 6, None), market.requests()) == ([], [("USD", None)])
+    assert texts(market.refuse()) == ["Accepted A", "Trade a/A 5@1000", "Trade b/A 1@2000"]
+
+
+def test_order_does_not_spend_the_reservations_of_others(market: CreditMarket) -> None:
+    market.enter("A", BUY, 10, 750)
+    market.enter("B", BUY, 5, None)
+    assert texts(market.refuse()) == ["Accepted B", "Trade a/B 2@1000", "INSUFFICIENT_CREDIT B"]
+
+
+def test_funds_limit_the_refills_of_an_iceberg() -> None:
+    market = CreditMarket()
+    market.enter("a", SELL, 9, 3000, max_floor=2)
+    market.enter("A", BUY, 9, None)
+    assert texts(market.refuse())[1:] == ["Trade a/A 2@3000", "Trade a/A 1@3000", "INSUFFICIENT_CREDIT A"]
+
+
+def test_fill_or_kill_is_not_partly_filled_when_prevention_skips_cheap_offers(market: CreditMarket) -> None:
+    market.enter("A", SELL, 5, 900)
+    assert market.enter("B", BUY, 8, None, FOK, self_trade_mode=SelfTradeMode.CANCEL_OLDEST) == [
+        "Accepted B",
+        "FILL_OR_KILL B",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("time_in_force", "expected"),
+    [(IOC, ["Trade a/A 4@1000", "Trade b/A 3@2000", "INSUFFICIENT_CREDIT A"]), (FOK, ["FILL_OR_KILL A"])],
+)
+def test_stop_reserves_at_its_stop_price_and_spends_the_unused_budget_too(
+    market: CreditMarket, time_in_force: int, expected: list[str]
+) -> None:
+    market.enter("A", BUY, 8, None, time_in_force, stop_price=1000)
+    assert market.budget() == (10_000, 8000)
+    assert market.enter("c", BUY, 1, 1000)[2:] == ["Triggered A", *expected]
+
+
+@pytest.mark.parametrize(
+    ("price", "expected", "left"),
+    [
+        (2000, "AuctionTrade A/a 5@2000", 0),
+        (2001, "INSUFFICIENT_CREDIT A", 10_000),
+        (900, "AuctionTrade A/a 5@900", 5500),
+    ],
+)
+def test_order_at_the_close_must_be_covered_at_the_auction_price(price: int, expected: str, left: int) -> None:
+    market = CreditMarket()
+    trade_at(market, 1000)
+    market.enter("A", BUY, 5, None, TimeInForce.AT_THE_CLOSE)
+    market.set_phase("CLOSING_AUCTION")
+    market.enter("a", SELL, 5, price)
+    assert market.budget() == (10_000, 5000)
+    assert (market.set_phase("CLOSED"), market.budget()) == ([expected, "CLOSED"], (left, 0))
+
+
+def test_auction_price_is_found_again_without_an_unfunded_order() -> None:
+    market = CreditMarket()
+    trade_at(market, 1000)
+    market.set_phase("OPENING_AUCTION")
+    for name, side, quantity, price in (
+        ("A", BUY, 9, None),
+        ("a", SELL, 1, 1000),
+        ("b", SELL, 9, 3000),
+        ("c", BUY, 1, 1000),
+    ):
+        market.enter(name, side, quantity, price)
+    assert market.set_phase("CONTINUOUS") == ["INSUFFICIENT_CREDIT A", "AuctionTrade c/a 1@1000", "CONTINUOUS"]
+
+
+def test_order_in_an_auction_without_any_price_requests_all_funds() -> None:
+    market = CreditMarket()
+    market.set_phase("OPENING_AUCTION")
+    assert (market.enter("A", BUY, 5, None), market.requests()) == ([], [("USD", None)])
+    assert texts(market.grant(5000, is_short=True)) == ["Accepted A"]
+    market.enter("a", SELL, 5, 3000)
+    assert (market.set_phase("CONTINUOUS")[0], market.budget()) == ("AuctionTrade A/a 5@3000", (0, 0))
+
+
+@pytest.mark.parametrize(
+    ("protection", "grant", "expected"),
+    [
+        (None, 1999, ["INSUFFICIENT_CREDIT A"]),
+        (None, 2000, ["VOLATILITY_AUCTION"]),
+        (1500, 2499, ["INSUFFICIENT_CREDIT A"]),
+        (1500, 2500, ["VOLATILITY_AUCTION", "displayed 1@2500"]),
+    ],
+)
+def test_order_starts_no_volatility_auction_that_it_cannot_join(
+    protection: int | None, grant: int, expected: list[str]
+) -> None:
+    market = CreditMarket()
+    listing = instrument_set("ALFA", price_band_bps=500, volatility_auction_s=60, protection_ticks=protection)
+    market.put("refdata", listing)
+    trade_at(market, 1000)
+    market.enter("a", SELL, 10, 1000)
+    market.enter("b", SELL, 1, 2000)
+    market.enter("A", BUY, 11, None)
+    assert texts(market.grant(grant, is_short=True)) == ["Accepted A", "Trade a/A 10@1000", *expected]
