@@ -7,10 +7,10 @@ from typing import Any
 
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.records.amounts import pack_amount, to_exact
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.amounts import pack_amount, to_exact
-from ordinal.exchange.records.ledger.credit import GrantBudget
 from ordinal.exchange.records.positions import Outputs, Record
+from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import (

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from ordinal.exchange.records.ledger.amounts import to_exact
-from ordinal.exchange.records.ledger.credit import BudgetRequested
+from ordinal.exchange.records.amounts import to_exact
+from ordinal.exchange.records.trading.credit import BudgetRequested
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.order_entry import OrderOptions
 from ordinal.exchange.records.trading.phases import TradingPhase

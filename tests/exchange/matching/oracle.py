@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.ledger.credit import BudgetInstruction, RecallBudget
+from ordinal.exchange.records.trading.credit import BudgetInstruction, RecallBudget
 from ordinal.exchange.records.trading.entities import Participant, parse_decimal
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (

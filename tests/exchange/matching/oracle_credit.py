@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.ledger.credit import GrantBudget
+from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder

@@ -5,7 +5,7 @@ from fractions import Fraction
 
 import pytest
 
-from ordinal.exchange.records.ledger.credit import BudgetRequested, BudgetReturned, BudgetsClosed, RecallBudget
+from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed, RecallBudget
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import (
     MassCancel,

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from ordinal.exchange.matching import connection_tracker, executor, self_trade
 from ordinal.exchange.matching.handlers import credit
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.credit import (
+from ordinal.exchange.records.trading.credit import (
     BudgetReturned,
     BudgetsClosed,
 )

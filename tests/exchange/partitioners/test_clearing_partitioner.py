@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.ledger.credit import BudgetRequested
 from ordinal.exchange.records.ledger.trades import (
     InstrumentListed,
     MarketRecord,
@@ -17,6 +16,7 @@ from ordinal.exchange.records.ledger.trades import (
     decode_market_record,
 )
 from ordinal.exchange.records.positions import Outputs
+from ordinal.exchange.records.trading.credit import BudgetRequested
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
