@@ -1,4 +1,4 @@
-"""Schemathesis generates requests from the operator API's OpenAPI document. None may cause a 5xx or a crash."""
+"""Schemathesis generates requests for the operator API and the member API. None may cause a 5xx or a crash."""
 
 import json
 import subprocess
@@ -38,11 +38,16 @@ def test_no_request_causes_a_server_error(tmp_path: Path, options: str) -> None:
     config = write_demo(tmp_path, DISTANT_DAY_END, append="\n[limits]\nstall_timeout_ms = 120_000\n", clearing=True)
     with running_venue(tmp_path / "data", config) as venue:
         # In a single run, Schemathesis would learn the name of its token from the list, and revoke it.
-        for paths in ("^/api/v1/admin/(?!tokens/)", "^/api/v1/admin/tokens/"):
+        for paths, token in (
+            ("^/api/v1/(member$|orders|fills|balances|positions|demo-tokens)", "acme"),
+            ("^/api/v1/admin/(?!tokens/)", "demo"),
+            ("^/api/v1/admin/tokens/", "demo"),
+        ):
             command = [
                 Path(sys.executable).with_name("schemathesis"), "run",
                 f"http://{venue.host}:{venue.http_port}/api/v1/openapi.json", "--include-path-regex", paths,
-                "--header", "Authorization: Bearer demo", "--checks", "not_a_server_error,response_schema_conformance",
+                "--header", f"Authorization: Bearer {token}",
+                "--checks", "not_a_server_error,response_schema_conformance",
                 "--suppress-health-check", "all", "--no-shrink", *options.split(),
             ]  # fmt: skip
             done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=3_600, check=False)

@@ -1,0 +1,133 @@
+"""Keeps order books up to date from the public WebSocket."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from decimal import Decimal
+from typing import NamedTuple
+
+import aiohttp
+import msgspec
+
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.public_api import messages
+
+Connect = Callable[[], Awaitable[aiohttp.ClientWebSocketResponse]]
+RECONNECT_S = 0.25
+
+_decode = msgspec.json.Decoder(messages.ServerMessage).decode
+
+
+class Level(NamedTuple):
+    """The total displayed quantity at one price."""
+
+    price: Decimal
+    quantity: Decimal
+
+
+class Book(NamedTuple):
+    """An order book, best prices first. `last` is the price of the day's last trade, and `status` the trading phase.
+
+    A `stale` book may be out of date.
+    """
+
+    symbol: str
+    bids: list[Level]
+    asks: list[Level]
+    last: Decimal | None
+    status: messages.Status
+    stale: bool
+
+
+class _LocalBook:
+    def __init__(self, snapshot: messages.Snapshot) -> None:
+        self.is_stale = snapshot.stale
+        self._latest: messages.Snapshot | messages.Update = snapshot
+        self._sides = {
+            side: {Decimal(level.price): Decimal(level.quantity) for level in levels}
+            for side, levels in (("buy", snapshot.bids), ("sell", snapshot.asks))
+        }
+
+    def apply(self, update: messages.Update) -> None:
+        self._latest = update
+        for change in update.changes:
+            if change.action == "delete":
+                del self._sides[change.side][Decimal(change.price)]
+            else:
+                self._sides[change.side][Decimal(change.price)] = Decimal(change.quantity)
+
+    def present(self) -> Book:
+        latest = self._latest
+        bids, asks = ([Level(*level) for level in sorted(levels.items())] for levels in self._sides.values())
+        last = None if latest.statistics is None else Decimal(latest.statistics.last)
+        return Book(latest.symbol, bids[::-1], asks, last, latest.status, self.is_stale)
+
+
+class BookFeed:
+    """Subscribes to each symbol on first use, and again after a reconnect. All symbols share one WebSocket."""
+
+    def __init__(self, connect: Connect) -> None:
+        self._connect = connect
+        self._books: dict[str, asyncio.Future[_LocalBook | ApiError]] = {}
+        """A future is pending until the symbol's snapshot has arrived on the current connection."""
+        self._socket: aiohttp.ClientWebSocketResponse | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    def __contains__(self, symbol: str) -> bool:
+        return symbol in self._books
+
+    async def get_book(self, symbol: str) -> Book:
+        """Return a book, and wait while there is no connection. Raises ApiError if the subscription is rejected."""
+        if (future := self._books.get(symbol)) is None:
+            future = self._books[symbol] = asyncio.get_running_loop().create_future()
+            self._task = self._task or asyncio.create_task(self._follow())
+            await self._subscribe([symbol])
+        book = await asyncio.shield(future)
+        if isinstance(book, ApiError):
+            raise book
+        return book.present()
+
+    async def close(self) -> None:
+        """Disconnect."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    async def _subscribe(self, symbols: list[str]) -> None:
+        with suppress(OSError):  # the next connection subscribes again
+            for symbol in symbols:
+                if self._socket is not None:
+                    await self._socket.send_str(msgspec.json.encode(messages.Subscribe(symbol, 0)).decode())
+
+    async def _follow(self) -> None:
+        while True:
+            with suppress(OSError, aiohttp.ClientError):
+                async with await self._connect() as socket:
+                    self._socket = socket
+                    await self._subscribe(list(self._books))
+                    async for message in socket:
+                        if message.type is aiohttp.WSMsgType.TEXT:
+                            with suppress(msgspec.ValidationError):  # a type that a later version has added
+                                self._apply(_decode(message.data))
+            self._socket = None
+            for symbol in [symbol for symbol, future in self._books.items() if future.done()]:
+                self._books[symbol] = asyncio.get_running_loop().create_future()
+            await asyncio.sleep(RECONNECT_S)
+
+    def _apply(self, message: messages.ServerMessage) -> None:
+        if isinstance(message, messages.Snapshot):
+            if self._books[message.symbol].done():  # the instrument has moved to another partition
+                self._books[message.symbol] = asyncio.get_running_loop().create_future()
+            self._books[message.symbol].set_result(_LocalBook(message))
+        elif isinstance(message, messages.Update):
+            self._get_local_book(message.symbol).apply(message)
+        elif isinstance(message, messages.Heartbeat):
+            for symbol in (symbol for symbol, future in self._books.items() if future.done()):
+                self._get_local_book(symbol).is_stale = symbol in message.stale_symbols
+        elif isinstance(message, messages.Reject) and message.symbol is not None:
+            self._books.pop(message.symbol).set_result(ApiError(message.code, message.message))
+
+    def _get_local_book(self, symbol: str) -> _LocalBook:
+        book = self._books[symbol].result()
+        assert isinstance(book, _LocalBook), "a rejected symbol is removed"
+        return book

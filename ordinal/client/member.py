@@ -1,0 +1,387 @@
+"""The member's Python client (docs/members/python.md).
+
+    with Client("http://127.0.0.1:9080", "acme") as client:
+        order = client.buy("ALFA", 10, "9.50")
+
+A reject by the venue raises RejectError, and any other failure its base class ApiError.
+"""
+
+import asyncio
+import ssl
+import threading
+import uuid
+import weakref
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
+from contextlib import AsyncExitStack, suppress
+from decimal import Decimal, InvalidOperation
+from functools import wraps
+from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar, Unpack
+
+import aiohttp
+import msgspec
+
+from ordinal.client import member_messages as messages
+from ordinal.client.http import NotSentError, convert_client_errors, format_target, open_http
+from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
+from ordinal.client.member_messages import Fill, MemberIdentity, Order, OrderEvent, OrderType, TimeInForce
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.http.errors import REJECTED, TEMPORARY_CODES, ApiError, Error
+from ordinal.gateway.public_api.messages import Side
+
+__all__ = [
+    "ApiError", "AsyncClient", "Balance", "Book", "Client", "Fill", "Level", "MemberIdentity", "Order", "OrderEvent",
+    "Position", "Positions", "RejectError",
+]  # fmt: skip
+
+Number = Decimal | int | str | float
+"""A price or a quantity. A float stands for the digits that `print` shows."""
+
+_Result = TypeVar("_Result")
+_Arguments = ParamSpec("_Arguments")
+_SILENCE_S = 15
+"""Time without a message after which a WebSocket counts as lost. The venue's heartbeats come more often."""
+_FILLS_PER_PAGE = 1_000
+_CursorMessage = messages.Authenticated | OrderEvent | messages.StreamHeartbeat
+_decode_message = msgspec.json.Decoder(messages.VenueMessage).decode
+
+
+class RejectError(ApiError):
+    """The venue has rejected a request. `code` is the reason, such as INSTRUMENT_HALTED."""
+
+
+class OrderOptions(TypedDict, total=False):
+    """The optional terms of an order. Pass a `client_order_id` to be able to repeat a call after your own crash."""
+
+    client_order_id: str
+    time_in_force: TimeInForce
+    stop_price: Number
+    post_only: bool
+    account: str
+
+
+class Balance(msgspec.Struct, frozen=True):
+    """The balance in one asset. `available` is `total` minus what is `held`, and `reserved` for open orders."""
+
+    total: Decimal
+    held: Decimal
+    reserved: Decimal
+    available: Decimal
+    credit_line: Decimal
+
+
+class Position(msgspec.Struct, frozen=True):
+    """The holding of one asset. `price` and `value` are None if no trade has given the asset a price."""
+
+    asset: str
+    quantity: Decimal
+    net_deposits: Decimal
+    price: Decimal | None
+    value: Decimal | None
+
+
+class Positions(msgspec.Struct, frozen=True):
+    """All holdings, cash included, valued in `currency`. `pnl` is `equity` minus `net_deposits`."""
+
+    currency: str
+    equity: Decimal
+    net_deposits: Decimal
+    pnl: Decimal
+    positions: list[Position]
+
+
+class _Balances(msgspec.Struct):
+    balances: dict[str, Balance]
+
+
+class AsyncClient:
+    """Trades as the participant of a member token. Tasks may share one client. Use `async with`, or call `close`.
+
+    Each call retries, without repeating its effect, for `timeout_s`. It then raises ApiError with the code
+    `outcome_unknown` if its request may have been executed.
+    """
+
+    def __init__(self, url: str, token: str, *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> None:
+        self._url = url.rstrip("/")
+        self._token = token
+        self._tls = tls
+        self._timeout_s = timeout_s
+        self._stack = AsyncExitStack()
+        self._http: aiohttp.ClientSession | None = None
+        self._has_connected = False
+        self._books = BookFeed(lambda: self._open_socket("/api/v1/stream"))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the connections. Orders stay in the book."""
+        await self._books.close()
+        await self._stack.aclose()
+
+    async def buy(self, symbol: str, quantity: Number, price: Number | None, **options: Unpack[OrderOptions]) -> Order:
+        """Enter a buy order, and return its state after any immediate fills. With the price None it is at market."""
+        return await self._enter("buy", symbol, quantity, price, options)
+
+    async def sell(self, symbol: str, quantity: Number, price: Number | None, **options: Unpack[OrderOptions]) -> Order:
+        """Enter a sell order, like `buy`."""
+        return await self._enter("sell", symbol, quantity, price, options)
+
+    async def replace(
+        self,
+        order_id: str,
+        *,
+        quantity: Number | None = None,
+        price: Number | None = None,
+        stop_price: Number | None = None,
+        client_order_id: str | None = None,
+    ) -> Order:
+        """Change an order. `quantity` is the new total, which includes the filled quantity."""
+        amounts = map(_format_number, (quantity, price, stop_price))
+        amendment = messages.Amendment(client_order_id or uuid.uuid4().hex, *amounts)
+        return await self._call("PATCH", "orders/{order_id}", Order, amendment, order_id=order_id)
+
+    async def cancel(self, order_id: str) -> Order:
+        """Cancel an order. If it has been filled, raise RejectError with the code ORDER_ENDED."""
+        return await self._call("DELETE", "orders/{order_id}", Order, order_id=order_id)
+
+    async def cancel_all(self, symbol: str | None = None, side: Side | None = None) -> int:
+        """Cancel the participant's open orders, also those of other tokens and FIX sessions. Return their number."""
+        return (await self._call("DELETE", "orders", messages.CanceledOrders, symbol=symbol, side=side)).canceled
+
+    async def get_order(self, order_id: str) -> Order:
+        """Return an order's current state."""
+        return await self._call("GET", "orders/{order_id}", Order, order_id=order_id)
+
+    async def find_order(self, client_order_id: str) -> Order | None:
+        """Return the open or recent order with this ID, if there is one."""
+        found = await self._call("GET", "orders", messages.Orders, client_order_id=client_order_id)
+        return next(iter(found.orders), None)
+
+    async def list_orders(self, symbol: str | None = None) -> list[Order]:
+        """List the participant's open orders."""
+        return (await self._call("GET", "orders", messages.Orders, symbol=symbol)).orders
+
+    async def list_fills(self, symbol: str | None = None, limit: int = 100) -> list[Fill]:
+        """List the participant's latest fills, corrections and busts, newest first."""
+        fills: list[Fill] = []
+        cursor = None
+        while len(fills) < limit:
+            count = str(min(limit - len(fills), _FILLS_PER_PAGE))
+            page = await self._call("GET", "fills", messages.Fills, symbol=symbol, limit=count, cursor=cursor)
+            fills += page.fills
+            if (cursor := page.next) is None:
+                break
+        return fills
+
+    async def get_balances(self) -> dict[str, Balance]:
+        """Return the participant's balances, by asset. The ledger books a trade shortly after its fill."""
+        return (await self._call("GET", "balances", _Balances)).balances
+
+    async def get_positions(self) -> Positions:
+        """Return the participant's positions at the last prices, with its equity and PnL."""
+        return await self._call("GET", "positions", Positions)
+
+    async def get_identity(self) -> MemberIdentity:
+        """Return the token's participant, and whether the token may trade."""
+        return await self._call("GET", "member", MemberIdentity)
+
+    async def get_book(self, symbol: str) -> Book:
+        """Return an order book. The first call subscribes to the public feed, and later ones make no request."""
+        if symbol not in self._books:  # unlike a failed WebSocket handshake, this has an error with a code
+            await self._call("GET", "book", object, symbol=symbol, depth="1")
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                return await self._books.get_book(symbol)
+        except TimeoutError:
+            raise ApiError("unreachable", f"{self._url}: no market data within {self._timeout_s:g} s") from None
+
+    async def get_cursor(self) -> str:
+        """Return the cursor after the participant's latest event."""
+        return (await self._call("GET", "orders", messages.Orders)).cursor
+
+    async def follow_events(self, cursor: str | None = None) -> AsyncGenerator[OrderEvent, None]:
+        """Yield the participant's events after `cursor`, or from the first iteration on, each exactly once.
+
+        This reconnects for as long as it takes. It raises ApiError if the token or the cursor is not valid, and with
+        the code `withheld`, whose `outcome` is the cursor to continue from, if the operator has withheld a report.
+        """
+        await self.get_identity()  # fails at once for a wrong URL
+        while True:
+            with suppress(OSError, aiohttp.ClientError):  # includes TimeoutError
+                async with await self._open_socket(messages.STREAM_PATH) as socket:
+                    await socket.send_str(msgspec.json.encode(messages.Authenticate(self._token, cursor)).decode())
+                    while (message := await _receive(socket)) is not None:
+                        cursor = message.cursor
+                        if isinstance(message, OrderEvent):
+                            yield message
+            await asyncio.sleep(RECONNECT_S)
+
+    async def _enter(self, side: Side, symbol: str, quantity: Number, price: Number | None, options: OrderOptions) -> Order:
+        terms: dict[str, Any] = {"client_order_id": uuid.uuid4().hex, **options}
+        terms["stop_price"] = stop_price = _format_number(options.get("stop_price"))
+        order_type: OrderType = "market" if price is None else "limit"
+        if stop_price is not None:
+            order_type = "stop" if price is None else "stop_limit"
+        terms |= {"quantity": _format_number(quantity), "price": _format_number(price), "type": order_type}
+        return await self._call("POST", "orders", Order, messages.NewOrder(symbol=symbol, side=side, **terms))
+
+    async def _open_http(self) -> aiohttp.ClientSession:
+        if self._http is None:
+            self._http, _ = await self._stack.enter_async_context(open_http(self._url, self._token, self._tls))
+        return self._http
+
+    async def _open_socket(self, path: str) -> aiohttp.ClientWebSocketResponse:
+        timeouts = aiohttp.ClientWSTimeout(ws_receive=_SILENCE_S, ws_close=1)
+        async with asyncio.timeout(_SILENCE_S):
+            return await (await self._open_http()).ws_connect(self._url + path, timeout=timeouts, max_msg_size=0)
+
+    async def _call(
+        self, method: str, path: str, schema: type[_Result], body: object = None, **parameters: str | None
+    ) -> _Result:
+        """Repeat a request until it has an outcome. Every request of this API can be repeated safely."""
+        target = format_target(f"/api/v1/{path}", {key: it for key, it in parameters.items() if it is not None})
+        data = None if body is None else msgspec.json.encode(body)
+        failure, may_have_run = ApiError("unreachable", f"{self._url}: no response"), False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._timeout_s):
+                while True:
+                    had_run, may_have_run = may_have_run, method != "GET"
+                    try:
+                        return msgspec.json.decode(await self._send(method, target, data), type=schema)
+                    except NotSentError as error:
+                        failure, may_have_run = ApiError("unreachable", f"{self._url}: {error}"), had_run
+                        if not self._has_connected and not had_run:
+                            break
+                    except ConnectionError as error:
+                        failure = ApiError("unreachable", f"{self._url}: {reason_of(error)}")
+                    except ApiError as error:
+                        if error.code not in TEMPORARY_CODES:
+                            raise
+                        failure, may_have_run = error, had_run or error.code == "outcome_unknown"
+                    await asyncio.sleep(RECONNECT_S)
+        if not may_have_run:
+            raise failure
+        request_id = getattr(body, "client_order_id", None)
+        remedy = "repeat the call" + (f" with client_order_id={request_id!r}" if request_id else "")
+        raise ApiError("outcome_unknown", f"no outcome within {self._timeout_s:g} s; {remedy}", request_id) from failure
+
+    async def _send(self, method: str, target: str, data: bytes | None) -> bytes:
+        with convert_client_errors():
+            async with (await self._open_http()).request(method, self._url + target, data=data) as response:
+                content = await response.read()
+        self._has_connected = True
+        if response.status == 200:
+            return content
+        try:
+            error = msgspec.json.decode(content, type=Error)
+        except msgspec.DecodeError:
+            if response.status >= 500:  # from a proxy, which may have passed the request on
+                raise ConnectionError(f"HTTP status {response.status}") from None
+            raise ApiError("not_found", f"{self._url}: HTTP status {response.status}; is this the venue?") from None
+        raise (RejectError if response.status == REJECTED else ApiError)(error.code, error.message)
+
+
+async def _receive(socket: aiohttp.ClientWebSocketResponse) -> _CursorMessage | None:
+    """Return the next message that has a cursor, or None if the client should reconnect. Raises ApiError."""
+    while (frame := await socket.receive()).type is aiohttp.WSMsgType.TEXT:
+        with suppress(msgspec.ValidationError):  # a type that a later version has added
+            message = _decode_message(frame.data)
+            if isinstance(message, messages.EventWithheld):
+                raise ApiError("withheld", "the operator has withheld a report that may be yours", message.cursor)
+            if isinstance(message, _CursorMessage):
+                return message
+            if isinstance(message, messages.RequestError) and message.code not in TEMPORARY_CODES:
+                raise ApiError(message.code, message.message)
+    return None
+
+
+def _format_number(number: Number | None) -> str | None:
+    try:
+        return None if number is None else f"{Decimal(str(number)):f}"
+    except InvalidOperation:
+        raise ApiError("invalid_request", f"{number!r} is not a number") from None
+
+
+def _block(
+    method: Callable[Concatenate[AsyncClient, _Arguments], Coroutine[Any, Any, _Result]],
+) -> Callable[Concatenate["Client", _Arguments], _Result]:
+    @wraps(method)
+    def call(client: "Client", /, *arguments: _Arguments.args, **keywords: _Arguments.kwargs) -> _Result:
+        return client._run(method(client._client, *arguments, **keywords))
+
+    return call
+
+
+class Client:
+    """Has the methods of AsyncClient, which it runs in a thread of its own. Threads may share one client."""
+
+    def __init__(self, url: str, token: str, *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> None:
+        self._client = AsyncClient(url, token, tls=tls, timeout_s=timeout_s)
+        self._loop = asyncio.new_event_loop()
+        stopped = self._loop.create_future()
+        self._thread = threading.Thread(target=_serve, args=(self._client, stopped), name="ordinal-client", daemon=True)
+        self._thread.start()
+        self._finalizer = weakref.finalize(self, _stop, self._thread, stopped)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the connections, as the end of the program also does. Orders stay in the book."""
+        self._finalizer()
+
+    buy = _block(AsyncClient.buy)
+    sell = _block(AsyncClient.sell)
+    replace = _block(AsyncClient.replace)
+    cancel = _block(AsyncClient.cancel)
+    cancel_all = _block(AsyncClient.cancel_all)
+    get_order = _block(AsyncClient.get_order)
+    find_order = _block(AsyncClient.find_order)
+    list_orders = _block(AsyncClient.list_orders)
+    list_fills = _block(AsyncClient.list_fills)
+    get_balances = _block(AsyncClient.get_balances)
+    get_positions = _block(AsyncClient.get_positions)
+    get_identity = _block(AsyncClient.get_identity)
+    get_book = _block(AsyncClient.get_book)
+    get_cursor = _block(AsyncClient.get_cursor)
+
+    def follow_events(self, cursor: str | None = None) -> Generator[OrderEvent, None, None]:
+        """See AsyncClient.follow_events."""
+        events = self._client.follow_events(cursor)
+
+        async def receive() -> OrderEvent:
+            return await anext(events)
+
+        while True:  # once `events` is dropped, the event loop closes it
+            yield self._run(receive())
+
+    def _run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+        if not self._finalizer.alive:
+            work.close()
+            raise RuntimeError("the client is closed")
+        future = asyncio.run_coroutine_threadsafe(work, self._loop)
+        try:
+            return future.result()
+        finally:
+            future.cancel()  # after Ctrl-C, so that no retry follows
+
+
+def _serve(client: AsyncClient, stopped: asyncio.Future[None]) -> None:
+    async def wait() -> None:
+        async with client:
+            await stopped
+
+    with asyncio.Runner(loop_factory=stopped.get_loop) as runner:
+        runner.run(wait())
+
+
+def _stop(thread: threading.Thread, stopped: asyncio.Future[None]) -> None:
+    stopped.get_loop().call_soon_threadsafe(stopped.set_result, None)
+    if thread is not threading.current_thread():  # the garbage collector can run in any thread
+        thread.join()

@@ -1,0 +1,110 @@
+"""The member's Python client, its guide and its example."""
+
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import aclosing
+from decimal import Decimal
+from itertools import islice
+
+import pytest
+
+from ordinal import ApiError, AsyncClient, Client, RejectError
+from tests.kit.configs import CONFIGS
+from tests.kit.running_venue import RunningVenue
+from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
+
+ROOT = CONFIGS.parent
+
+
+@pytest.fixture
+def url(venue: RunningVenue) -> str:
+    return f"http://{venue.host}:{venue.http_port}"
+
+
+@pytest.fixture
+def bolt_client(url: str) -> Iterator[Client]:
+    with Client(url, "bolt") as client:
+        yield client
+        client.cancel_all()
+
+
+def run_python(code: str) -> tuple[str, str]:
+    done = subprocess.run([sys.executable, "-X", "dev", "-c", code], capture_output=True, text=True, check=False)
+    return done.stdout, done.stderr
+
+
+def test_importing_the_package_loads_nothing_else() -> None:
+    assert run_python("import sys, ordinal; print([it for it in sys.modules if 'ordinal.' in it])") == ("[]\n", "")
+
+
+def test_the_guide_runs_and_a_client_needs_no_closing(url: str) -> None:
+    code = re.findall(r"```python\n(.*?)```", (ROOT / "docs/members/python.md").read_text(), re.DOTALL)[0]
+    code += f"kept = Client('{url}', 'acme'); kept.get_book('ALFA'); Client('{url}', 'acme').list_orders()"
+    assert run_python(code.replace("http://127.0.0.1:9080", url)) == ("new 9.50\n9.60\ncanceled\nPRICE_OFF_TICK\n", "")
+
+
+def test_a_trade_appears_in_events_fills_book_and_positions(url: str, bolt_client: Client) -> None:
+    def read_gains() -> dict[str, Decimal]:
+        return {it.asset: it.quantity - it.net_deposits for it in bolt_client.get_positions().positions}
+
+    cursor = bolt_client.get_cursor()
+    assert bolt_client.get_book("GAMA").asks == []
+    order = bolt_client.sell("GAMA", Decimal("1E+1"), 20.1, client_order_id="mine")
+    bolt_client.sell("GAMA", 1, 21, time_in_force="gtc")
+    with Client(url, "acme") as acme:
+        assert acme.buy("GAMA", 4, None).average_price == Decimal("20.1")
+
+    events = list(islice(bolt_client.follow_events(cursor), 3))
+    assert [event.event for event in events] == ["accepted", "accepted", "fill"]
+    assert bolt_client.list_fills("GAMA") == [events[2].fill]
+    assert bolt_client.find_order("mine") == bolt_client.get_order(order.order_id) == events[2].order
+    wait_for(lambda: bolt_client.get_book("GAMA").asks, [(Decimal("20.10"), 6), (21, 1)])
+    assert bolt_client.get_book("GAMA").last == Decimal("20.10")
+    gains = wait_until(read_gains, lambda it: it.get("GAMA"))
+    assert (gains["GAMA"], gains["USD"]) == (-4, Decimal("80.40"))
+    assert bolt_client.get_balances()["GAMA"].held == 0
+    assert bolt_client.cancel_all("GAMA") == 2
+    wait_for(lambda: bolt_client.get_book("GAMA").asks, [])
+
+
+async def test_failures_have_codes(url: str) -> None:
+    async with AsyncClient(url, "acme") as client:
+        with pytest.raises(RejectError) as rejected:
+            await client.buy("NONE", 1, 1)
+        assert rejected.value.code == "UNKNOWN_SYMBOL"
+        for code, call in (
+            ("unknown_symbol", lambda: client.get_book("NONE")),
+            ("unknown_order", lambda: client.cancel("sym-1-0")),
+            ("invalid_request", lambda: client.buy("ALFA", float("nan"), 1)),
+            ("invalid_request", lambda: client.buy("ALFA", "ten", 1)),
+        ):
+            with pytest.raises(ApiError, match=f"^{code}: "):
+                await call()
+        async with aclosing(client.follow_events("sym-9:1")) as events:
+            with pytest.raises(ApiError, match=r"^invalid_request: cursor"):
+                await anext(events)
+    for address, token, code in ((url, "wrong", "unauthorized"), ("http://127.0.0.1:1", "acme", "unreachable")):
+        async with AsyncClient(address, token) as client:
+            with pytest.raises(ApiError, match=f"^{code}: "):
+                await client.buy("ALFA", 1, 1)
+
+
+def test_the_market_maker_quotes_against_its_position(url: str, bolt_client: Client) -> None:
+    def read_quotes() -> list[str]:
+        book = bolt_client.get_book("ALFA")
+        return [f"{level.quantity} @ {level.price}" for level in (*book.bids, *book.asks)]
+
+    command = [sys.executable, ROOT / "examples/market_maker.py", url, "acme", "ALFA"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as maker:
+        try:
+            wait_for(read_quotes, ["10 @ 9.95", "10 @ 10.05"])
+            bolt_client.sell("ALFA", 10, "9.95")
+            wait_for(read_quotes, ["10 @ 9.94", "10 @ 10.04"])
+            maker.send_signal(signal.SIGINT)
+            assert maker.communicate(timeout=DEADLINE_S)[0] == "fill: buy 10 @ 9.95, position 10\n"
+        finally:
+            maker.kill()
+    wait_for(read_quotes, [])

@@ -1,0 +1,170 @@
+"""The member API under kills and stalls, with TLS, and on a cluster."""
+
+import asyncio
+import random
+import ssl
+from collections import Counter
+from contextlib import aclosing, suppress
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+import trustme
+
+from ordinal import ApiError, AsyncClient, RejectError
+from ordinal.client.member import OrderEvent
+from tests.kit.configs import CLUSTER, DISTANT_DAY_END, write_demo
+from tests.kit.fix_client import values
+from tests.kit.member_client import build_order, open_member
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S, until
+
+pytestmark = pytest.mark.long
+
+KILLS = 4
+LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\n"
+
+
+class Trader:
+    """Sends random requests from several tasks, and records their outcomes and its event stream."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self.client = client
+        self.outcomes: dict[str, str] = {}
+        """By client order ID: the order ID or the reject code that the caller received."""
+        self.events: list[OrderEvent] = []
+        self.is_stopping = False
+
+    async def trade(self, name: str) -> None:
+        choices = random.Random(name)
+        while not self.is_stopping:
+            cl_ord_id = f"{name}-{len(self.outcomes)}"
+            enter = choices.choice((self.client.buy, self.client.sell))
+            symbol, price = choices.choice(("ALFA", "GAMA")), choices.choice(("9.99", "10.00", "10.01", "10.001"))
+            try:
+                order = await enter(symbol, choices.randint(1, 9), price, client_order_id=cl_ord_id)
+            except RejectError as error:
+                self.outcomes[cl_ord_id] = error.code
+                continue
+            self.outcomes[cl_ord_id] = order.order_id
+            with suppress(RejectError):  # it may have been filled
+                await self.client.replace(order.order_id, quantity=10)
+                await self.client.cancel(order.order_id)
+            await asyncio.sleep(0.01)
+
+    async def follow(self) -> None:
+        async with aclosing(self.client.follow_events("start")) as events:
+            async for event in events:
+                self.events.append(event)
+
+    def list_first_reports(self) -> list[tuple[str, str | None]]:
+        """List the acknowledgements and rejects. A retry that overtakes the news of a reject adds a duplicate's."""
+        reports = (it for it in self.events if it.event in ("accepted", "rejected"))
+        return [(it.client_order_id, it.code or it.order_id) for it in reports if it.code != "DUPLICATE_CL_ORD_ID"]
+
+
+def group_by_partition(exec_ids: list[str]) -> list[str]:
+    return sorted(exec_ids, key=lambda exec_id: exec_id.rsplit("-", 2)[0])
+
+
+async def kill_at_random(venue: RunningVenue, traders: list[Trader]) -> None:
+    choices = random.Random(1)
+    for role in (*["monitor"] * KILLS, "gateway", None):
+        counts = [len(it.outcomes) + choices.randint(10, 60) for it in traders]
+        await until(lambda: all(len(it.outcomes) >= n for it, n in zip(traders, counts, strict=True)))  # noqa: B023
+        await asyncio.sleep(choices.random() / 20)
+        if role is not None:
+            await asyncio.to_thread(lambda: venue.kill(venue.find(role)))  # noqa: B023
+
+
+async def test_each_order_has_one_outcome_and_each_stream_equals_the_drop_copy(tmp_path: Path) -> None:
+    config = write_demo(tmp_path, DISTANT_DAY_END, append=LIMITS, clearing=True, market_data=True, layout="standard")
+    with running_venue(tmp_path / "data", config) as venue:
+        url, sessions = f"http://{venue.host}:{venue.http_port}", ("ACME-DC", "BOLT-DC")
+        for comp_id in sessions:  # a drop copy starts at its first Logon, and the next one receives the backlog
+            await (await venue.logged_on(comp_id, port=venue.drop_copy_port)).log_off()
+        async with (
+            AsyncClient(url, "acme", timeout_s=DEADLINE_S) as acme,
+            AsyncClient(url, "bolt", timeout_s=DEADLINE_S) as bolt,
+            asyncio.TaskGroup() as group,
+        ):
+            traders = [Trader(acme), Trader(bolt)]
+            await acme.get_book("BETA")
+            resting = await acme.buy("BETA", 1, "5.00", client_order_id="resting")
+            traders[0].outcomes["resting"] = resting.order_id
+            following = [group.create_task(trader.follow()) for trader in traders]
+            trading = [group.create_task(it.trade(f"t{n}{m}")) for n, it in enumerate(traders) for m in range(6)]
+            await kill_at_random(venue, traders)
+            for trader in traders:
+                trader.is_stopping = True
+            await asyncio.gather(*trading)
+
+            assert await acme.buy("BETA", 1, "5.00", client_order_id="resting") == resting
+            with pytest.raises(ApiError, match=r"^conflict"):
+                await acme.buy("GAMA", 1, "5.00", client_order_id="resting")
+            assert (await acme.list_orders(), await bolt.list_orders()) == ([resting], [])
+            assert (await acme.get_book("BETA")).bids == [(Decimal("5.00"), 1)]
+            for trader, comp_id in zip(traders, sessions, strict=True):
+                await check_reports(venue, trader, comp_id)
+            for task in following:
+                task.cancel()
+        assert len(venue.events("process died")) == KILLS + 1
+
+
+async def check_reports(venue: RunningVenue, trader: Trader, comp_id: str) -> None:
+    for symbol in ("ALFA", "GAMA"):  # the last report of each partition
+        order = await trader.client.buy(symbol, 1, "1.00", client_order_id=f"last-{symbol}")
+        trader.outcomes[order.client_order_id] = order.order_id
+    await until(lambda: sum(it.client_order_id.startswith("last-") for it in trader.events) == 2)
+    assert Counter(trader.list_first_reports()) == Counter(trader.outcomes.items())
+    drop_copy, copies = await venue.logged_on(comp_id, port=venue.drop_copy_port), list[str]()
+    for _ in range(2):
+        copies += await drop_copy.until("|11=last-")
+    drop_copy.close()
+    reports = [it.exec_id for it in trader.events if it.order is not None]  # an OrderCancelReject has no ExecID
+    assert group_by_partition(reports) == group_by_partition(values(copies, 17))
+
+
+async def test_a_timeout_says_how_to_find_the_outcome(tmp_path: Path) -> None:
+    config = write_demo(tmp_path, DISTANT_DAY_END, append=LIMITS, clearing=True, layout="standard")
+    with running_venue(tmp_path / "data", config) as venue:
+        async with open_member(venue, "acme") as acme:
+            await acme.enter()
+            order = build_order(client_order_id="slow")
+            with venue.paused(*venue.find_all("matcher:sym-1:a", "matcher:sym-1:b")):
+                status, error = await acme.call("POST", "orders", order)
+                assert await acme.fail("POST", "orders", order | {"symbol": "GAMA"}) == (409, "conflict")
+            assert (status, error["code"]) == (504, "outcome_unknown")
+            assert error["message"].endswith("repeat the request, or GET /api/v1/orders?client_order_id=slow")
+            entered = await acme.expect("POST", "orders", order)
+            assert (await acme.expect("GET", "orders", client_order_id="slow"))["orders"] == [entered]
+            assert len((await acme.expect("GET", "orders"))["orders"]) == 2
+
+
+async def test_orders_reach_a_gateway_that_requires_client_certificates(tmp_path: Path) -> None:
+    venue_authority, member_authority = trustme.CA(), trustme.CA()
+    venue_authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "venue.pem")
+    member_authority.cert_pem.write_to_path(tmp_path / "members.pem")
+    tables = '\n[tls]\ncertificate = "venue.pem"\nkey = "venue.pem"\nclient_authorities = "members.pem"\n'
+    tls = ssl.create_default_context()
+    venue_authority.configure_trust(tls)
+    member_authority.issue_cert("acme").configure_cert(tls)
+    config = write_demo(tmp_path, append=tables + LIMITS, clearing=True, layout="single")
+    with running_venue(tmp_path / "data", config) as venue:
+        async with AsyncClient(f"https://{venue.host}:{venue.http_port}", "acme", tls=tls) as client:
+            assert (await client.buy("ALFA", 1, 1)).status == "new"
+
+
+async def test_a_retry_and_a_cursor_work_on_another_node(tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", CLUSTER) as venue:
+        first, second = (f"http://{venue.host}:{venue.http_port + number}" for number in (0, 2))
+        async with (
+            AsyncClient(first, "acme", timeout_s=DEADLINE_S) as one,
+            AsyncClient(second, "acme", timeout_s=DEADLINE_S) as other,
+        ):
+            cursor = await one.get_cursor()
+            order = await one.buy("ALFA", 1, 1, client_order_id="once", time_in_force="gtc")
+            assert await other.buy("ALFA", 1, 1, client_order_id="once", time_in_force="gtc") == order
+            await other.cancel(order.order_id)
+            async with aclosing(other.follow_events(cursor)) as events:
+                assert [(await anext(events)).event for _ in range(2)] == ["accepted", "canceled"]
