@@ -49,6 +49,7 @@ PARTS = {
     "settlement": Part("bench.ledger.settlement", arguments=lambda options, scratch: (options.rounds,)),
     "clearing": Part("bench.ledger.clearing"),
     "market_data": Part("bench.market_data"),
+    "member_api": Part("bench.member_api"),
     "fairness": Part("bench.fairness"),
     "reference_data": Part("bench.reference_data"),
     "sandbox": Part("bench.sandbox"),

@@ -62,7 +62,9 @@ async def _open_venue(scratch: Path, names: list[str]) -> AsyncIterator[tuple[Ru
     """Start a venue in which each of `names` is a participant, and the secret of its token."""
     with TemporaryDirectory(dir=scratch) as directory:
         tables = "".join(f'\n[[participant]]\nname = "{name}"\n' for name in names) + _LIMITS
-        config = write_demo(Path(directory), DISTANT_DAY_END, append=tables, clearing=True, market_data=True, layout="standard")
+        config = write_demo(
+            Path(directory), DISTANT_DAY_END, append=tables, clearing=True, market_data=True, layout="standard"
+        )
         token = '\n[tokens.{0}]\nsha256 = "{1}"\nrole = "trader"\nparticipant = "{0}"\n'
         add_credentials(Path(directory), "".join(token.format(name, hash_token(name)) for name in names))
         with scratch_venue(scratch, config) as venue:
@@ -110,12 +112,17 @@ async def _enter_by_fix(client: FixClient, side: str) -> float:
     return elapsed * 1e6
 
 
-async def _measure_latency(venue: RunningVenue, http: aiohttp.ClientSession, monitor: int, orders: int) -> dict[str, Any]:
+async def _measure_latency(
+    venue: RunningVenue, http: aiohttp.ClientSession, monitor: int, orders: int
+) -> dict[str, Any]:
     """Send one order at a time, and alternate the protocols. Every second order trades with the one before it."""
     fix = await venue.logged_on("CRUX-1")
     await fix.frames(1)
     async with _connect(http, "bolt") as socket:
-        senders = {"FIX": lambda side: _enter_by_fix(fix, side), "WebSocket": lambda side: _enter_by_websocket(socket, side)}
+        senders = {
+            "FIX": lambda side: _enter_by_fix(fix, side),
+            "WebSocket": lambda side: _enter_by_websocket(socket, side),
+        }
         times: dict[str, list[float]] = {name: [] for name in senders}
         cpu_us = dict.fromkeys(senders, 0)
         for turn in range(1 + orders // _TURN):
@@ -128,7 +135,11 @@ async def _measure_latency(venue: RunningVenue, http: aiohttp.ClientSession, mon
     fix.close()
     cuts = {name: quantiles(values[_TURN:], n=100) for name, values in times.items()}
     return {
-        name: {"p50_us": round(cuts[name][49]), "p99_us": round(cuts[name][98]), "monitor_cpu_us": cpu_us[name] // orders}
+        name: {
+            "p50_us": round(cuts[name][49]),
+            "p99_us": round(cuts[name][98]),
+            "monitor_cpu_us": cpu_us[name] // orders,
+        }
         for name in senders
     }
 

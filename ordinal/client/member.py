@@ -219,7 +219,9 @@ class AsyncClient:
                             yield message
             await asyncio.sleep(RECONNECT_S)
 
-    async def _enter(self, side: Side, symbol: str, quantity: Number, price: Number | None, options: OrderOptions) -> Order:
+    async def _enter(
+        self, side: Side, symbol: str, quantity: Number, price: Number | None, options: OrderOptions
+    ) -> Order:
         terms: dict[str, Any] = {"client_order_id": uuid.uuid4().hex, **options}
         terms["stop_price"] = stop_price = _format_number(options.get("stop_price"))
         order_type: OrderType = "market" if price is None else "limit"
