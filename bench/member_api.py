@@ -99,17 +99,22 @@ async def _enter_by_websocket(socket: aiohttp.ClientWebSocketResponse, side: str
 
 
 async def _enter_by_fix(client: FixClient, side: str) -> float:
-    """Return the microseconds until the acknowledgement of an order. No message is parsed meanwhile."""
-    name, loop = f"f{next(_ids)}", asyncio.get_running_loop()
-    frame, wanted, received = client.order_frame(name, f"{side} 1 ALFA 10.00"), f"\x0111={name}\x01".encode(), b""
+    """Return the microseconds until the acknowledgement of an order."""
+    name = f"f{next(_ids)}"
+    frame = client.order_frame(name, f"{side} 1 ALFA 10.00")
     start = time.perf_counter()
     client.socket.send(frame)
+    await _read_reports(client, name)
+    return (time.perf_counter() - start) * 1e6
+
+
+async def _read_reports(client: FixClient, cl_ord_id: str) -> None:
+    """Read up to the first report of an order, without parsing."""
+    wanted, received = f"\x0111={cl_ord_id}\x01".encode(), b""
     while wanted not in received:
-        received += await loop.sock_recv(client.socket, 65_536) or b"\x01150=8" + wanted
-    elapsed = time.perf_counter() - start
-    if b"\x01150=8" in received:
-        raise VenueError(f"rejected or disconnected: {received!r}")
-    return elapsed * 1e6
+        received += (data := await asyncio.get_running_loop().sock_recv(client.socket, 65_536))
+        if not data or b"\x01150=8" in data or b"\x0135=j" in data:
+            raise VenueError(f"rejected or disconnected: {data!r}")
 
 
 async def _measure_latency(
@@ -161,7 +166,7 @@ async def _measure_memory(
                 orders = [f"u{next(_ids)}" for _ in range(_TURN)]
                 sides = ("sell 1 GAMA 10.00", "buy 1 GAMA 10.00")
                 await fix.send(b"".join(fix.order_frame(name, sides[n % 2]) for n, name in enumerate(orders)))
-                await fix.until(f"|11={orders[-1]}|")
+                await _read_reports(fix, orders[-1])
             for number, socket in enumerate(sockets):
                 await _enter_by_websocket(socket, "sell" if number % 2 else "buy")
             sizes[f"after {2 * unread_orders * phase // _PHASES:,} unread events"] = resident_bytes(monitor)

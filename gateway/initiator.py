@@ -42,7 +42,8 @@ class Initiator:
         self._handled_numbers = numbers
         self._has_unhandled_events = False
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
-        self._has_output = asyncio.Event()
+        self._has_output = False
+        self._reading: asyncio.Timeout | None = None
 
     async def connect(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
         """Open the connection. Raises OSError if that fails or takes longer than 30 seconds."""
@@ -92,7 +93,7 @@ class Initiator:
             return None
         if self._session.next_out - self._handled_numbers.next_out >= STORED_MESSAGES:
             raise BufferError(f"{STORED_MESSAGES} messages are waiting to be sent; wait for the handler and the peer")
-        self._has_output.set()
+        self._wake()
         return self._session.send_stored(msg_type, body, _now())
 
     def send_transient(self, msg_type: bytes, body: bytes) -> int | None:
@@ -111,7 +112,7 @@ class Initiator:
     def logout(self, acknowledge: bool = False) -> None:
         """Start the Logout exchange, after which `run` returns. See Session.logout."""
         self._session.logout(None, _now(), acknowledge)
-        self._has_output.set()
+        self._wake()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
         session = self._session
@@ -119,7 +120,7 @@ class Initiator:
         max_delay = self._limits.sending_time_skew_s * SECOND_NS // 2
         while True:
             # Collect the output first: what is sent while the handler runs is not covered by `numbers`.
-            self._has_output.clear()
+            self._has_output = False
             began = _now()
             self._store.serve_resends(began)
             output, numbers = session.data_to_send(), session.numbers
@@ -149,14 +150,22 @@ class Initiator:
     async def _read(self, reader: asyncio.StreamReader) -> bytes | None:
         """Wait for input, output or the session's next deadline. Return any input, or None at the end of the stream."""
         timeout_s = ((self._session.next_deadline or 0) - _now().monotonic) / SECOND_NS
-        reading, woken = asyncio.create_task(reader.read(_READ_BYTES)), asyncio.create_task(self._has_output.wait())
+        reading = self._reading = asyncio.timeout(0 if self._has_output else timeout_s)
         try:
-            await asyncio.wait((reading, woken), timeout=max(0, timeout_s), return_when=asyncio.FIRST_COMPLETED)
+            async with reading:
+                return await reader.read(_READ_BYTES) or None
+        except TimeoutError:
+            if not reading.expired():
+                raise
+            return b""  # unread input stays in the reader
         finally:
-            reading.cancel()  # unread input stays in the reader
-            woken.cancel()
-            await asyncio.gather(reading, woken, return_exceptions=True)
-        return b"" if reading.cancelled() else reading.result() or None
+            self._reading = None
+
+    def _wake(self) -> None:
+        """End the wait in `_read`, because there is output."""
+        if not self._has_output and self._reading is not None and not self._reading.expired():
+            self._reading.reschedule(0)
+        self._has_output = True
 
     def _process(self, data: bytes) -> list[Event]:
         session, now = self._session, _now()

@@ -83,6 +83,8 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
     from_file = [name for name, record in state.tokens.items() if record.who == CONFIG]
     token_hashes = {token.name: sha256 for sha256, token in venue.tokens.items()}
     tokens = tuple(it for it in venue.tokens.values() if it.name in from_file or it.name not in state.tokens)
+    participants = {None, *state.participants, *(it.name for it in venue.participants if is_new)}
+    tokens = tuple(it for it in tokens if it.participant in participants)  # like a password, it may await its owner
     # Member tokens need sessions for the monitors that this start adds.
     tokens += tuple(it.token for name, it in state.tokens.items() if it.token.participant and name not in from_file)
     return Wanted(
@@ -102,8 +104,10 @@ def _list_differences(venue: Venue, state: VenueState) -> list[str]:
         differences = [f"{problem.key}: {problem.message}" for problem in error.problems]
     sessions = {*state.sessions, *(session.comp_id for session in venue.sessions)}
     differences += (f"passwords.{name} names no session" for name in venue.password_hashes if name not in sessions)
-    valid = state.index_tokens()
+    valid, owners = state.index_tokens(), {None, *state.participants}
     differences += (
-        f"token[{it.name}] was revoked or changed" for key, it in venue.tokens.items() if valid.get(key) != it
+        f"token[{it.name}] " + ("was revoked or changed" if it.participant in owners else "names no participant")
+        for key, it in venue.tokens.items()
+        if valid.get(key) != it
     )
     return differences + [f"{key} is not in the file" for key in list_absent(state, wanted.entities)]

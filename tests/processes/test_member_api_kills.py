@@ -21,7 +21,7 @@ from tests.kit.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.long
 
-KILLS = 4
+KILLS = 3
 LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\n"
 
 

@@ -36,7 +36,7 @@ from ordinal.exchange.records.trading import entities
 from tests.tidy.sources import PACKAGES, ROOT
 
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
-_COMMAND = re.compile(r"\bordinal ([a-z][a-z-]*)")
+_COMMAND = re.compile(r"(?<!from )\bordinal ([a-z][a-z-]*)")
 _CODE = re.compile(r"```.*?```|`[^`\n]+`", re.DOTALL)
 
 
