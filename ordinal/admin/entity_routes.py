@@ -25,9 +25,11 @@ from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.writer import WILL_COMPLETE
 from ordinal.client.admin_messages import (
     PREFIX,
+    AddMemberTokens,
     Apply,
     Command,
     Keys,
+    MemberTokens,
     Result,
     SetLeaderboard,
     SetPassword,
@@ -195,15 +197,19 @@ async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -
         return await _change(context, peer, Wanted(Entities(participants=(participant,))), why, outcome)
 
 
+def _select_participants(state: VenueState, names: Sequence[str]) -> list[Participant]:
+    """Return the named participants, or all if there are no names. Raises UnknownNameError."""
+    for name in names:
+        if name not in state.participants:
+            raise UnknownNameError(f"no participant {name}; allowed: {list_names(state.participants)}")
+    return [state.participants[name].participant for name in dict.fromkeys(names or state.participants)]
+
+
 async def set_leaderboard(context: Context, parameters: Request, body: SetLeaderboard) -> Result:
     """Set the key `leaderboard` of the named participants, or of all. Any client can read a public member's PnL."""
     async with _claim(context) as peer:
-        records = context.writer.log.state.participants
-        for name in body.participants:
-            if name not in records:
-                raise UnknownNameError(f"no participant {name}; allowed: {list_names(records)}")
-        names = dict.fromkeys(body.participants or records)
-        changed = tuple(msgspec.structs.replace(records[name].participant, leaderboard=body.public) for name in names)
+        selected = _select_participants(context.writer.log.state, body.participants)
+        changed = tuple(msgspec.structs.replace(each, leaderboard=body.public) for each in selected)
         outcome = f"{'shown on' if body.public else 'hidden from'} the leaderboard"
         return await _change(context, peer, Wanted(Entities(participants=changed)), body.why, outcome)
 
@@ -328,6 +334,25 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
     return TokenResult(
         f"token {outcome}{warning}" if plan.records else "nothing to change", [*map(str, plan.changes)], secret
     )
+
+
+async def add_member_tokens(context: Context, parameters: Request, body: AddMemberTokens) -> MemberTokens:
+    """Create a trader's token for each participant that has none, under its name, and return the secrets."""
+    async with context.connect(COMMAND) as peer:
+        state = await _claim_log(context, peer)
+        equipped = {record.token.participant for record in state.tokens.values() if record.token.role == "trader"}
+        names = [each.name for each in _select_participants(state, body.participants) if each.name not in equipped]
+        if taken := [name for name in names if name in state.tokens]:
+            remedy = "create that member's token under another name first"
+            raise InvalidKeysError([Problem(f"token[{it}]", f"already exists; {remedy}", True) for it in taken])
+        secrets = {name: generate_token() for name in names}
+        tokens = tuple(Token(name=name, role="trader", participant=name) for name in names)
+        wanted = Wanted(Entities(tokens=tokens), token_hashes={name: hash_token(it) for name, it in secrets.items()})
+        plan = await context.writer.plan(wanted, context.who, body.why)
+        await context.writer.commit(peer, plan.records)
+        warning = await wait_for_tokens(peer, context.writer.log.end)
+    warning = warning or await _publish_token_sessions(context, plan)
+    return MemberTokens(f"tokens added: {len(secrets)}{warning}", [*map(str, plan.changes)], secrets)
 
 
 async def revoke_token(context: Context, parameters: ByName, body: Command) -> Result:
@@ -479,6 +504,7 @@ ENTITY_ROUTES = (
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/enable", enable_session, "market_operator"),
     Route("POST", f"{PREFIX}/tokens/{{name}}/revoke", revoke_token, "administrator"),
+    Route("POST", f"{PREFIX}/member-tokens", add_member_tokens, "administrator"),
     Route("POST", f"{PREFIX}/leaderboard", set_leaderboard, "administrator"),
     Route("POST", f"{PREFIX}/apply", apply_entities, "administrator"),
 )

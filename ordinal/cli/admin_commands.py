@@ -19,6 +19,7 @@ from ordinal.client.admin_messages import (
     Activate,
     CorrectTrade,
     InstrumentList,
+    MemberTokens,
     OpenOrders,
     Participants,
     PastCommands,
@@ -62,6 +63,7 @@ ScopeName = Annotated[str, typer.Argument(metavar="NAME", help="The session or p
 _Assignments = Annotated[
     list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="A key in config syntax. Repeatable.")
 ]
+_Members = Annotated[list[str] | None, typer.Argument(metavar="PARTICIPANT", help="Default: all.")]
 _Limit = Annotated[int, typer.Option(min=1, max=10_000, help="The most to list.")]
 _Table = TypeVar("_Table", bound=Table)
 _EITHER_SPELLING = {"token_normalize_func": lambda word: word.replace("_", "-")}
@@ -411,6 +413,12 @@ async def add_token(
     )
 
 
+@api_command(_token, "add-members", "CRUX")
+async def add_member_tokens(admin: AdminClient, participants: _Members = None, why: Why = "") -> MemberTokens:
+    """Create a trader's token for each participant that has none, and print the secrets as CSV, only once."""
+    return await admin.add_member_tokens(participants or (), why)
+
+
 @api_command(_token, "revoke", 'desk --why "laptop lost"')
 async def revoke_token(
     admin: AdminClient, name: Annotated[str, typer.Argument(metavar="NAME", help="Such as desk.")], why: Why = ""
@@ -483,7 +491,7 @@ async def show_ranking(
 async def set_leaderboard(
     admin: AdminClient,
     action: Annotated[Literal["show", "hide"], typer.Argument(metavar="ACTION", help="show or hide.")],
-    participants: Annotated[list[str] | None, typer.Argument(metavar="PARTICIPANT", help="Default: all.")] = None,
+    participants: _Members = None,
     why: Why = "",
 ) -> Result:
     """Show or hide members on the public leaderboard, which has their names, ranks and PnL."""

@@ -3,6 +3,7 @@
 import inspect
 import os
 import ssl
+import sys
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
@@ -19,7 +20,7 @@ from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.ledger_output import print_rows
 from ordinal.cli.parameters import Data, Json, PortBase
 from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.admin_messages import PREFIX, AdminCall, Ranking, Result, Valuation
+from ordinal.client.admin_messages import PREFIX, AdminCall, MemberTokens, Ranking, Result, Valuation
 from ordinal.config.deployment import admin_socket
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.operating_system import name_unix_user
@@ -126,6 +127,9 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
     """Print a response as JSON, or else its message or a line for each item of its list."""
     if as_json:
         print(msgspec.json.encode(response).decode())
+    elif isinstance(response, MemberTokens):
+        print("participant,token", *map(",".join, response.secrets.items()), sep="\n")  # neither needs quotes
+        print(printable(response.message), file=sys.stderr)
     elif isinstance(response, Result):
         print(*map(printable, response.message.split("\n")), sep="\n")
     elif isinstance(response, Ranking):

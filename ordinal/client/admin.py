@@ -24,12 +24,14 @@ from ordinal.client.admin_messages import (
     VALUATION_PATH,
     AcceptDamage,
     Activate,
+    AddMemberTokens,
     AdminCall,
     Apply,
     Command,
     CorrectTrade,
     InstrumentList,
     Keys,
+    MemberTokens,
     OpenOrders,
     Participants,
     PastCommands,
@@ -92,6 +94,12 @@ class AdminClient:
     async def set_token(self, token: Token, why: str = "", only_new: bool = False) -> TokenResult:
         """Create a token and return its secret, or change its role."""
         return await self._put(TokenResult, "/tokens/{name}", token, {"why": why}, only_new)
+
+    async def add_member_tokens(self, participants: Iterable[str] = (), why: str = "") -> MemberTokens:
+        """Create a trader's token for each participant that has none: of the named ones, or else of all."""
+        body = msgspec.json.encode(AddMemberTokens(participants=tuple(participants), why=why))
+        call = AdminCall("POST", f"{PREFIX}/member-tokens", {}, body, self._key)
+        return msgspec.json.decode(await self.send(call), type=MemberTokens)
 
     async def revoke_token(self, name: str, why: str = "") -> Result:
         """Revoke a token."""

@@ -79,6 +79,12 @@ class SetLeaderboard(Command, frozen=True, kw_only=True):
     participants: Annotated[tuple[str, ...], Meta(max_length=10_000)] = ()
 
 
+class AddMemberTokens(Command, frozen=True, kw_only=True):
+    """The participants that need a trader's token, or all current participants if there are none."""
+
+    participants: Annotated[tuple[str, ...], Meta(max_length=10_000)] = ()
+
+
 class Quarantine(Command, frozen=True, kw_only=True):
     """The record that a kind of decoder must skip."""
 
@@ -130,6 +136,12 @@ class TokenResult(Result, frozen=True):
     """`secret` is the bearer token, if this request has created it. It is not stored, and never shown again."""
 
     secret: str | None = None
+
+
+class MemberTokens(Result, frozen=True):
+    """`secrets` has the bearer tokens that this request has created, by participant. They are never shown again."""
+
+    secrets: dict[str, str] = field(default_factory=dict)
 
 
 class VenueEntities(Struct, frozen=True):

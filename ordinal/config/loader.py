@@ -148,7 +148,7 @@ def _find_credentials(venue: Venue, configured: str | None, errors: ConfigErrors
     default = default_credentials_file(venue.file)
     if os.path.lexists(default):
         return default
-    if venue.jetstream or not venue.is_ledger_only:
+    if venue.jetstream or venue.sessions:
         remedy = 'create it with a [passwords] table of SESSION = "HASH" lines (ordinal hash-password makes a hash)'
         errors.add("venue.credentials", f"missing, and there is no {default.name}; {remedy}")
     return None

@@ -33,7 +33,7 @@ MARKET_OPERATOR = {
     "POST participants/X/kill", "POST participants/X/unkill", "POST venue/kill", "POST venue/unkill",
 }  # fmt: skip
 ADMINISTRATOR = {
-    "POST leaderboard",
+    "POST leaderboard", "POST member-tokens",
     "GET tokens", "PUT tokens/X", "POST tokens/X/revoke", "PUT participants/X", "PUT accounts/X", "PUT sessions/X",
     "POST sessions/X/password", "POST sessions/X/remove", "POST apply", "POST quarantine", "POST activate",
     "POST accept-clock", "POST accept-damage",
