@@ -47,6 +47,7 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
     assert start == "ordinal run\n" and len(set_up.splitlines()) == 3
     (tmp_path / "venue.toml").write_text(config + "[limits]\nstall_timeout_ms = 120_000\n")
     (tmp_path / "members.csv").write_text(members + "".join(f"{name},true,100000,50\n" for name in OTHERS))
+    (tmp_path / "data").mkdir()
     with running_venue(tmp_path / "data" / "venue", tmp_path / "venue.toml") as venue:
         (tmp_path / "trade.py").write_text(program.replace("9080", str(venue.http_port)))
         run(set_up)
