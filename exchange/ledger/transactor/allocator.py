@@ -26,14 +26,15 @@ MAX_RECALL_NS = 2 * SECOND_NS
 class Allocator:
     """Serves the ledger's `demands`.
 
-    `emit` applies and outputs a transaction. `resume` executes the submission that has waited, given its stream.
+    `emit` applies and outputs a transaction. `resume` executes the submission that has waited, given its stream, the
+    time, and whether its wait has timed out.
     """
 
     def __init__(
         self,
         ledger: Ledger,
         emit: Callable[[TransactionBuilder, AdjustBudgets], None],
-        resume: Callable[[str, UtcNs], None],
+        resume: Callable[[str, UtcNs, bool], None],
     ) -> None:
         self._ledger = ledger
         self._emit = emit
@@ -74,7 +75,7 @@ class Allocator:
             while demands.get(key) and self._is_ready(key, demands[key][0], now):
                 demand = demands[key].pop(0)
                 if demand.source.startswith(OPERATIONS_PREFIX):
-                    self._resume(demand.source, now)
+                    self._resume(demand.source, now, is_overdue(demand.since, now))
                 else:
                     self._grant(key, demand, now)
             if not demands.get(key):

@@ -152,17 +152,22 @@ class Transactor:
             self._allocator.add(lacking, Demand(stream, now))
             self._allocator.serve(now)
 
-    def _resume(self, stream: str, now: UtcNs) -> None:
-        """Execute the queued submissions of a stream, until one needs another recall."""
+    def _resume(self, stream: str, now: UtcNs, has_timed_out: bool) -> None:
+        """Execute the queued submissions of a stream, until one needs another recall.
+
+        While recalls succeed, each has its full time, so that a large batch is not rejected for its length. After a
+        timeout, the time in the queue counts too, so that a stopped partition delays the batch only once.
+        """
         queue = self.ledger.queued[stream]
         while queue:
             first = queue[0]
-            recalled = None if is_overdue(first.time, now) else first.recalled
+            since = first.time if has_timed_out else now
+            recalled = None if is_overdue(since, now) else first.recalled
             if lacking := self._execute(
                 stream, first.stream_position, now, first.payload, first.is_quarantined, recalled
             ):
                 first.recalled.append(lacking)
-                self._allocator.add(lacking, Demand(stream, first.time))
+                self._allocator.add(lacking, Demand(stream, since))
                 return
             queue.popleft()
         del self.ledger.queued[stream]

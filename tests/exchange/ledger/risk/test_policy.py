@@ -181,6 +181,28 @@ def test_operations_keep_their_order_behind_a_recall_and_across_a_restart(venue:
     assert [(each.source_position, each.status) for each in submitted(venue)] == [(n, Status.OK) for n in range(3)]
 
 
+def test_each_operation_of_a_batch_has_its_own_time_for_a_recall(venue: CreditVenue) -> None:
+    submit(venue, Deposit("ECHO", "USD", 1000))
+    venue.order("ECHO", "BETA", BUY, 1, 300)
+    assert send(venue, "BETA", BUY, 300) == ACCEPTED
+    venue.submit(Withdrawal("DUNE", "USD", 700))
+    venue.submit(Withdrawal("ECHO", "USD", 700))
+    for stopped in ("matcher:sym-2", "risk:clearing"):  # each recall takes a second
+        venue.run([stopped])
+        venue.tick(1)
+    venue.run()
+    assert [each.status for each in submitted(venue)[-2:]] == [Status.OK, Status.OK]
+
+
+def test_batch_waits_only_once_for_a_stopped_matcher(venue: CreditVenue) -> None:
+    assert send(venue, "BETA", BUY, 300) == ACCEPTED
+    for _ in range(3):
+        venue.submit(Withdrawal("DUNE", "USD", 700))
+    venue.tick(2)
+    venue.run(["matcher:sym-2"])
+    assert [each.status for each in submitted(venue)[1:]] == [Status.INSUFFICIENT_FUNDS] * 3
+
+
 def test_stopped_matcher_blocks_only_the_funds_in_its_budget(venue: CreditVenue) -> None:
     stopped = ["matcher:sym-2"]
     assert send(venue, "BETA", BUY, 300) == ACCEPTED
