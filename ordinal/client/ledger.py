@@ -83,11 +83,19 @@ class LedgerClient:
         return await self._get(Transaction, "/v1/transactions/{id}", id=transaction)
 
     async def find_transactions(self, reference: str) -> list[Transaction]:
-        """Return the token's first use of a reference, or every submitter's for an administrator, newest first."""
+        """Return the token's first use of a reference, or every submitter's for an administrator, newest first.
+
+        Raises ApiError `history_removed` if there is none in the history that retention has kept.
+        """
         found: list[Transaction] = []
         cursor: str | None = ""
         while cursor is not None:
-            page = await self._get(Page[Transaction], "/v1/transactions", reference=reference, cursor=cursor)
+            try:
+                page = await self._get(Page[Transaction], "/v1/transactions", reference=reference, cursor=cursor)
+            except ApiError as error:
+                if found and error.code == "history_removed":  # the search always goes on to the oldest candidate
+                    break
+                raise
             found += page.items
             cursor = page.next
         return found

@@ -12,9 +12,12 @@ import pytest
 
 from ordinal.cli.ledger_output import print_balances, print_history, print_transaction
 from ordinal.exchange.ledger.functions.registry import validate_function
+from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
+from ordinal.exchange.ledger.service.queries import BackwardCursor
 from ordinal.exchange.ledger.state import hash_reference
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.trades import TradeExecuted
+from ordinal.exchange.records.ledger.transactions import Transaction
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api import operations as op
 from ordinal.gateway.ledger_api.converter import parse_amount
@@ -278,6 +281,25 @@ async def test_lookup_finds_the_first_use_of_a_reference(api: Api) -> None:
     _, first = await api.request("/v1/transactions?reference=wire&limit=1")
     _, second = await api.request(f"/v1/transactions?reference=wire&limit=1&cursor={first['next']}")
     assert ([it["id"] for it in first["items"] + second["items"]], second["next"]) == ([6, 5], None)
+
+
+async def test_lookup_finds_a_reference_after_older_history_was_removed(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admin, fetch = await api.connect(), BackwardCursor.fetch
+    colliding = next(text for n in count() if hash_reference(text := f"r{n}") == hash_reference("wire"))
+    for reference in (colliding, "wire"):
+        await admin.submit(op.Deposit("bob", "1", "USD"), reference)
+
+    async def fetch_retained(cursor: BackwardCursor, transaction_id: int) -> Transaction:
+        if transaction_id < 6:
+            raise HistoryUnavailableError(f"transaction {transaction_id}", is_removed=True)
+        return await fetch(cursor, transaction_id)
+
+    monkeypatch.setattr(BackwardCursor, "fetch", fetch_retained)
+    assert [it.id for it in await admin.find_transactions("wire")] == [6]
+    with pytest.raises(ApiError, match="history_removed"):
+        await admin.find_transactions(colliding)
 
 
 async def test_memo_reversal_links_and_freeze_are_shown(api: Api, capsys: pytest.CaptureFixture[str]) -> None:
