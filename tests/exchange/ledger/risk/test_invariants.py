@@ -118,6 +118,7 @@ def run_trial(seed: int) -> Counter[str]:
     for _ in range(2000):
         trial.step()
         trial.check_budgets()
+    trial.venue.run()  # a hold may still wait for a recall
     trial.venue.tick(3)  # expires the submitted holds
     trial.venue.run()
     trial.check_budgets(idle=True)
