@@ -70,7 +70,8 @@ def draw_change(rng: random.Random, symbols: Sequence[str]) -> Change:
     """Draw new rates for one of `symbols`, or new rates, credit lines or a switch of the check for a participant."""
     symbol, name = rng.choice(symbols), rng.choice(TRADERS)
     rates, switch = _draw_rates(rng), {"credit_check": rng.random() < 0.6}
-    settings = rng.choice((None, switch, switch, _draw_lines(rng, symbols), _draw_overrides(rng, symbols)))
+    lines = rng.choice((_draw_lines(rng, symbols), {"credit_lines": {}}))
+    settings = rng.choice((None, switch, switch, lines, lines, _draw_overrides(rng, symbols)))
 
     def change(state: VenueState) -> Wanted:
         if settings is not None:

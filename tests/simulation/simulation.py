@@ -174,7 +174,7 @@ def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
     for _ in range(rng.choice(MARKET_COMMANDS)):
         world.later(rng.randrange(CHAOS_NS), venue.command_market)
     for _ in range(rng.choice(TERM_CHANGES)):
-        world.later(rng.randrange(CHAOS_NS), venue.change_terms)
+        world.later(rng.randrange(CHAOS_NS // 3, CHAOS_NS + TRADING_AFTER_NS), venue.change_terms)
     if rng.random() < 0.5:
         settles_at = rng.randrange(CHAOS_NS // 2, CHAOS_NS - 100 * MILLISECOND)
         world.later(settles_at, venue.settle)
