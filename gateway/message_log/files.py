@@ -148,7 +148,7 @@ def read_session(gateway_dirs: Iterable[Path], session: str) -> Iterator[Message
 
     They include the unidentified connections that sent its SenderCompID(49), such as in a garbled Logon.
     """
-    sender = re.compile(rb"\D49=%b(?![\w.-])" % re.escape(session.encode()))
+    sender = re.compile(rb"\D49=%b(?![\w.@-])" % re.escape(session.encode()))
     logs: list[Iterable[MessageLogEntry]] = []
     for directory in gateway_dirs:
         unidentified = list(_read_log(directory, UNIDENTIFIED, is_authenticated=False))

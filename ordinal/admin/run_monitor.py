@@ -77,7 +77,8 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
         add_valuation_routes(application, VALUATION_ROUTES, valuer, limits.timeout_ms)
     members = Members(monitor, deployment.venue, service.connect)
     member_api = MemberApi(monitor, members, valuer, limits.timeout_ms)
-    member_api.add_to(main)
+    if extension is None:  # a sandbox takes orders only through its proxy, and its config does not have its ports
+        member_api.add_to(main)
     ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
     if entry.public_port is not None:
         public = build_public_application(monitor, api)

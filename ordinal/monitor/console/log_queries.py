@@ -44,7 +44,7 @@ class BookQuery(Request, frozen=True, tag="book"):
 class MessagesQuery(Request, frozen=True, tag="messages"):
     """Asks for a session's FIX messages, newest first. `search` is as `ordinal messages --grep`."""
 
-    session: Annotated[str, matching("[A-Za-z0-9_][A-Za-z0-9_.-]{0,31}")]  # it becomes part of a path
+    session: Annotated[str, matching("[A-Za-z0-9_][A-Za-z0-9_.@-]{0,64}")]  # it becomes part of a path
     search: Annotated[str, Meta(max_length=256)] = ""
     offset: Annotated[int, Meta(ge=0, le=100_000)] = 0
     limit: Annotated[int, Meta(ge=1, le=1_000)] = 100

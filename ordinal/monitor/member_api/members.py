@@ -98,7 +98,9 @@ class Members:
         if token_hash not in self._accesses:
             reports = self._open_reports(present_member(token).participant)
             comp_id = name_token_session(token.name, self._monitor.config.name)
-            session = TokenSession(comp_id, secret, self._gateways, reports)
+            session = TokenSession(
+                comp_id, secret, self._gateways, reports, lambda: comp_id in self._monitor.entities.disabled
+            )
             self._accesses[token_hash] = TokenAccess(token, reports, session, self._attempts.setdefault(reports, {}))
         return self._accesses[token_hash]
 

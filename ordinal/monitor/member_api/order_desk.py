@@ -60,7 +60,7 @@ class OrderDesk:
         except TimeoutError:
             problem = self._session.problem or f"the venue did not respond within {MEMBER_REQUEST_TIMEOUT_S} s"
         except ApiError as error:
-            if not self._remedy or error.code not in ("not_ready", "overloaded"):
+            if not self._remedy or error.code not in ("not_ready", "overloaded", "forbidden"):
                 raise
             problem = error.message
         if self._remedy:
@@ -107,10 +107,12 @@ class OrderDesk:
 
     async def cancel(self, order_id: str) -> Order:
         """Cancel an order unless it has been canceled, and return it."""
-        while derive_status((found := await self.find(order_id)).record) != "canceled":
+        found = await self.find(order_id)
+        while derive_status(found.record) != "canceled":
             message = requests.encode_cancel(order_id, _require_attributes(found), time.time_ns())
-            for _, response in await self._send(message, f"repeat the request, or GET /api/v1/orders/{order_id}"):
-                found = self.reports.find_order(order_id) or found
+            responses = await self._send(message, f"repeat the request, or GET /api/v1/orders/{order_id}")
+            found = self.reports.find_order(order_id) or found
+            for _, response in responses:
                 if isinstance(response, tape.CancelRejected) and derive_status(found.record) != "canceled":
                     raise _build_reject(response, order_id)
         return present_order(*found)

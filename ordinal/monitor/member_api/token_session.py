@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import cycle
 from typing import NamedTuple
 
@@ -12,7 +12,8 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut
+from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.http.errors import ApiError
@@ -47,7 +48,9 @@ class _Request(NamedTuple):
 class TokenSession:
     """Logs on when it is needed, with a sequence reset and with the token's secret as the password."""
 
-    def __init__(self, comp_id: str, secret: str, gateways: Gateways, reports: MemberReports) -> None:
+    def __init__(
+        self, comp_id: str, secret: str, gateways: Gateways, reports: MemberReports, is_disabled: Callable[[], bool]
+    ) -> None:
         self.problem = ""
         """Why the last connection failed, or empty while the session is ready."""
         self._comp_id = comp_id
@@ -55,10 +58,12 @@ class TokenSession:
         self._gateways = gateways
         self._addresses = cycle(gateways.addresses)
         self._reports = reports
+        self._is_disabled = is_disabled
         self._initiator: Initiator | None = None
         self._connection: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
         self._is_closed = False
+        self._logout_text = ""
         self._first_request_id: str | None = None
         self._sequence_index: int | None = None
         """With a MsgSeqNum, it tells a response from one to an earlier connection. None until the first response."""
@@ -66,10 +71,12 @@ class TokenSession:
         reports.sessions[comp_id] = self._on_response
 
     async def wait_until_ready(self) -> None:
-        """Connect to one gateway after another until the session is logged on. Raises ApiError once it is closed."""
+        """Connect to one gateway after another until the session is logged on. Raises ApiError if it may not."""
         while self._sequence_index is None:
             if self._is_closed:
                 raise ApiError("not_ready", "the token's session was closed; retry")
+            if self._is_disabled():
+                raise ApiError("forbidden", f"the operator has disabled the session {self._comp_id}")
             if self._connection is None:
                 self._connection = asyncio.create_task(self._connect())
             await self._changed.wait()
@@ -108,10 +115,11 @@ class TokenSession:
         try:
             if self.problem:
                 await asyncio.sleep(_RETRY_S)
+            self._logout_text = ""
             async with asyncio.timeout(_CONNECT_TIMEOUT_S):
                 await initiator.connect(*next(self._addresses), gateways.tls)
             reason = await initiator.run(_HEART_BT_INT, password=self._password, reset=True)
-            self.problem = self.problem or reason or "the gateway closed the connection"
+            self.problem = self._logout_text or reason or "the gateway closed the connection"
         except OSError as error:
             self.problem = f"cannot connect to a gateway: {reason_of(error)}"
         finally:
@@ -128,7 +136,12 @@ class TokenSession:
                 self._first_request_id = generate_id()
                 self._initiator.send(*encode_list_request(self._first_request_id))
             elif type(event) is LoggedOut:
-                self.problem = printable(event.text.decode("latin-1"))
+                self._logout_text = printable(event.text.decode("latin-1"))
+            elif type(event) is RejectReceived and (
+                request := self._requests.pop(int(event.fields[Tag.REF_SEQ_NUM]), None)
+            ):
+                text = printable(event.fields.get(Tag.TEXT, b"").decode("latin-1"))
+                request.done.set_exception(ApiError("invalid_request", f"the gateway rejected the request: {text}"))
 
     def _on_response(self, partition: str, record: tape.Report) -> None:
         if type(record) is tape.MassStatusReported and record.request_id == self._first_request_id:

@@ -253,3 +253,24 @@ def test_calendar_changes_have_the_keys_of_the_config_and_offsets_are_renewed(lo
 def test_reason_must_fit_in_a_record(log: Log) -> None:
     with pytest.raises(InvalidKeysError, match=r"why: makes a record \d+ bytes too long"):
         plan_changes(log.state, Wanted(delisted=("ALFA",)), log.facts, NOW, "ana", "x" * 70_000)
+
+
+def test_a_member_token_has_a_session_for_each_monitor() -> None:
+    log, token = Log(), Token(name="desk", role="trader", participant="ACME")
+
+    def list_sessions() -> list[str]:
+        log.reconcile()
+        return [name for name in log.folds["sym-1"].sessions if "@" in name]
+
+    assert (log.change({"desk": "1"}, tokens=(token,)), list_sessions()) == (["token[desk] added"], ["desk@monitor"])
+    log.facts = replace(log.facts, monitors=("monitor", "second"))
+    assert (log.change(tokens=(token,)), list_sessions()) == ([], ["desk@monitor", "desk@second"])
+    assert Entities.of(log.state).sessions == DEMO.sessions
+
+    session = log.state.sessions["desk@monitor"].session
+    problems = log.problems(tokens=(structs.replace(token, role="viewer", participant="NONE"),), sessions=(session,))
+    assert [line.partition(":")[0] for line in problems] == [
+        "token[desk].participant", "session[desk@monitor].comp_id", "token[desk].participant", "token[desk].role",
+    ]  # fmt: skip
+    log.apply(Wanted(revoked_tokens=("desk",)))
+    assert list_sessions() == []

@@ -188,6 +188,16 @@ async def test_token_follows_the_credentials_file_until_a_command_changes_it(
         assert await start("B") == {"a": "viewer"}  # the revoked secret under a new name
 
 
+async def test_a_start_skips_a_member_token_without_its_participant(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tokens = {name: Token(name=name, role="trader", participant=name) for name in ("ACME", "NONE")}
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(replace(VENUE, tokens=tokens), tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            assert list((await VenueWriter(VENUE, tmp_path).claim(peer)).tokens) == ["ACME"]
+
+
 async def test_demo_password_in_the_log_is_refused_off_loopback(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -136,6 +136,32 @@ async def test_the_kill_switch_applies(venue: RunningVenue, acme: MemberClient) 
     assert (await acme.expect("GET", f"orders/{order['order_id']}"))["reason"] == "KILL_SWITCH"
 
 
+async def test_a_disabled_session_enters_no_order(venue: RunningVenue, acme: MemberClient) -> None:
+    administer(venue, "session", "disable", "acme@venue")
+    refused = await acme.fail("POST", "orders", build_order())
+    administer(venue, "session", "enable", "acme@venue")
+    assert refused == (403, "forbidden")
+    assert [await acme.enter()] == (await acme.expect("GET", "orders"))["orders"]
+
+
+async def test_an_order_outlives_the_history_that_is_loaded(venue: RunningVenue) -> None:
+    fix = await venue.logged_on("CRUX-1")
+    await fix.order("old", "buy 1 ALFA 1.00")
+    await fix.order("ended", "buy 1 ALFA 1.00")
+    await fix.cancel("cancel", "ended")
+    old_id, ended_id, _ = values(await fix.until("|11=cancel|"), 37)
+    for _ in range(51):
+        await fix.send(b"".join(fix.frame("H", f"11={name}|55=ALFA|54=1|") for name in (*["none"] * 99, "last")))
+        await fix.until("|11=last|")
+    fix.close()
+    async with open_member(venue, add_token(venue, "late", "CRUX")) as late:
+        assert [it["order_id"] for it in (await late.expect("GET", "orders"))["orders"]] == [old_id]
+        assert await late.fail("POST", "orders", build_order(client_order_id="old", symbol="GAMA")) == (409, "conflict")
+        repeated = await late.enter("buy", "1", "1.00", client_order_id="ended", time_in_force="gtc")
+        assert select(repeated, "order_id", "status") == (ended_id, "canceled")
+        assert (await late.expect("DELETE", f"orders/{old_id}"))["status"] == "canceled"
+
+
 # --- fills and positions
 
 
