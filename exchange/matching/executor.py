@@ -54,6 +54,9 @@ SCANNING_STOP_WEIGHT = 20
 SHORT_SEARCH = VISITS_PER_RECORD
 """The orders or price levels that a search may visit while its participant's quota for searches is used up."""
 
+MAX_SWEEP_LEVELS = 100
+"""The most price levels that are read to find the cost of a market order. A deeper one asks for all free funds."""
+
 MAX_REFILLS = 100
 """The number of iceberg refills in one input record after which orders trade with hidden quantity directly."""
 
@@ -191,6 +194,15 @@ class Executor:
         """Undo `park`, so that the order's request can be handled again."""
         order.level.side.remove(order)
         self._market.participants[order.participant].remove_live(order)
+
+    def find_sweep_cost(
+        self, participant: str, attributes: OrderAttributes, limit: int | None, lots: int
+    ) -> int | None:
+        """Return the exact cost of buying up to `lots` from the book now, or None if that takes too long a search."""
+        max_levels = SHORT_SEARCH if self._must_search_briefly(participant) else MAX_SWEEP_LEVELS
+        notional, visits = self._market.instruments[attributes.symbol].book.asks.find_notional(limit, lots, max_levels)
+        self._charge_search(participant, visits)
+        return None if notional is None else self._market.funds.find_cost(participant, attributes, 1, notional)
 
     def trade_in_auction(self, instrument: TradedInstrument, buy: Order, sell: Order, price: int, lots: int) -> None:
         """Trade `lots` between two live orders, and move a completely filled one to the history.
@@ -376,11 +388,11 @@ class Executor:
 
     def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
         """Cancel an order that cannot trade `lots` at once. Return whether it was canceled."""
-        max_visits = self._find_search_limit(taker)
+        max_visits = self._find_search_limit(taker.participant)
         can_fill, visits = search_minimum(taker, opposite, limit, lots, max_visits)
         if can_fill:  # it has visited only orders that now end, and those have paid for that
             return False
-        self._charge_search(taker, visits)
+        self._charge_search(taker.participant, visits)
         was_cut_short = visits == max_visits == SHORT_SEARCH
         self._cancel_remainder(
             taker, CancelReason.THROTTLED if was_cut_short else _find_shortfall_reason(taker.attributes)
@@ -391,18 +403,20 @@ class Executor:
         """Return a limit in ticks, at most `limit`, within which a market buy can pay for `lots`."""
         funds = self._market.funds
         # Self-trade prevention can make the order reach further than the levels suggest.
-        cost = None if find_mode(taker) else funds.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
+        cost = None if find_mode(taker) else self.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
         if cost is not None and cost <= funds.find_budget(taker.participant, taker.attributes).unused:
             return limit
         return min(MAX_INT if limit is None else limit, funds.count_affordable(taker, 1) // lots)
 
-    def _find_search_limit(self, taker: Order) -> int:
-        is_used_up = self._market.quotas.is_used_up(taker.participant, Work.SEARCHES, self._tape.now)
-        return SHORT_SEARCH if is_used_up else FILL_OR_KILL_ORDERS
+    def _must_search_briefly(self, participant: str) -> bool:
+        return self._market.quotas.is_used_up(participant, Work.SEARCHES, self._tape.now)
 
-    def _charge_search(self, taker: Order, visits: int) -> None:
+    def _find_search_limit(self, participant: str) -> int:
+        return SHORT_SEARCH if self._must_search_briefly(participant) else FILL_OR_KILL_ORDERS
+
+    def _charge_search(self, participant: str, visits: int) -> None:
         if visits > SHORT_SEARCH:
-            self._market.quotas.charge(taker.participant, Work.SEARCHES, visits // VISITS_PER_RECORD, self._tape.now)
+            self._market.quotas.charge(participant, Work.SEARCHES, visits // VISITS_PER_RECORD, self._tape.now)
 
     def _admit_refill(self, maker: Order) -> bool:
         """Charge for a refill of an iceberg and return True, or return False if it must trade its hidden quantity."""
@@ -462,9 +476,9 @@ class Executor:
             self._cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
             return False
         if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade
-            max_visits = self._find_search_limit(taker)
+            max_visits = self._find_search_limit(taker.participant)
             own_orders, visits = list_own_orders(taker, opposite, limit, max_visits)
-            self._charge_search(taker, visits)
+            self._charge_search(taker.participant, visits)
             if visits == max_visits == SHORT_SEARCH:
                 self._cancel_remainder(taker, CancelReason.THROTTLED)
                 return False

@@ -1,19 +1,14 @@
 """What the orders of credit-checked participants reserve and spend (docs/members/rules.md, credit checks)."""
 
 from collections.abc import Mapping
-from itertools import islice
 
 from ordinal.exchange.matching.budgets import Budget, Credit, find_lot_cost, find_spent_asset
 from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import STOP
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
-
-MAX_SWEEP_LEVELS = 100
-"""The most price levels that are read to find the cost of a market order. A deeper one asks for all free funds."""
 
 
 class Funds:
@@ -38,20 +33,6 @@ class Funds:
         return lots * find_lot_cost(
             instrument, attributes.side, price, max(0, *self._fees.find(participant, instrument))
         )
-
-    def find_sweep_cost(
-        self, participant: str, attributes: OrderAttributes, limit: int | None, lots: int
-    ) -> int | None:
-        """Return the cost of buying up to `lots` from the book now, or None if that takes too many price levels."""
-        asks, notional = self._instruments[attributes.symbol].book.asks, 0
-        for number, level in enumerate(islice(asks.levels(), MAX_SWEEP_LEVELS + 1)):
-            if not lots or not asks.is_within(level.price, limit):
-                break
-            if number == MAX_SWEEP_LEVELS:
-                return None
-            notional += level.price * min(lots, level.lots)
-            lots -= min(lots, level.lots)
-        return self.find_cost(participant, attributes, 1, notional)
 
     def count_affordable(self, order: Order, price: int) -> int:
         """Return the lots that a checked participant's unused budget covers at `price` ticks."""
@@ -103,7 +84,7 @@ class Funds:
 
 def estimate_price(attributes: OrderAttributes, instrument: TradedInstrument) -> int:
     """Return the likely price in ticks of a market buy that waits for a trigger or an auction, or 0 if unknown."""
-    if attributes.order_type == STOP and attributes.options is not None:
+    if attributes.options is not None and attributes.options.stop_price:  # a trigger must not raise the reservation
         return attributes.options.stop_price
     if instrument.auction is not None and instrument.auction.indicated is not None:
         return instrument.auction.indicated.price

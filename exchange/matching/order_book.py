@@ -280,6 +280,18 @@ class BookSide:
                 return True, visits
         return False, visits
 
+    def find_notional(self, limit: int | None, quantity: int, max_levels: int) -> tuple[int | None, int]:
+        """Return the ticks times lots that `match` would trade, or None beyond `max_levels`, and the levels read."""
+        notional = visits = 0
+        for level in self.levels():
+            if not quantity or not self.is_within(level.price, limit):
+                break
+            if visits == max_levels:
+                return None, visits
+            lots = min(quantity, level.lots)
+            notional, quantity, visits = notional + level.price * lots, quantity - lots, visits + 1
+        return notional, visits
+
     def match(self, limit: int | None, quantity: int) -> Sequence[MakerFill]:
         """Match up to `quantity` lots against this side in price-time priority.
 

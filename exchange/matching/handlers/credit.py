@@ -79,8 +79,10 @@ class CreditHandler:
         if attributes.side is Side.BUY and _sweeps_book(attributes, instrument):
             min_qty = 0 if attributes.options is None else attributes.options.min_qty
             least_lots = lots if attributes.time_in_force == FILL_OR_KILL else max(1, min_qty)
-            least = funds.find_sweep_cost(participant, attributes, price, least_lots) or 0
-            return least, funds.find_sweep_cost(participant, attributes, price, lots)
+            wanted = self._executor.find_sweep_cost(participant, attributes, price, lots)
+            if least_lots == lots:
+                return wanted or 0, wanted
+            return self._executor.find_sweep_cost(participant, attributes, price, least_lots) or 0, wanted
         if attributes.side is Side.BUY and not (price := price or estimate_price(attributes, instrument)):
             return funds.find_cost(participant, attributes, 1, lots), None
         cost = funds.find_cost(participant, attributes, price or 0, lots)

@@ -124,7 +124,7 @@ class SlowCredit(SlowLimits):
     def estimate_price(self, order: SlowOrder) -> int:
         """Return the price at which an order without a limit or bound is reserved now, or 0."""
         instrument = self.instruments[order.symbol]
-        if order.order_type == STOP:
+        if order.terms.stop_price:
             return order.terms.stop_price
         offers = [offer.limit for offer in self.queue(order.symbol, SELL)]
         return next(filter(None, [instrument.indication[0], instrument.reference_price, *offers]), 0)

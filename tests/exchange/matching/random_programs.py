@@ -127,7 +127,7 @@ class RandomProgram:
         self.is_short_of_cash = self.steps[self.change_budget] > 0 and self.one_in(2)
         """Whether buyers get little cash and send many market orders, also in auctions."""
         if self.is_short_of_cash:
-            self.steps[self.set_phase] *= 3
+            self.steps[self.set_phase] = 8
         self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
@@ -156,6 +156,8 @@ class RandomProgram:
             return self.leave_phase()
         if self.slow.kill_switches and self.one_in(8):
             return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
+        if self.is_short_of_cash and self.slow.list_market_buys(self.slow.instruments["ALFA"]) and self.one_in(3):
+            return 0, "credit", RecallBudget(self.choice.choice(("ACME", "BOLT")), "USD", "sym-1", position)
         if self.slow.parked and self.one_in(2 if self.is_short_of_cash else 4):
             return self.change_budget()
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
@@ -201,6 +203,8 @@ class RandomProgram:
         middle = (
             max(self.spread, alfa.last_price or self.first_price) + (-self.spread if side == BUY else self.spread) // 2
         )
+        if self.is_short_of_cash and alfa.phase.is_auction:  # above the price at which market buys are reserved
+            middle += 2 * self.spread
         return max(1, middle + self.choice.randrange(-self.spread, self.spread + 1))
 
     def enter(self) -> Step:
@@ -536,8 +540,8 @@ class RandomProgram:
             return 0, "credit", RecallBudget(account, asset, "sym-1", self.position)
         amount = self.choice.choice((-20, 0, 1, 5, 20, 20, 100)) * EXACT
         if asset == "USD":
-            amount = amount * self.first_price // (500 if self.is_short_of_cash else 100)
-        is_short = amount >= 0 and self.one_in(2)
+            amount = amount * self.first_price // (1500 if self.is_short_of_cash else 100)
+        is_short = amount >= 0 and (self.is_short_of_cash or self.one_in(2))
         fields = "sym-1", request, str(amount) if amount else 0, SCALES[asset], is_short, is_short and self.one_in(20)
         return 0, "credit", GrantBudget(account, asset, *fields)
 

@@ -2,8 +2,9 @@
 
 import pytest
 
-from ordinal.exchange.matching import funds
+from ordinal.exchange.matching import executor
 from ordinal.exchange.records.trading.order_entry import SelfTradeMode, TimeInForce
+from ordinal.exchange.records.trading.reference_data import LimitSet
 from tests.exchange.matching.credit_market import CreditMarket, texts
 from tests.kit.records import instrument_set
 from tests.kit.symbol_partition import BUY, FOK, IOC, SELL, shortfall
@@ -58,9 +59,20 @@ def test_order_in_an_empty_book_needs_no_funds() -> None:
 
 
 def test_order_that_reaches_deep_requests_all_funds(market: CreditMarket, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(funds, "MAX_SWEEP_LEVELS", 1)
+    monkeypatch.setattr(executor, "MAX_SWEEP_LEVELS", 1)
     assert (market.enter("A", BUY, 6, None), market.requests()) == ([], [("USD", None)])
     assert texts(market.refuse()) == ["Accepted A", "Trade a/A 5@1000", "Trade b/A 1@2000"]
+
+
+def test_reading_a_deep_book_is_charged_as_a_search() -> None:
+    market = CreditMarket()
+    for number in range(40):
+        market.enter(f"a{number}", SELL, 1, 1000 + number)
+    market.put("refdata", LimitSet("records_per_s", 4))  # one record can be saved up
+    assert (market.enter("A", BUY, 40, None, FOK), market.requests()) == ([], [("USD", 30_780)])
+    market.cancel("DUNE-1", "X", "A", BUY)
+    market.refuse()
+    assert (market.enter("B", BUY, 40, None, FOK), market.requests()) == ([], [("USD", None)])
 
 
 def test_order_does_not_spend_the_reservations_of_others(market: CreditMarket) -> None:
@@ -112,6 +124,17 @@ def test_order_at_the_close_must_be_covered_at_the_auction_price(price: int, exp
     market.enter("a", SELL, 5, price)
     assert market.budget() == (10_000, 5000)
     assert (market.set_phase("CLOSED"), market.budget()) == ([expected, "CLOSED"], (left, 0))
+
+
+def test_stop_that_joins_an_auction_keeps_its_reservation() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 5, None, stop_price=1000)
+    market.enter("B", BUY, 10, 500)
+    market.set_phase("OPENING_AUCTION")
+    trade_at(market, 1500)
+    market.set_phase("CLOSED")
+    assert market.set_phase("OPENING_AUCTION") == ["OPENING_AUCTION", "Triggered A"]
+    assert market.budget() == (10_000, 10_000)
 
 
 def test_auction_price_is_found_again_without_an_unfunded_order() -> None:
