@@ -65,7 +65,16 @@ from tests.exchange.matching.oracle_books import (
     SlowOrder,
 )
 from tests.exchange.matching.oracle_credit import EXACT
-from tests.kit.records import UNITS, account_set, amend, calendar_set, day_end_at, instrument_set, participant_set
+from tests.kit.records import (
+    UNITS,
+    account_set,
+    amend,
+    calendar_set,
+    day_end_at,
+    instrument_set,
+    new_order,
+    participant_set,
+)
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX
 
 LARGEST_ORDER = 30
@@ -127,7 +136,9 @@ class RandomProgram:
         self.is_short_of_cash = self.steps[self.change_budget] > 0 and self.one_in(2)
         """Whether buyers get little cash and send many market orders, also in auctions."""
         if self.is_short_of_cash:
-            self.steps[self.set_phase] = 8
+            self.steps[self.plan_auction] = 3
+        self.planned: list[Step] = []
+        """Inputs that come next, with others in between."""
         self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
@@ -156,8 +167,8 @@ class RandomProgram:
             return self.leave_phase()
         if self.slow.kill_switches and self.one_in(8):
             return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
-        if self.is_short_of_cash and self.slow.list_market_buys(self.slow.instruments["ALFA"]) and self.one_in(3):
-            return 0, "credit", RecallBudget(self.choice.choice(("ACME", "BOLT")), "USD", "sym-1", position)
+        if self.planned and not self.one_in(4):
+            return self.planned.pop(0)
         if self.slow.parked and self.one_in(2 if self.is_short_of_cash else 4):
             return self.change_budget()
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
@@ -203,8 +214,6 @@ class RandomProgram:
         middle = (
             max(self.spread, alfa.last_price or self.first_price) + (-self.spread if side == BUY else self.spread) // 2
         )
-        if self.is_short_of_cash and alfa.phase.is_auction:  # above the price at which market buys are reserved
-            middle += 2 * self.spread
         return max(1, middle + self.choice.randrange(-self.spread, self.spread + 1))
 
     def enter(self) -> Step:
@@ -544,6 +553,21 @@ class RandomProgram:
         is_short = amount >= 0 and (self.is_short_of_cash or self.one_in(2))
         fields = "sym-1", request, str(amount) if amount else 0, SCALES[asset], is_short, is_short and self.one_in(20)
         return 0, "credit", GrantBudget(account, asset, *fields)
+
+    def plan_auction(self) -> Step:
+        """Start an auction in which the price may rise beyond the funds of a market buy."""
+        price, lots = self.price(SELL), self.choice.randrange(1, 9)
+        buy = new_order(SEQ_INDEX, self.position, f"B{self.position}", None, "ALFA", BUY, MARKET, DAY, lots, None)
+        sell = new_order(SEQ_INDEX, self.position, f"S{self.position}", None, "ALFA", SELL, LIMIT, DAY, 9, price + 2)
+        amount = str(price * lots * EXACT // self.choice.choice((50, 100)))
+        self.planned = [
+            self.request_step("BOLT-1", buy),
+            (0, "credit", GrantBudget("BOLT", "USD", "sym-1", self.position + 1, amount, SCALES["USD"], True)),
+            (0, "credit", RecallBudget("BOLT", "USD", "sym-1", self.position)),
+            self.request_step("CRUX-1", sell),
+            (0, "operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", "")),
+        ]
+        return 0, "operator", PhaseSet("ALFA", TradingPhase.REOPENING_AUCTION, 0, "jane", "")
 
     def draw_instrument_options(self) -> dict[str, Any]:
         fees = {key: self.choice.choice(RATES) for key in ("maker_fee", "taker_fee") if self.has_fees}
