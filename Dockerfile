@@ -1,22 +1,24 @@
-# One image for a whole venue or for one of its processes (docs/operators/deployment.md).
+# One image for a whole venue, one of its processes or the sandbox (docs/operators/deployment.md).
 FROM python:3.11-slim-bookworm
 
-WORKDIR /opt/ordinal
-COPY pyproject.toml README.md LICENSE ./
-COPY config config
-COPY exchange exchange
-COPY gateway gateway
-COPY ordinal ordinal
-RUN pip install --no-cache-dir --disable-pip-version-check '.[postgresql]' \
-    && rm -rf exchange gateway ordinal build \
-    && chmod -R go-w config \
+COPY . /src
+RUN python3 -m venv /opt/ordinal \
+    && /opt/ordinal/bin/pip install --no-cache-dir --disable-pip-version-check --constraint /src/constraints.txt \
+        '/src[postgresql]' \
+    && cp -R /src/config /config \
+    && mv /config/demo.toml /config/venue.toml \
+    && chmod -R u=rwX,go=rX /config \
+    && rm -rf /src \
     && useradd --system --uid 10001 ordinal \
     && install --directory --owner ordinal --mode 0700 /data
 
+ENV PATH=/opt/ordinal/bin:$PATH
 USER ordinal
+# Commands find venue.toml in the working directory. The default data directory of /config/NAME.toml is /data/NAME.
+WORKDIR /config
 VOLUME /data
 # FIX order entry, FIX drop copy, FIX market data, monitor, ledger API
 EXPOSE 9001 9002 9003 9080 9070
-HEALTHCHECK --interval=10s --timeout=15s --start-period=60s CMD ["ordinal", "health", "/data"]
+HEALTHCHECK --interval=10s --timeout=15s --start-period=60s CMD ["ordinal", "health", "/data/venue"]
 ENTRYPOINT ["ordinal"]
-CMD ["run", "config/demo.toml", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+CMD ["run", "--bots", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]

@@ -1,12 +1,13 @@
 # config/cluster.toml in containers: three NATS servers from the official image, and three nodes.
 # All containers share one network namespace, so that the config's loopback addresses apply. Each node has its own volume.
 # Ports are published on loopback only, because the containers use plain TCP and the published demo passwords.
-#   docker-compose -f docker-compose.cluster.yml up --build
+#   docker compose -f docker-compose.cluster.yml up --build
+#   docker compose -f docker-compose.cluster.yml exec n2 ordinal status
 # To lose a node, and to bring it back:
-#   docker-compose -f docker-compose.cluster.yml kill n1 nats-n1
-#   docker-compose -f docker-compose.cluster.yml start nats-n1 n1
+#   docker compose -f docker-compose.cluster.yml kill n1 nats-n1
+#   docker compose -f docker-compose.cluster.yml start nats-n1 n1
 # To also start Prometheus, and Grafana at http://127.0.0.1:3000:
-#   docker-compose -f docker-compose.cluster.yml --profile monitoring up --build
+#   docker compose -f docker-compose.cluster.yml --profile monitoring up --build
 
 x-probe: &probe
   interval: 10s
@@ -15,25 +16,26 @@ x-probe: &probe
 
 x-ordinal: &ordinal
   image: ordinal-exchange
-  build: .
+  pull_policy: never
+  environment: {ORDINAL_CONFIG: /config/cluster.toml}
 
 x-node: &node
   <<: *ordinal
   network_mode: "service:network"
   restart: unless-stopped
   stop_grace_period: 3m
-  healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data"]}
 
 x-nats: &nats
   image: nats:2.15-alpine  # has `nc`, for the healthcheck
   network_mode: "service:network"
   restart: unless-stopped
-  command: ["--config", "/data/nats.conf"]
 
 services:
-  # Holds the network namespace, so that it outlives any node.
+  # Holds the network namespace, so that it outlives any node. It also builds the image for all other services.
   network:
     <<: *ordinal
+    build: .
+    pull_policy: build
     init: true
     restart: unless-stopped
     entrypoint: ["sleep", "infinity"]
@@ -54,8 +56,9 @@ services:
   config-n1:
     <<: *ordinal
     network_mode: none
+    depends_on: [network]
     volumes: ["n1:/data"]
-    command: ["nats-config", "config/cluster.toml", "--node", "n1", "--data", "/data"]
+    command: ["nats-config", "--node", "n1"]
     healthcheck: {disable: true}
 
   nats-n1:
@@ -63,19 +66,22 @@ services:
     volumes: ["n1:/data"]
     depends_on:
       config-n1: {condition: service_completed_successfully}
+    command: ["--config", "/data/cluster/n1/nats.conf"]
     healthcheck: {<<: *probe, test: ["CMD", "nc", "-z", "127.0.0.1", "9041"]}
 
   n1:
     <<: *node
     volumes: ["n1:/data"]
     depends_on: [nats-n1, nats-n2, nats-n3]
-    command: ["run", "config/cluster.toml", "--node", "n1", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+    command: ["run", "--node", "n1", "--bots", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/cluster/n1"]}
 
   config-n2:
     <<: *ordinal
     network_mode: none
+    depends_on: [network]
     volumes: ["n2:/data"]
-    command: ["nats-config", "config/cluster.toml", "--node", "n2", "--data", "/data"]
+    command: ["nats-config", "--node", "n2"]
     healthcheck: {disable: true}
 
   nats-n2:
@@ -83,19 +89,22 @@ services:
     volumes: ["n2:/data"]
     depends_on:
       config-n2: {condition: service_completed_successfully}
+    command: ["--config", "/data/cluster/n2/nats.conf"]
     healthcheck: {<<: *probe, test: ["CMD", "nc", "-z", "127.0.0.1", "9042"]}
 
   n2:
     <<: *node
     volumes: ["n2:/data"]
     depends_on: [nats-n1, nats-n2, nats-n3]
-    command: ["run", "config/cluster.toml", "--node", "n2", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+    command: ["run", "--node", "n2", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/cluster/n2"]}
 
   config-n3:
     <<: *ordinal
     network_mode: none
+    depends_on: [network]
     volumes: ["n3:/data"]
-    command: ["nats-config", "config/cluster.toml", "--node", "n3", "--data", "/data"]
+    command: ["nats-config", "--node", "n3"]
     healthcheck: {disable: true}
 
   nats-n3:
@@ -103,13 +112,15 @@ services:
     volumes: ["n3:/data"]
     depends_on:
       config-n3: {condition: service_completed_successfully}
+    command: ["--config", "/data/cluster/n3/nats.conf"]
     healthcheck: {<<: *probe, test: ["CMD", "nc", "-z", "127.0.0.1", "9043"]}
 
   n3:
     <<: *node
     volumes: ["n3:/data"]
     depends_on: [nats-n1, nats-n2, nats-n3]
-    command: ["run", "config/cluster.toml", "--node", "n3", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+    command: ["run", "--node", "n3", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/cluster/n3"]}
 
   prometheus:
     profiles: ["monitoring"]

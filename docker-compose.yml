@@ -1,23 +1,29 @@
 # The demo venue with one container for each process. They share the volume that holds the log and the Unix sockets.
 # Ports are published on loopback only, because the containers use plain TCP and the published demo passwords.
-#   docker-compose up --build
-# To also start the trading bots:
-#   docker-compose --profile bots up --build
+#   docker compose up --build
+#   docker compose exec services ordinal status
+# To run the sandbox instead, on the same ports:
+#   docker compose up --build sandbox
 # To also book the member ACME's drop copy into PostgreSQL:
-#   docker-compose --profile dropcopy up --build
+#   docker compose --profile dropcopy up --build
 # To also start Prometheus, and Grafana at http://127.0.0.1:3000:
-#   docker-compose --profile monitoring up --build
+#   docker compose --profile monitoring up --build
 
 x-probe: &probe
   interval: 10s
   timeout: 15s
   start_period: 60s
 
-x-connected-process: &connected-process
+x-ordinal: &ordinal
   image: ordinal-exchange
-  build: .
+  pull_policy: never
+  depends_on:
+    image: {condition: service_completed_successfully}
   restart: unless-stopped
   stop_grace_period: 15s
+
+x-connected-process: &connected-process
+  <<: *ordinal
   volumes: ["data:/data"]
 
 x-process: &process
@@ -25,38 +31,47 @@ x-process: &process
   network_mode: none
 
 services:
+  # Builds the image for all other services, and exits.
+  image:
+    image: ordinal-exchange
+    build: .
+    pull_policy: build
+    network_mode: none
+    command: ["--version"]
+    healthcheck: {disable: true}
+
   sequencer:
     <<: *process
-    command: ["process", "config/demo.toml", "sequencer", "--data", "/data"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "sequencer"]}
+    command: ["process", "sequencer"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "sequencer"]}
 
   matcher-a:
     <<: *process
-    command: ["process", "config/demo.toml", "matcher-a", "--data", "/data"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "matcher-a"]}
+    command: ["process", "matcher-a"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "matcher-a"]}
 
   matcher-b:
     <<: *process
-    command: ["process", "config/demo.toml", "matcher-b", "--data", "/data"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "matcher-b"]}
+    command: ["process", "matcher-b"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "matcher-b"]}
 
   clearing-a:
     <<: *process
-    command: ["process", "config/demo.toml", "clearing-a", "--data", "/data"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "clearing-a"]}
+    command: ["process", "clearing-a"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "clearing-a"]}
 
   clearing-b:
     <<: *process
-    command: ["process", "config/demo.toml", "clearing-b", "--data", "/data"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "clearing-b"]}
+    command: ["process", "clearing-b"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "clearing-b"]}
 
   gateway-1:
     <<: *connected-process
     ports: ["127.0.0.1:9001:9001", "127.0.0.1:9002:9002"]
     depends_on:
       operator: {condition: service_completed_successfully}
-    command: ["process", "config/demo.toml", "gateway-1", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "gateway-1"]}
+    command: ["process", "gateway-1", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "gateway-1"]}
 
   # The market data gateway, the monitor and the ledger service.
   services:
@@ -64,37 +79,43 @@ services:
     ports: ["127.0.0.1:9003:9003", "127.0.0.1:9080:9080", "127.0.0.1:9070:9070"]
     depends_on:
       operator: {condition: service_completed_successfully}
-    command: ["process", "config/demo.toml", "services", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "services"]}
+    command: ["process", "services", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "services"]}
 
   # Publishes any reference data in the config that the venue does not have yet, then exits.
   operator:
     <<: *process
     restart: on-failure
-    command: ["process", "config/demo.toml", "operator", "--data", "/data"]
+    command: ["process", "operator"]
     healthcheck: {disable: true}
-
-  dropcopy:
-    profiles: ["dropcopy"]
-    image: ordinal-exchange
-    build: .
-    restart: unless-stopped
-    ports: ["127.0.0.1:9180:9180"]
-    depends_on: [postgres, gateway-1]
-    environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
-    command: ["dropcopy", "run", "config/dropcopy.toml", "--connect", "gateway-1:9002", "--http", "0.0.0.0:9180"]
-    healthcheck:
-      <<: *probe
-      test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9180/health/ready')"]
 
   # Shares the gateway's network, so that it finds the order-entry port on loopback.
   bots:
     <<: *connected-process
-    profiles: ["bots"]
     network_mode: "service:gateway-1"
-    depends_on: [services]
-    command: ["process", "config/demo.toml", "bots", "--data", "/data"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "bots"]}
+    depends_on: [gateway-1, services]
+    command: ["process", "bots"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "bots"]}
+
+  dropcopy:
+    <<: *ordinal
+    profiles: ["dropcopy"]
+    ports: ["127.0.0.1:9180:9180"]
+    depends_on: [postgres, gateway-1]
+    environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
+    command: ["dropcopy", "run", "dropcopy.toml", "--connect", "gateway-1:9002", "--http", "0.0.0.0:9180"]
+    healthcheck:
+      <<: *probe
+      test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9180/health/ready')"]
+
+  sandbox:
+    <<: *ordinal
+    profiles: ["sandbox"]
+    ports: ["127.0.0.1:9001:9001", "127.0.0.1:9002:9002", "127.0.0.1:9003:9003", "127.0.0.1:9080:9080"]
+    command: ["sandbox", "--host", "0.0.0.0"]
+    healthcheck:
+      <<: *probe
+      test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9080/health/ready')"]
 
   postgres:
     profiles: ["dropcopy"]

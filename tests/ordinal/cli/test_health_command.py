@@ -1,4 +1,4 @@
-"""`ordinal health` maps the status of a venue or process to an exit code. test_compose.py runs it on a real venue."""
+"""`ordinal health` maps the status of a venue or process to an exit code. tests/containers runs it on a venue."""
 
 import asyncio
 from collections.abc import Mapping

@@ -1,0 +1,48 @@
+# The same make targets as .ci/run. They install the versions in constraints.txt.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  # Debian 12 is the tested platform. As root, the targets install their system packages.
+  debian:
+    name: make ${{ matrix.target }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test, test-long]
+    container:
+      image: debian:12
+      options: --init --privileged --shm-size 1g  # the cluster tests create network namespaces
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends build-essential ca-certificates curl git python3-dev python3-venv
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make ${{ matrix.target }}
+
+  newest:
+    name: make test-newest
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.14"
+      - run: make test-newest

@@ -1,0 +1,119 @@
+"""The compose files, the image and the systemd unit have valid commands, ports and healthchecks."""
+
+import re
+import shutil
+import subprocess
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from ordinal.cli import health_command
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import OPERATOR, default_data_dir
+from tests.containers.compose_files import CLUSTER_COMPOSE, COMPOSE, IMAGE, list_ports, load_services
+from tests.kit.configs import CLEARING_DEMO, CLUSTER
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ORDINAL, ordinal
+from tests.kit.running_venue import wait_until_healthy
+from tests.kit.waiting import DEADLINE_S, wait_for
+from tests.tidy.sources import ROOT
+
+UNIT = ROOT / "config" / "systemd" / "ordinal.service"
+LISTENING = ["--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
+SERVICES, CLUSTER_SERVICES = load_services(COMPOSE), load_services(CLUSTER_COMPOSE)
+
+
+@pytest.mark.parametrize("file", [COMPOSE, CLUSTER_COMPOSE])
+def test_one_service_builds_the_image_and_none_pulls_it(file: Path) -> None:
+    own = [service for service in load_services(file).values() if service["image"] == IMAGE]
+    policies = sorted((service["pull_policy"], "build" in service) for service in own)
+    assert policies == [("build", True), *[("never", False)] * (len(own) - 1)]
+
+
+@pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")
+@pytest.mark.parametrize("file", [COMPOSE, CLUSTER_COMPOSE])
+def test_compose_accepts_the_file(file: Path) -> None:
+    profiles = [f"--profile={name}" for name in ("dropcopy", "monitoring", "sandbox")]
+    listed = subprocess.check_output(["docker-compose", "-f", file, *profiles, "config", "--services"], text=True)
+    assert sorted(listed.split()) == sorted(load_services(file))
+
+
+def test_every_service_that_keeps_running_has_a_healthcheck() -> None:
+    def list_unchecked(services: dict[str, dict]) -> list[str]:
+        return [name for name, service in services.items() if "test" not in service["healthcheck"]]
+
+    assert list_unchecked(SERVICES) == ["image", OPERATOR]
+    assert list_unchecked(CLUSTER_SERVICES) == ["config-n1", "config-n2", "config-n3"]
+
+
+@pytest.mark.parametrize(("file", "targets"), [(COMPOSE, "services:9080"), (CLUSTER_COMPOSE, "network:908[012]")])
+def test_monitoring_profile_mounts_existing_files(file: Path, targets: str) -> None:
+    mounts = {to: file.parent / source for source, to in re.findall(r"- \./(\S+):(\S+):ro", file.read_text())}
+    assert (len(mounts), [path for path in mounts.values() if not path.exists()]) == (6, [])
+    assert re.search(rf'targets: \[("{targets}"(, )?)+\]', mounts["/etc/prometheus/targets.yml"].read_text())
+    assert (
+        "path: /etc/grafana/dashboards\n"
+        in (mounts["/etc/grafana/provisioning/dashboards"] / "ordinal.yml").read_text()
+    )
+    assert (mounts["/etc/grafana/dashboards"] / "ordinal.json").exists()
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
+def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
+    unit = tmp_path / UNIT.name
+    unit.write_text(UNIT.read_text().replace("/opt/ordinal/bin/ordinal", ORDINAL))
+    result = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
+    assert (result.returncode, [line for line in result.stderr.splitlines() if UNIT.name in line]) == (0, [])
+
+
+def test_default_services_are_the_processes_of_the_demo_and_its_bots() -> None:
+    processes = load_venue(CLEARING_DEMO).processes
+    default = [name for name, service in SERVICES.items() if "profiles" not in service]
+    assert sorted(default) == sorted(["image", *processes, OPERATOR, "bots"])
+    data = str(default_data_dir(Path("/config/venue.toml")))
+    for name in (*processes, "bots"):
+        ports = sorted(processes[name].ports.values()) if name in processes else []
+        assert SERVICES[name]["command"] == ["process", name, *(LISTENING if ports else ())]
+        assert SERVICES[name]["healthcheck"]["test"] == ["CMD", "ordinal", "health", data, name]
+        assert sorted(list_ports(SERVICES[name])) == ports
+    (exposed,) = re.findall(r"^EXPOSE (.*)$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)
+    assert sorted(map(int, exposed.split())) == sorted(port for it in processes.values() for port in it.ports.values())
+
+
+def test_service_commands_start_a_venue_outside_containers(tmp_path: Path) -> None:
+    config = shutil.copytree(CLEARING_DEMO.parent, tmp_path / "config")
+    (config / "demo.toml").rename(config / "venue.toml")
+    base, data = free_port_base(PORT_OFFSETS), str(tmp_path / "data" / "venue")
+    running = {}
+    with (tmp_path / "log").open("wb") as log:
+        for name in (*load_venue(CLEARING_DEMO).processes, OPERATOR):
+            arguments = [ORDINAL, *SERVICES[name]["command"], "--port-base", str(base)]
+            running[name] = subprocess.Popen(arguments, cwd=config, stdout=log, stderr=log)
+    try:
+        assert running.pop(OPERATOR).wait(DEADLINE_S) == 0
+        wait_until_healthy(base + 80)
+        for name in running:
+            wait_for(partial(health_command.run_command, ["health", data, name]), 0)
+    finally:
+        for process in running.values():
+            process.terminate()
+        codes = {name: process.wait(DEADLINE_S) for name, process in running.items()}
+    assert codes == dict.fromkeys(running, 0), (tmp_path / "log").read_text()
+    assert ordinal("health", data, "sequencer").returncode == 3
+
+
+def test_cluster_file_publishes_every_port_and_runs_every_node(tmp_path: Path) -> None:
+    venue = load_venue(CLUSTER)
+    ports = [port for process in venue.processes.values() for port in process.ports.values()]
+    assert list_ports(CLUSTER_SERVICES["network"]) == sorted(ports)
+    for name, node in venue.nodes.items():
+        writer, server, runner = (CLUSTER_SERVICES[f"{prefix}{name}"] for prefix in ("config-", "nats-", ""))
+        assert writer["command"] == ["nats-config", "--node", name]
+        assert server["command"] == ["--config", f"/data/cluster/{name}/nats.conf"]
+        assert server["healthcheck"]["test"][-2:] == ["127.0.0.1", str(node.nats_port)]
+        assert runner["command"] == ["run", "--node", name, *(["--bots"] if name == "n1" else []), *LISTENING]
+        assert runner["healthcheck"]["test"] == ["CMD", "ordinal", "health", f"/data/cluster/{name}"]
+    config = shutil.copytree(CLUSTER.parent, tmp_path / "config")
+    written = ordinal("nats-config", str(config / "cluster.toml"), "--node", "n1")
+    assert (written.returncode, written.stdout) == (0, f"{tmp_path}/data/cluster/n1/nats.conf\n")
