@@ -197,6 +197,7 @@ network-tools:
 .PHONY: container-tools
 container-tools:
 	$(call system_package,command -v buildah,buildah)
+	$(call system_package,command -v curl,curl)
 	$(call system_package,command -v debootstrap,debootstrap)
 	@test -d $(BASE_IMAGE) || test "$$(id -u)" != 0 || ! command -v debootstrap >/dev/null \
 		|| { rm -rf $(BASE_IMAGE).new && mkdir -p build \

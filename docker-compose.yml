@@ -17,28 +17,35 @@ x-probe: &probe
 x-ordinal: &ordinal
   image: ordinal-exchange
   pull_policy: never
-  depends_on:
-    image: {condition: service_completed_successfully}
   restart: unless-stopped
   stop_grace_period: 15s
 
 x-connected-process: &connected-process
   <<: *ordinal
+  network_mode: "service:network"
   volumes: ["data:/data"]
 
 x-process: &process
   <<: *connected-process
   network_mode: none
+  depends_on: [network]
 
 services:
-  # Builds the image for all other services, and exits.
-  image:
-    image: ordinal-exchange
+  # Holds the network namespace in which the member API and the bots find the gateway on loopback, so that it outlives
+  # any of them. It also builds the image for all other services.
+  network:
+    <<: *ordinal
     build: .
     pull_policy: build
-    network_mode: none
-    command: ["--version"]
-    healthcheck: {disable: true}
+    init: true
+    entrypoint: ["sleep", "infinity"]
+    healthcheck: {<<: *probe, test: ["CMD", "true"]}
+    ports:
+      - "127.0.0.1:9001:9001"
+      - "127.0.0.1:9002:9002"
+      - "127.0.0.1:9003:9003"
+      - "127.0.0.1:9070:9070"
+      - "127.0.0.1:9080:9080"
 
   sequencer:
     <<: *process
@@ -67,7 +74,6 @@ services:
 
   gateway-1:
     <<: *connected-process
-    ports: ["127.0.0.1:9001:9001", "127.0.0.1:9002:9002"]
     depends_on:
       operator: {condition: service_completed_successfully}
     command: ["process", "gateway-1", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
@@ -76,7 +82,6 @@ services:
   # The market data gateway, the monitor and the ledger service.
   services:
     <<: *connected-process
-    ports: ["127.0.0.1:9003:9003", "127.0.0.1:9080:9080", "127.0.0.1:9070:9070"]
     depends_on:
       operator: {condition: service_completed_successfully}
     command: ["process", "services", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
@@ -89,10 +94,8 @@ services:
     command: ["process", "operator"]
     healthcheck: {disable: true}
 
-  # Shares the gateway's network, so that it finds the order-entry port on loopback.
   bots:
     <<: *connected-process
-    network_mode: "service:gateway-1"
     depends_on: [gateway-1, services]
     command: ["process", "bots"]
     healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "bots"]}
@@ -103,7 +106,7 @@ services:
     ports: ["127.0.0.1:9180:9180"]
     depends_on: [postgres, gateway-1]
     environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
-    command: ["dropcopy", "run", "dropcopy.toml", "--connect", "gateway-1:9002", "--http", "0.0.0.0:9180"]
+    command: ["dropcopy", "run", "dropcopy.toml", "--connect", "network:9002", "--http", "0.0.0.0:9180"]
     healthcheck:
       <<: *probe
       test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9180/health/ready')"]
@@ -111,7 +114,7 @@ services:
   sandbox:
     <<: *ordinal
     profiles: ["sandbox"]
-    ports: ["127.0.0.1:9001:9001", "127.0.0.1:9002:9002", "127.0.0.1:9003:9003", "127.0.0.1:9080:9080"]
+    network_mode: "service:network"
     command: ["sandbox", "--host", "0.0.0.0"]
     healthcheck:
       <<: *probe

@@ -220,6 +220,10 @@ def count_usable_cpus() -> int:
 
 
 def set_thread_niceness(niceness: int) -> None:
-    """Set the niceness of the calling thread. The fallback does nothing, because POSIX defines it per process."""
+    """Raise the niceness of the calling thread to at least `niceness`. Only root could lower it.
+
+    The fallback does nothing, because POSIX defines niceness per process.
+    """
     if USES_LINUX_CALLS:
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), niceness)
+        thread = threading.get_native_id()
+        os.setpriority(os.PRIO_PROCESS, thread, max(niceness, os.getpriority(os.PRIO_PROCESS, thread)))

@@ -43,7 +43,7 @@ async def run_child_query(
     )
     try:
         with suppress(ProcessLookupError):
-            os.setpriority(os.PRIO_PROCESS, child.pid, _NICENESS)
+            os.setpriority(os.PRIO_PROCESS, child.pid, max(_NICENESS, os.getpriority(os.PRIO_PROCESS, 0)))
         async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
             output, report = await child.communicate(msgspec.json.encode(query))
     finally:

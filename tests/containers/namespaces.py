@@ -164,9 +164,10 @@ class Containers:
         )
         wait_until(lambda: self.execute(name, *command), lambda done: done.returncode == 0)
 
-    def run_on_host(self, *command: str) -> str:
-        """Run a command that must succeed outside the containers. `{NAME}` in it stands for a service's address."""
-        return _run("ip", "netns", "exec", self._host, *(word.format_map(self._addresses) for word in command))
+    def fetch(self, name: str, path: str, *options: str) -> str:
+        """Request a path from a service's HTTP port, from outside the containers. `options` are those of curl."""
+        url = f"http://{self._addresses[name]}:9080{path}"
+        return _run("ip", "netns", "exec", self._host, "curl", "--silent", "--show-error", *options, url)
 
     def stop(self, name: str) -> int:
         """Send SIGTERM to a container's PID 1, and return its exit code."""

@@ -43,11 +43,11 @@ def test_every_service_that_keeps_running_has_a_healthcheck() -> None:
     def list_unchecked(services: dict[str, dict]) -> list[str]:
         return [name for name, service in services.items() if "test" not in service["healthcheck"]]
 
-    assert list_unchecked(SERVICES) == ["image", OPERATOR]
+    assert list_unchecked(SERVICES) == [OPERATOR]
     assert list_unchecked(CLUSTER_SERVICES) == ["config-n1", "config-n2", "config-n3"]
 
 
-@pytest.mark.parametrize(("file", "targets"), [(COMPOSE, "services:9080"), (CLUSTER_COMPOSE, "network:908[012]")])
+@pytest.mark.parametrize(("file", "targets"), [(COMPOSE, "network:9080"), (CLUSTER_COMPOSE, "network:908[012]")])
 def test_monitoring_profile_mounts_existing_files(file: Path, targets: str) -> None:
     mounts = {to: file.parent / source for source, to in re.findall(r"- \./(\S+):(\S+):ro", file.read_text())}
     assert (len(mounts), [path for path in mounts.values() if not path.exists()]) == (6, [])
@@ -70,15 +70,16 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
 def test_default_services_are_the_processes_of_the_demo_and_its_bots() -> None:
     processes = load_venue(CLEARING_DEMO).processes
     default = [name for name, service in SERVICES.items() if "profiles" not in service]
-    assert sorted(default) == sorted(["image", *processes, OPERATOR, "bots"])
+    assert sorted(default) == sorted(["network", *processes, OPERATOR, "bots"])
     data = str(default_data_dir(Path("/config/venue.toml")))
     for name in (*processes, "bots"):
         ports = sorted(processes[name].ports.values()) if name in processes else []
         assert SERVICES[name]["command"] == ["process", name, *(LISTENING if ports else ())]
         assert SERVICES[name]["healthcheck"]["test"] == ["CMD", "ordinal", "health", data, name]
-        assert sorted(list_ports(SERVICES[name])) == ports
+        assert SERVICES[name]["network_mode"] == ("service:network" if ports or name == "bots" else "none")
     (exposed,) = re.findall(r"^EXPOSE (.*)$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)
-    assert sorted(map(int, exposed.split())) == sorted(port for it in processes.values() for port in it.ports.values())
+    ports = sorted(port for process in processes.values() for port in process.ports.values())
+    assert sorted(map(int, exposed.split())) == list_ports(SERVICES["network"]) == ports
 
 
 def test_service_commands_start_a_venue_outside_containers(tmp_path: Path) -> None:

@@ -3,8 +3,9 @@
 import json
 import os
 import shutil
-import sys
 from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -16,11 +17,11 @@ from tests.kit.waiting import wait_until
 pytestmark = [
     pytest.mark.soak,
     pytest.mark.skipif(
-        os.geteuid() != 0 or not BASE.exists() or not all(map(shutil.which, ("buildah", "ip"))),
+        os.geteuid() != 0 or not BASE.exists() or not all(map(shutil.which, ("buildah", "ip", "curl"))),
         reason="needs root, and what `make test-containers` installs",
     ),
 ]
-_GET = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).read().decode())"
+_ORDER = {"client_order_id": "1", "symbol": "ALFA", "side": "buy", "quantity": "10", "price": "9.50"}
 
 
 @pytest.fixture(scope="module")
@@ -44,19 +45,18 @@ def start_default_services(containers: Containers, services: dict[str, Service])
 
 
 def check_live_market(containers: Containers, published_by: str, inside: str) -> None:
-    """The bots trade, the console is reachable from outside, and commands need neither a config nor `--data`."""
-
-    def get(path: str) -> str:
-        return containers.run_on_host(sys.executable, "-c", _GET, f"http://{{{published_by}}}:9080{path}")
-
-    assert "<title>" in get("/")
-    wait_until(lambda: json.loads(get("/api/v1/trades?symbol=BETA"))["trades"], bool)
+    """The bots trade, a member can trade from outside, and commands need neither a config nor `--data`."""
+    fetch = partial(containers.fetch, published_by)
+    assert "<title>" in fetch("/")
+    wait_until(lambda: json.loads(fetch("/api/v1/trades?symbol=BETA"))["trades"])
+    order = json.loads(fetch("/api/v1/orders", "--header", "Authorization: Bearer acme", "--data", json.dumps(_ORDER)))
+    assert order.get("status") == "new", order
     for line in ("status", "book BETA", "admin instrument halt ALFA", "ledger assets", "audit --jobs 1"):
         done = containers.execute(inside, "ordinal", *line.split())
         assert done.returncode == 0, (line, done.stdout, done.stderr)
 
 
-def test_default_command_runs_a_live_market_and_continues_after_a_stop(image: Image, tmp_path) -> None:
+def test_default_command_runs_a_live_market_and_continues_after_a_stop(image: Image, tmp_path: Path) -> None:
     with Containers(image, {"venue": {}}, tmp_path) as containers:
         containers.start("venue")
         containers.wait_until_healthy("venue")
@@ -68,27 +68,28 @@ def test_default_command_runs_a_live_market_and_continues_after_a_stop(image: Im
         assert "continued from the log" in containers.read_log("venue")
 
 
-def test_compose_services_run_a_live_market(image: Image, tmp_path) -> None:
+def test_compose_services_run_a_live_market(image: Image, tmp_path: Path) -> None:
     services = load_services(COMPOSE)
     services["dropcopy"] |= {"depends_on": ["gateway-1"], "environment": {}}  # SQLite, for lack of PostgreSQL's image
     with Containers(image, services, tmp_path) as containers:
         running = start_default_services(containers, services)
-        check_live_market(containers, "services", "services")
+        check_live_market(containers, "network", "services")
         containers.start("dropcopy")
         containers.wait_until_healthy("dropcopy")
+        running.remove("network")  # `sleep` needs the engine's init process to be stopped
         assert [name for name in ("dropcopy", *reversed(running)) if containers.stop(name) != 0] == []
 
 
-def test_sandbox_service_runs_alone(image: Image, tmp_path) -> None:
+def test_sandbox_service_runs_alone(image: Image, tmp_path: Path) -> None:
     with Containers(image, load_services(COMPOSE), tmp_path) as containers:
         containers.start("sandbox")
         containers.wait_until_healthy("sandbox")
-        assert "<title>" in containers.run_on_host(sys.executable, "-c", _GET, "http://{sandbox}:9080/")
+        assert "<title>" in containers.fetch("network", "/")
         assert containers.execute("sandbox", "ordinal", "sandbox", "orders").returncode == 0
         assert containers.stop("sandbox") == 0
 
 
-def test_cluster_services_run_a_live_market(image: Image, tmp_path) -> None:
+def test_cluster_services_run_a_live_market(image: Image, tmp_path: Path) -> None:
     services = load_services(CLUSTER_COMPOSE)
     shutil.copy(find_server().path, image.root / "usr/bin/nats-server")  # in place of the NATS image
     for service in services.values():

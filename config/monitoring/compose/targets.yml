@@ -1,2 +1,2 @@
 # Replaces targets.yml in docker-compose.yml.
-- targets: ["services:9080"]
+- targets: ["network:9080"]
