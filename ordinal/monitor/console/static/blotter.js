@@ -3,7 +3,7 @@
 import { ApiError, memberToken, randomId, send } from "./api.js";
 import { closeButton, openDialog } from "./dialog.js";
 import { el, patch } from "./dom.js";
-import { grouped, timeOfDay, toLabel } from "./format.js";
+import { grouped, subtract, timeOfDay, toLabel } from "./format.js";
 import { openSignIn } from "./sign-in.js";
 import { decimalInput, describeOrder, describeReject } from "./ticket.js";
 import {
@@ -32,7 +32,7 @@ const ORDER_COLUMNS = [
   ["Price", (order) => grouped(order.price) ?? "Market", "number"],
   ["Filled", (order) => grouped(order.filled_quantity), "number"],
   ["Type", describeType],
-  ["Client order ID", (order) => el("span", { title: order.order_id }, order.client_order_id), "muted.clipped"],
+  ["Client order ID", (order) => el("span", { title: order.order_id }, order.client_order_id), "muted.clipped.minor"],
   TIME_COLUMN,
 ];
 const FILL_COLUMNS = [
@@ -42,7 +42,7 @@ const FILL_COLUMNS = [
   ["Price", (fill) => strikeIfBusted(fill, fill.price), "number"],
   ["Fee", (fill) => fill.fee && `${grouped(fill.fee).replace("-", "−")} ${fill.fee_asset}`, "number"],
   ["Liquidity", (fill) => ({ bust: "Busted", correction: "Corrected" })[fill.kind] ?? toLabel(fill.liquidity)],
-  ["Trade ID", (fill) => fill.trade_id, "muted"],
+  ["Trade ID", (fill) => fill.trade_id, "muted.minor"],
   TIME_COLUMN,
 ];
 let tab = "orders"; // kept when the user leaves the view
@@ -131,8 +131,8 @@ function listRows({ orders, fills, valuation, mayTrade }, filter) {
 function positionColumns(currency) {
   return [
     ["Asset", (row) => el("b", row.asset), "title"],
-    ["Position", (row) => amount(row.quantity), "aside.number"],
-    ["Net deposits", (row) => amount(row.net_deposits), "number"],
+    ["Net traded", (row) => profit(subtract(row.quantity, row.net_deposits)), "number"],
+    ["Balance", (row) => amount(row.quantity), "aside.number"],
     ["Last price", (row) => grouped(row.price), "number"],
     [`Value (${currency})`, (row) => amount(row.value), "number"],
   ];

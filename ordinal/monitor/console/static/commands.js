@@ -11,16 +11,21 @@ const PHASES = {
   closing_auction: "Closing auction",
   closed: "Closed",
 };
-const ACCESS = { trade: "Token for trading", read: "Read-only token", fix: "FIX session" };
+const ACCESS = { trade: "Trading token", read: "Read-only token", fix: "FIX session" };
 const NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.\\-]*";
 const NAME_RULE = "Letters, digits, and _ . -";
 const MAX_NAME_LENGTH = 32;
 
 const escape = encodeURIComponent;
-const post = (path, body) => async (values, call) => (await call("POST", path, body?.(values))).message;
+const post = (path, body) => async (values, call) => summarize(await call("POST", path, body?.(values)));
 const input = (name, label, attributes) => field(label, textInput({ name, ...attributes }));
 const required = (name, label, attributes) => input(name, label, { required: "", ...attributes });
 const omitEmpty = (values) => Object.fromEntries(Object.entries(values).filter(([, value]) => value));
+
+/** Return a command's result without its list of log positions. */
+function summarize({ message }) {
+  return message.replace(/: \S+ position \d+(, \S+ position \d+)*( and \d+ more)?$/gm, "");
+}
 
 export const halt = (symbol) => ({
   title: `Halt ${symbol}`,
@@ -113,7 +118,7 @@ export const addInstrument = () => ({
   ],
   async run({ symbol, cash_settled, ...keys }, call) {
     const body = omitEmpty({ ...keys, cash_settled: Boolean(cash_settled) });
-    return (await call("PUT", `instruments/${escape(symbol)}?only_new=true`, body)).message;
+    return summarize(await call("PUT", `instruments/${escape(symbol)}?only_new=true`, body));
   },
 });
 

@@ -14,6 +14,15 @@ export function formatLike(value, ...examples) {
   return grouped(value.toFixed(Math.max(...examples.map(decimalsOf))));
 }
 
+/** Subtract decimal texts exactly. */
+export function subtract(left, right) {
+  const decimals = Math.max(decimalsOf(left), decimalsOf(right));
+  const toUnits = (text) => BigInt(text.replace(".", "") + "0".repeat(decimals - decimalsOf(text)));
+  const units = toUnits(left) - toUnits(right);
+  const digits = String(units < 0 ? -units : units).padStart(decimals + 1, "0");
+  return (units < 0 ? "-" : "") + (decimals ? `${digits.slice(0, -decimals)}.${digits.slice(-decimals)}` : digits);
+}
+
 /** Return the time of day of an ISO 8601 UTC time, with `digits` decimals. */
 export function timeOfDay(time, digits = 0) {
   return time.slice(11, digits ? 20 + digits : 19);

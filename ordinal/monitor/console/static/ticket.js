@@ -7,7 +7,11 @@ import { getDemoTokens, openSignIn } from "./sign-in.js";
 import { actionButton, field, form, onAction, panel, select, textInput } from "./widgets.js";
 
 const TYPES = { limit: "Limit", market: "Market" };
-const TIMES_IN_FORCE = { day: "Day", gtc: "Until canceled", ioc: "Immediate or cancel", fok: "Fill or kill" };
+const TIMES_IN_FORCE = { day: "Day", gtc: "GTC", ioc: "IOC", fok: "FOK" };
+const CANCEL_REASONS = {
+  IMMEDIATE_REMAINDER: "Nothing more was available at the price",
+  FILL_OR_KILL: "The whole quantity was not available",
+};
 const DEFAULT_LOTS = 10;
 const DOUBLE_CLICK_MS = 600; // the ticket stays locked for this long, even if the venue answers sooner
 const UNANSWERED_KEY = "ordinal-unanswered-order"; // in sessionStorage, so that it survives a reload
@@ -157,7 +161,7 @@ export class Ticket {
     patch(this.#report, "Sending…");
     this.#render();
     try {
-      this.#finish(describeOutcome(await send("POST", "orders", JSON.stringify(order))));
+      this.#finish(describeOutcome(await send("POST", "orders", JSON.stringify(order)), this.#instrument?.tick));
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (error.isFinal) this.#finish(describeReject(error, "Order"));
@@ -191,15 +195,20 @@ export function describeReject(error, request) {
 }
 
 /** The venue omits the trailing zeros of an average. */
-function formatAverage(average, limit) {
-  return limit && decimalsOf(average) < decimalsOf(limit) ? formatLike(Number(average), limit) : grouped(average);
+function formatAverage(average, example) {
+  return example && decimalsOf(average) < decimalsOf(example) ? formatLike(Number(average), example) : grouped(average);
 }
 
-function describeOutcome(order) {
+function describeOutcome(order, tick) {
   const { status, filled_quantity, average_price, reason } = order;
   const outcome = { new: "Accepted", pending_new: "Pending" }[status] ?? toLabel(status);
   const filled =
     Number(filled_quantity) > 0 &&
-    ` ${grouped(filled_quantity)} filled at ${formatAverage(average_price, order.price)}.`;
-  return [el("b", `${outcome}: `), `${describeOrder(order)}.`, filled, reason && ` ${toLabel(reason.toLowerCase())}.`];
+    ` ${grouped(filled_quantity)} filled at ${formatAverage(average_price, order.price ?? tick)}.`;
+  return [
+    el("b", `${outcome}: `),
+    `${describeOrder(order)}.`,
+    filled,
+    reason && ` ${CANCEL_REASONS[reason] ?? toLabel(reason.toLowerCase())}.`,
+  ];
 }

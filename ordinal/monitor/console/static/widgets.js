@@ -45,7 +45,7 @@ export function amount(text) {
   return text == null ? null : el(text.startsWith("-") ? "span.down" : "span", grouped(text).replace("-", "−"));
 }
 
-/** A profit or loss, with its sign. */
+/** A gain or loss, with its sign. */
 export function profit(text) {
   return Number(text) > 0 ? el("span.up", `+${grouped(text)}`) : amount(text);
 }

@@ -282,7 +282,7 @@ async def test_member_trades_and_operator_halts_and_busts(
     await expect(report).to_have_text("Canceled: Buy 50 ALFA at 19.50")
     await expect(page.locator(".bids")).to_have_text("No bids")
     await page.get_by_role("button", name="Positions").click()
-    await expect_rows(page, rows, "ALFA 30 0 20.00 600.00")
+    await expect_rows(page, rows, "ALFA +30 30 20.00 600.00")
 
     await sign_in(page, traded, "operator", "operator")
     assert (await confirm(page, "Halt ALFA")).startswith("ALFA halted")
@@ -352,6 +352,23 @@ async def test_operator_adds_a_member_and_a_contract(page: Page, traded: TradedV
     await expect(page.locator(".report")).to_have_text("Accepted: Buy 1 X/USD at 2.00.")
     await page.get_by_role("link", name="Operator").click()
     assert (await confirm(page, "Settle X/USD", **{"Settlement price": "3"})).startswith("X/USD settled at 3")
+
+
+async def test_long_lists_are_paged(page: Page, traded: TradedVenue) -> None:
+    instruments = [{"symbol": f"ZZ{number:02}", "tick": "1", "lot": "1", "largest_order": 9} for number in range(52)]
+    entities = {"instrument": instruments, "participant": [{"name": f"ZZ{number:02}"} for number in range(26)]}
+    headers = {"Authorization": "Bearer demo"}
+    assert (await page.request.post(f"{traded.url}/api/v1/admin/apply", data=entities, headers=headers)).ok
+    await page.goto(f"{traded.url}/#/market")
+    await page.get_by_label("Search symbols").fill("zz")
+    await expect(page.locator(".pager span")).to_have_text("1\N{EN DASH}50 of 52")
+    await page.get_by_label("Next page").click()
+    await expect(page.locator(".instrument b")).to_have_text(["ZZ50", "ZZ51"])
+    await page.get_by_role("link", name="Ledger").click()
+    await page.get_by_label("Search accounts").fill("zz")
+    await expect(page.locator("td.title").first).to_have_text("ZZ00")
+    await page.get_by_label("Next page").click()
+    await expect(page.locator("td.title")).to_have_text(["ZZ25"])
 
 
 async def test_pipeline_shows_a_replica_carry_on(page: Page, traded: TradedVenue) -> None:

@@ -92,7 +92,7 @@ function recordColumns(first) {
   return [
     ["Record", (record) => el("b", toLabel(record.kind)), "title"],
     ["Elapsed", elapsed, "number.aside"],
-    ["Time (UTC)", (record) => timeOfDay(record.time, 6), "muted"],
+    ["Time (UTC)", (record) => timeOfDay(record.time, 3), "muted"],
     ["Partition", (record) => record.partition],
     ["Position", (record) => positionLink(record, first), "number"],
     ["Stream", (record) => record.stream, "muted.minor"],
