@@ -154,7 +154,9 @@ function showTrades(signal) {
   let shown = { trades: [] };
 
   async function load() {
-    shown = await get("trades", { symbol: symbol.value.trim() }, signal);
+    const answer = await get("trades", { symbol: symbol.value.trim() }, signal);
+    if (answer.symbol !== symbol.value.trim()) return; // the user has moved on
+    shown = answer;
     patch(result, shown.trades.length ? table(columns, shown.trades.toReversed(), "cards") : notice("No trades"));
   }
 
