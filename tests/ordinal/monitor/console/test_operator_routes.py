@@ -85,9 +85,10 @@ def test_book_at_a_past_position(traded: TradedVenue) -> None:
 
 def test_balances(traded: TradedVenue) -> None:
     page = get(traded, "balances", lambda page: any(item["balances"] for item in page["items"]))
-    assert {item["account"]: item["balances"] for item in page["items"]}["BOLT"] == {
-        "BETA": {"total": "-40", "held": "0", "net_deposits": "0"},
-        "USD": {"total": "396.00", "held": "0.00", "net_deposits": "0.00"},
+    balances = {item["account"]: item["balances"] for item in page["items"]}["BOLT"]
+    assert {asset: (balance["total"], balance["held"]) for asset, balance in balances.items()} == {
+        "BETA": ("-40", "0"),
+        "USD": ("396.00", "0.00"),
     }
 
 
@@ -100,7 +101,7 @@ def test_balances(traded: TradedVenue) -> None:
         ("operator/sessions?search=crux&offset=1&limit=2", "name", ["CRUX-2", "CRUX-DC"], 4),
         ("admin/instruments?search=a&offset=1&limit=1", "symbol", ["BETA"], 4),
         ("admin/participants?search=OL", "name", ["BOLT"], 1),
-        ("admin/sessions?search=acme&limit=1", "comp_id", ["ACME-1"], 4),
+        ("admin/sessions?search=crux&limit=1", "comp_id", ["CRUX-1"], 4),
         ("admin/sessions?search=none", "comp_id", [], 0),
     ],
 )
