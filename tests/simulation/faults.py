@@ -41,10 +41,14 @@ class Faults:
         for _ in range(self._rng.randrange(3, 14)):
             self._world.later(self._rng.randrange(first, last) - self._world.now, self._inject)
 
-    def crash_soon(self) -> None:
-        """Add a crash of the sequencer and of some clearing processes, unless the run has only certain faults."""
-        if self._is_random and not self.healed:
-            self.lose_transactions()
+    def crash_during_settlement(self) -> None:
+        """Wait for the ledger to convert positions, then crash it. A run that names its faults has only those."""
+        if self.healed or not self._is_random:
+            return
+        if self._venue.ledger is not None and self._venue.is_converting:
+            self._crash_sequencer([name for name in self._venue.find(*CLEARING_ROLES) if self._rng.random() < 0.6])
+        else:
+            self._world.later(20 * MILLISECOND, self.crash_during_settlement)
 
     def _inject(self) -> None:
         if not self.healed:

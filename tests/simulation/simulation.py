@@ -176,12 +176,12 @@ def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
     for _ in range(rng.choice(TERM_CHANGES)):
         world.later(rng.randrange(CHAOS_NS // 3, CHAOS_NS + TRADING_AFTER_NS), venue.change_terms)
     if rng.random() < 0.5:
-        settles_at = rng.randrange(CHAOS_NS // 2, CHAOS_NS - 100 * MILLISECOND)
+        settles_at = rng.randrange(CHAOS_NS // 2, CHAOS_NS - 200 * MILLISECOND)
         world.later(settles_at, venue.settle)
         for time in (settles_at - 100 * MILLISECOND, settles_at + 100 * MILLISECOND, CHAOS_NS + LONGEST_FAULT_NS - 1):
             world.later(time, venue.command_market, CONTRACT)
-        if rng.random() < 0.5:
-            world.later(settles_at + 30 * MILLISECOND, faults.crash_soon)
+        if rng.random() < 0.7:
+            world.later(settles_at, faults.crash_during_settlement)
 
 
 def _stop_clocks(venue: SimulatedVenue) -> None:
