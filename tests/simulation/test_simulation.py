@@ -49,10 +49,7 @@ EVENTS = (
     "reject for ACCOUNT_FROZEN", "reject for CONTRACT_ASSET", "withdrawal after a recall", "revocation for a freeze",
     "revocation of lost funds", "amendment before a settlement", "amendment after a settlement",
 )  # fmt: skip
-RARE_EVENTS = (
-    "checked stop buy", "fill of an order that awaits its cancel", "alert for ParticipantSet", "alert for TradeBusted",
-    "crash during a settlement",
-)  # fmt: skip
+RARE_EVENTS = ("checked stop buy", "alert for ParticipantSet", "alert for TradeBusted", "crash during a settlement")
 """The shortest run could miss these by chance."""
 ROOT = Path(__file__).parents[2]
 
