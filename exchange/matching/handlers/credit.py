@@ -1,5 +1,6 @@
 """Checks orders against budgets, parks those that must wait, and deals with the ledger (docs/internals/credit.md)."""
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from operator import attrgetter
@@ -28,18 +29,16 @@ from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
-MAX_WAIT_S = 5
-"""How long a request may stay parked. It exceeds the time for which the ledger waits for the other partitions."""
+MAX_WAIT_NS = 5 * SECOND_NS
+"""How long a request may stay parked, unless `stall_timeout_ms` is shorter."""
 
 MAX_PARKED = 2_000
 """The most requests of one participant that may be parked."""
 
 MUST_WAIT = Reject(RejectReason.CREDIT_UNAVAILABLE, f"{MAX_PARKED} requests are waiting for funds already")
 """The result of `check` for a request that the caller must park. It is a reject only if there is no room."""
-
-WAITED_TOO_LONG = Reject(RejectReason.CREDIT_UNAVAILABLE, f"the ledger did not respond within {MAX_WAIT_S} s")
 
 
 class CreditHandler:
@@ -98,6 +97,15 @@ class CreditHandler:
             self._executor.park(order)
         return True
 
+    def check_wait(self, since: UtcNs) -> Reject | None:
+        """Return the reject for a wait that has lasted too long, or that began before venue time was set back."""
+        limit = min(MAX_WAIT_NS, self._market.stall_timeout_ns)
+        if 0 <= self._tape.now - since < limit:
+            return None
+        return Reject(
+            RejectReason.CREDIT_UNAVAILABLE, f"the ledger did not respond within {limit // MILLISECOND_NS} ms"
+        )
+
     def on_participant(self, participant: Participant) -> Credit | None:
         """Apply a participant's fee rates, and turn its check on or off. Return its state if that has just ended."""
         name, credit, ended = participant.name, self._funds.credit, None
@@ -143,17 +151,36 @@ class CreditHandler:
         return None
 
     def on_tick(self) -> None:
-        """Report the reservations that have changed, so that the ledger can show them in the balances."""
+        """Report the reservations that have changed, and request funds for market buys that cannot wait for them."""
+        for instrument in self._market.instruments.values() if self._funds.credit else ():
+            if instrument.auction is not None and instrument.auction.indicated is not None:
+                self._request_for_auction(instrument, instrument.auction.indicated.price)
         for participant, asset in self._funds.changed:
-            reserved = pack_amount(self._funds.credit[participant].budgets[asset].reserved)
-            self._tape.write_budget_report(BudgetReturned(participant, asset, 0, reserved, 0))
+            credit = self._funds.credit[participant]
+            budget = credit.budgets[asset]
+            self._tape.write_budget_report(BudgetReturned(participant, asset, 0, pack_amount(budget.reserved), 0))
             self._request_deficit(participant, asset)
+            if credit.estimates and not budget.unused:  # a recall has left them no margin
+                self._request(participant, asset, 0)
         self._funds.changed.clear()
+
+    def _request_for_auction(self, instrument: TradedInstrument, price: int) -> None:
+        """Request what the market buys of an auction would lack at its indicative price."""
+        funds, increases = self._funds, Counter[str]()
+        for order in instrument.waiting.market_buys.orders():
+            if order.participant in funds.credit:
+                cost = funds.find_cost(order.participant, order.attributes, price, order.leaves)
+                increases[order.participant] += cost - funds.find_reservation(order)
+        for participant, increase in increases.items():
+            if (lacking := increase - funds.credit[participant].open_budget(instrument.quote_asset).unused) > 0:
+                self._request(participant, instrument.quote_asset, lacking)
 
     def _return_unused(self, recall: RecallBudget, budget: Budget) -> None:
         if returned := max(0, budget.unused):
             budget.amount -= returned
             budget.refused_through = -1  # the budget is no longer all that is free
+            if self._funds.credit[recall.account].estimates:
+                self._funds.changed[recall.account, recall.asset] = None
         amounts = pack_amount(returned), pack_amount(budget.reserved)
         self._tape.write_budget_report(BudgetReturned(recall.account, recall.asset, *amounts, recall.recall))
 
@@ -187,15 +214,10 @@ class CreditHandler:
     def _request(self, participant: str, asset: str, amount: int | None) -> None:
         """Request funds, unless the response to an earlier request is still expected."""
         budget, tape = self._funds.credit[participant].budgets[asset], self._tape
-        if not budget.requested_at or is_overdue(budget.requested_at, tape.now):
+        if not budget.requested_at or self.check_wait(budget.requested_at):
             budget.requested_at = tape.now
             stored = None if amount is None else pack_amount(amount)
             tape.write_budget_report(BudgetRequested(participant, asset, tape.cause, stored))
-
-
-def is_overdue(since: UtcNs, now: UtcNs) -> bool:
-    """Return whether a wait has lasted too long, or began before venue time was set back."""
-    return not 0 <= now - since < MAX_WAIT_S * SECOND_NS
 
 
 def _sweeps_book(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:

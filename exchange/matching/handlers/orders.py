@@ -10,7 +10,7 @@ from msgspec import structs
 from ordinal.exchange.matching.budgets import Credit, ParkedRequest
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, resolve_order
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.credit import MUST_WAIT, WAITED_TOO_LONG, CreditHandler, is_overdue
+from ordinal.exchange.matching.handlers.credit import MUST_WAIT, CreditHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
@@ -181,8 +181,8 @@ class OrderHandler:
             source, request = OrderSource(participant, parked.session, ids), parked.request
             if isinstance(request, NewOrder):
                 self._executor.unpark(ids.live_positions[parked.position])
-            if is_overdue(parked.time, self._tape.now):  # the market may have moved, so even funds come too late
-                self.reject(source, request, WAITED_TOO_LONG, parked)
+            if reject := self._credit.check_wait(parked.time):  # the market may have moved, so even funds come too late
+                self.reject(source, request, reject, parked)
             elif isinstance(request, NewOrder):
                 self.on_new_order(source, request, 0, parked=parked)
             else:

@@ -473,7 +473,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.orders = [order for order in self.orders if order.position != parked.position]
             self.sender = participant, parked.session
             request, is_order = parked.request, isinstance(parked.request, NewOrder)
-            if 0 <= self.now - parked.time < MAX_WAIT:
+            limit = min(MAX_WAIT, (self.stall_timeout_ms or 5000) * 10**6)
+            if 0 <= self.now - parked.time < limit:
                 self.released = parked
                 tape += (self.enter if is_order else self.replace)(*self.sender, request)
                 self.released = None

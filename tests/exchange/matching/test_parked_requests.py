@@ -148,7 +148,7 @@ def test_request_is_rejected_after_five_seconds_and_the_next_asks_again(market: 
     assert market.enter("B", BUY, 12, 1000) + market.tick() == []
     market.time_offset += SECOND_NS
     (rejected,) = market.tick()
-    assert (rejected.cl_ord_id, rejected.detail) == ("A", "the ledger did not respond within 5 s")
+    assert (rejected.cl_ord_id, rejected.detail) == ("A", "the ledger did not respond within 5000 ms")
     assert market.requests() == [("USD", 2000)]
 
 

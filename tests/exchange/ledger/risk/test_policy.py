@@ -20,7 +20,9 @@ from ordinal.exchange.records.ledger.operations import (
 )
 from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
 from ordinal.exchange.records.trading.credit import BudgetReturned, GrantBudget
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderRejected, Report, Trade, decode_tape
 from tests.exchange.ledger.functions.modules import load_example
@@ -221,9 +223,43 @@ def test_order_is_rejected_if_the_ledger_does_not_respond(venue: CreditVenue) ->
     venue.run(stopped=["risk:clearing"])
     venue.tick(5)
     venue.run(stopped=["risk:clearing"])
-    assert last_report(venue, "BETA") == "CREDIT_UNAVAILABLE: the ledger did not respond within 5 s"
+    assert last_report(venue, "BETA") == "CREDIT_UNAVAILABLE: the ledger did not respond within 5000 ms"
     venue.run()
     assert send(venue, "BETA", BUY, 1000) == ACCEPTED
+
+
+def test_parked_order_does_not_trade_later_than_the_stall_timeout(venue: CreditVenue) -> None:
+    venue.put("sym-2", "refdata", LimitSet("stall_timeout_ms", 3_000))
+    venue.order("DUNE", "BETA", BUY, 1, 300)
+    venue.run(stopped=["risk:clearing"])
+    venue.now += 3 * 10**9
+    venue.run()
+    assert last_report(venue, "BETA") == "CREDIT_UNAVAILABLE: the ledger did not respond within 3000 ms"
+
+
+def test_market_buy_in_an_auction_gets_its_funds_back_from_another_partition(venue: CreditVenue) -> None:
+    venue.put("sym-2", "operator", PhaseSet("BETA", TradingPhase.REOPENING_AUCTION, 0, "jane", "news"))
+    venue.order("ACME", "BETA", SELL, 1, 100)
+    assert send(venue, "BETA", BUY, None, 2) == ACCEPTED
+    venue.order("ACME", "BETA", SELL, 1, 450)
+    assert send(venue, "DUST", BUY, 100, 9000).startswith("INSUFFICIENT_CREDIT")
+    assert budgets(venue) == [800, 200]
+    venue.tick(1)
+    venue.run()
+    venue.put("sym-2", "operator", PhaseSet("BETA", TradingPhase.CONTINUOUS, 0, "jane", "news"))
+    venue.run()
+    assert (total(venue), total(venue, "BETA")) == (100, 2)
+
+
+def test_stop_gets_a_margin_again_after_a_recall(venue: CreditVenue) -> None:
+    stop = OrderAttributes(None, "BETA", BUY, 3, 0, 2, None, OrderOptions(stop_price=100))
+    venue.request("DUNE", "BETA", NewOrder, stop, INSTRUMENTS["BETA"][1])
+    venue.run()
+    assert (submit(venue, Withdrawal("DUNE", "USD", 600)).status, budgets(venue)) == (Status.OK, [0, 200])
+    for _ in range(3):
+        venue.tick(1)
+        venue.run()
+    assert budgets(venue) == [0, 300]
 
 
 def test_credit_line_bounds_a_short_sale_and_is_not_for_withdrawals(venue: CreditVenue) -> None:
