@@ -1,4 +1,4 @@
-"""The examples in the README and in docs/members (fix.md, engines.md, certification.md) work as printed."""
+"""The examples in docs/members (fix.md, engines.md, certification.md) work as printed."""
 
 import re
 import subprocess
@@ -17,8 +17,9 @@ ROOT = CONFIGS.parent
 
 
 def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Path) -> None:
-    (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
-    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "members" / "fix.md").read_text(), re.DOTALL)
+    guide = (ROOT / "docs" / "members" / "fix.md").read_text()
+    (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", guide, re.DOTALL)
+    (program,) = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
     with running_venue(tmp_path / "data") as venue:
         (tmp_path / "ordinal.cfg").write_text(settings.replace("=9001\n", f"={venue.order_entry_port}\n"))
         done = subprocess.run(
