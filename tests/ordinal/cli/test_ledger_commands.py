@@ -82,7 +82,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
 
         expected = {
             "balance a --json": '{"account": "a", "balances": {"GBP": {"total": "747.00", "held": "7.00", ',
-            "balance @fees": "asset  total  held\nGBP     2.50  0.00\n",
+            "balance @fees": "GBP     2.50  0.00      0.00       2.50         0.00\n",
             f"transaction {number}": f"reference    \\x1b[2J\nreversed_by  {number + 1}\n",
             "find court": "memo       order 17\n",
             "history b --limit 1": "deposit    GBP    1000.00  1200.50  0.00\n",
