@@ -28,12 +28,12 @@ CI_MUTATIONS = (
     ("fencing_tokens_lost", SEPARATE),
     ("answer_before_commit", SEPARATE),
     ("maker_fee_for_buyer", "single"),
-    ("uncovered_orders_stay", "single"),
+    ("no_credit_check", "single"),
     ("no_recall", "single"),
 )
 """Each is detected within a few seeds. The others run in `make soak`."""
 IN_MEMORY_MUTATIONS = (
-    "maker_fee_for_buyer", "uncovered_orders_stay", "no_recall", "live_partitioner", "unsynced_settled",
+    "maker_fee_for_buyer", "no_credit_check", "no_recall", "live_partitioner", "unsynced_settled",
     "sequenced_twice",
 )  # fmt: skip
 """These also run in one process. Many others need a process that outlives the sequencer."""
