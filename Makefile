@@ -25,7 +25,7 @@ ifneq ($(call identify,$(PYTHON)),$(call identify,$(BIN)/python))
 endif
 endif
 
-.PHONY: run run-cluster test test-long test-jetstream test-containers soak lock golden docs oracle simulate fuzz check bench vendor clean bytecode
+.PHONY: run run-cluster test test-long test-jetstream test-containers soak endurance lock golden docs oracle simulate fuzz check bench vendor clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
@@ -73,9 +73,14 @@ test-jetstream: $(INSTALLED_TEST) network-tools bytecode
 test-containers: $(INSTALLED_TEST) network-tools container-tools
 	$(BIN)/pytest -m soak tests/containers
 
-# Not in CI: the full kill matrix, 50 node faults, every simulator mutation and 2,000 simulator seeds in each layout.
+# Not in CI: the full kill matrix, 50 node faults, every simulator mutation, 2,000 simulator seeds in each layout, and
+# the endurance test.
 soak: $(INSTALLED_TEST) system-packages network-tools container-tools bytecode
 	$(BIN)/pytest -m soak
+
+# Two hours of the demo with day ends, retention and kills. Part of soak. MINUTES=30 sets the duration.
+endurance: $(INSTALLED_TEST) system-packages bytecode
+	$(BIN)/pytest --capture no tests/endurance
 
 # Write constraints.txt with the newest versions that pyproject.toml allows. Run it on the oldest supported Python.
 lock:
