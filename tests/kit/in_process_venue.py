@@ -183,7 +183,7 @@ class Venue:
 
     # --- decoders
 
-    def _client(self, process: str) -> StreamClient:
+    def start_client(self, process: str) -> StreamClient:
         client = self._clients[process] = LocalClient(self._address, process, StreamLimits())
         client.start()
         return client
@@ -198,7 +198,7 @@ class Venue:
         self._start_decoders("marketdata", MarketDataDecoder, SYMBOL_PARTITIONS, COMMITTED_1)
 
     def _start_decoders(self, process: str, make: Callable[[str], Decoder], names: Iterable[str], level: int) -> None:
-        clients = dict.fromkeys(PARTITIONS, self._client(process))
+        clients = dict.fromkeys(PARTITIONS, self.start_client(process))
         for name in names:
             driver = DecoderDriver(partial(make, name), name, "a", level, clients, CheckpointLimits())
             self._starting.append(asyncio.ensure_future(driver.start()))
@@ -210,7 +210,7 @@ class Venue:
             client.failed.exception()
 
     async def publish_reference_data(self) -> None:
-        self._client("operator")
+        self.start_client("operator")
         for name in SYMBOL_PARTITIONS:
             records = [encode(instrument_set(SYMBOLS[name]))]
             records += [encode(participant_set(*entry)) for entry in USER_PARTITIONS.items()]

@@ -81,6 +81,13 @@ class ReportStream:
                 _remember(self._ended, record.order_position, payload)
         return record
 
+    def skip_to(self, position: int) -> None:
+        """Continue after removed records. Forget the open orders, which those may have changed."""
+        self.end = position
+        self.latest.clear()
+        self.open.clear()
+        self._open_ids.clear()
+
     def _update_order(self, record: tape.OrderReport, payload: bytes) -> None:
         position = record.order_position
         is_status = isinstance(record, tape.StatusReport)
@@ -188,8 +195,7 @@ class MemberReports:
                     try:
                         self.extend(stream, first, await self._read_log(stream, first, min(end, first + BATCH_RECORDS)))
                     except HistoryRemovedError:
-                        stream.end = await self.skip_removed(stream, first, end)
-                        stream.latest.clear()
+                        stream.skip_to(await self.skip_removed(stream, first, end))
             self._is_loaded = True
 
     async def read(self, stream: ReportStream, first: int, end: int) -> list[bytes]:
@@ -198,9 +204,15 @@ class MemberReports:
             return list(islice(stream.latest, offset, offset + end - first))
         return await self._read_log(stream, first, end)
 
-    async def skip_removed(self, stream: ReportStream, removed: int, end: int) -> int:
-        """Return the first retained position after `removed`, or `end`."""
-        return await find_first_retained(lambda position: self._read_log(stream, position, position + 1), removed, end)
+    async def skip_removed(self, stream: ReportStream, first: int, end: int) -> int:
+        """Return the retained position after a gap at or beyond `first`, or `end`.
+
+        The record at `first` itself may remain, because retention keeps whole chunks of the log.
+        """
+        with contextlib.suppress(HistoryRemovedError):
+            async for _ in read_records(self.reader.client, self.reader.partition, stream.name, first, end):
+                first += 1
+        return await find_first_retained(lambda position: self._read_log(stream, position, position + 1), first, end)
 
     async def _read_log(self, stream: ReportStream, first: int, end: int) -> list[bytes]:
         records = read_records(self.reader.client, self.reader.partition, stream.name, first, end)
