@@ -119,6 +119,7 @@ ENTRY_MODULES = {
     "ordinal.cli.console_script",
     "ordinal.pytest_plugin",
     "ordinal.testing.venue",  # exported by its package
+    "ordinal.client.member",  # exported by the top package
     "ordinal.supervisor.host",
     "ordinal.supervisor.run_program",
     "ordinal.exchange.hosting.run_committer",
