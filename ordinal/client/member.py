@@ -41,6 +41,8 @@ _Arguments = ParamSpec("_Arguments")
 _SILENCE_S = 15
 """Time without a message after which a WebSocket counts as lost. The venue's heartbeats come more often."""
 _FILLS_PER_PAGE = 1_000
+_INCONCLUSIVE_CODES = ("unauthorized", "forbidden", "internal_error")
+"""The errors of a retry that say nothing about the earlier attempt."""
 _CursorMessage = messages.Authenticated | OrderEvent | messages.StreamHeartbeat
 _decode_message = msgspec.json.Decoder(messages.VenueMessage).decode
 
@@ -260,6 +262,9 @@ class AsyncClient:
                     except ConnectionError as error:
                         failure = ApiError("unreachable", f"{self._url}: {reason_of(error)}")
                     except ApiError as error:
+                        if had_run and error.code in _INCONCLUSIVE_CODES:
+                            failure = error
+                            break
                         if error.code not in TEMPORARY_CODES:
                             raise
                         failure, may_have_run = error, had_run or error.code == "outcome_unknown"
@@ -268,7 +273,7 @@ class AsyncClient:
             raise failure
         request_id = getattr(body, "client_order_id", None)
         remedy = "repeat the call" + (f" with client_order_id={request_id!r}" if request_id else "")
-        raise ApiError("outcome_unknown", f"no outcome within {self._timeout_s:g} s; {remedy}", request_id) from failure
+        raise ApiError("outcome_unknown", f"no outcome yet ({failure}); {remedy}", request_id) from failure
 
     async def _send(self, method: str, target: str, data: bytes | None) -> bytes:
         with convert_client_errors():

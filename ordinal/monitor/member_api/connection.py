@@ -37,6 +37,8 @@ MEMBER_SOCKET_REQUESTS = 100
 HEARTBEAT_S = 5
 _CURSOR_WAIT_S = 3
 """How long a cursor may be ahead, as one from another monitor can be."""
+_CONNECT_COST = 20
+"""The number of requests that a new WebSocket counts as. Its cursor can cause a read of the log."""
 _BUFFER_BYTES = 64 * 1024
 _CLOSE_S = 2
 _OVERLOAD_PAUSE_S = 0.1
@@ -149,7 +151,7 @@ class MemberConnection:
         access.sockets.add(self._end)
         try:
             renew_connection(self._request, is_protected=True)
-            self._positions = await access.open_desk().run(partial(self._find_start, hello.cursor))
+            self._positions = await access.open_desk(_CONNECT_COST).run(partial(self._find_start, hello.cursor))
             member = msgspec.structs.asdict(present_member(access.token))
             await self._send(messages.Authenticated(**member, cursor=format_cursor(self._positions)))
             self._start(self._send_events())

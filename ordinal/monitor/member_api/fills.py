@@ -1,5 +1,7 @@
 """Pages backwards through a participant's fills, in all symbol partitions."""
 
+from collections.abc import Callable
+
 from ordinal.client.member_messages import Fill, Fills
 from ordinal.exchange.records.trading import user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
@@ -8,10 +10,13 @@ from ordinal.monitor.member_api.reports import BATCH_RECORDS, MemberReports, Pos
 
 MEMBER_FILL_SEARCH = 10_000
 """The reports that one request for fills examines. Its page then ends, even if it is not full."""
+_REPORTS_PER_REQUEST = 25
 
 
-async def read_fills(reports: MemberReports, ends: Positions, symbol: str | None, limit: int) -> Fills:
-    """Return the latest `limit` fills before `ends`, newest first."""
+async def read_fills(
+    reports: MemberReports, ends: Positions, symbol: str | None, limit: int, charge: Callable[[int], None]
+) -> Fills:
+    """Return the latest `limit` fills before `ends`, newest first. `charge` gets the cost of each read, in requests."""
     positions = {name: min(end, reports.streams[name].end) for name, end in ends.items()}
     batches: dict[str, list[user_feed.UserFeedPayload]] = {name: [] for name in positions}
     fills: list[Fill] = []
@@ -20,6 +25,7 @@ async def read_fills(reports: MemberReports, ends: Positions, symbol: str | None
             if position and not batches[name]:
                 batches[name] = await _read_before(reports, reports.streams[name], position)
                 positions[name] = position if batches[name] else 0
+                charge(len(batches[name]) // _REPORTS_PER_REQUEST)
         unread = [name for name, batch in batches.items() if batch]
         if not unread or len(fills) == limit:
             break

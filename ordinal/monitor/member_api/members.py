@@ -76,6 +76,10 @@ class TokenAccess:
         self._allowance.charge(cost, now)
         return OrderDesk(self.reports, self.session, self._attempts)
 
+    def charge(self, cost: int) -> None:
+        """Count work that a request has caused as `cost` further requests."""
+        self._allowance.charge(cost, MonotonicNs(time.monotonic_ns()))
+
 
 class Members:
     """The member tokens that are in use. While there is none, the monitor reads no user partition."""

@@ -89,6 +89,8 @@ class OrderDesk:
         amounts = _parse_amounts(new.quantity, new.price, new.stop_price)
         if amounts == (None, None, None):
             raise ApiError("invalid_request", "nothing to change; give quantity, price or stop_price")
+        if amounts[2] == 0:  # in FIX it means that there is no stop price, so the rest would be executed
+            raise ApiError("invalid_request", f"stop_price: {new.stop_price} is not a price; omit it, or give one")
         cl_ord_id = new.client_order_id or requests.generate_id()
         attributes = _require_attributes(await self.find(order_id))
         partition, outcome = await self._execute_once(

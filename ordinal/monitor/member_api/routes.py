@@ -1,5 +1,6 @@
 """The REST routes of the member API. Docstrings appear in the OpenAPI document."""
 
+from collections.abc import Callable
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
@@ -38,11 +39,12 @@ _READ_COST = 20
 
 
 class Context(NamedTuple):
-    """One request of a member token."""
+    """One request of a member token. `charge` counts its work as a number of further requests."""
 
     token: Token
     desk: OrderDesk
     valuer: Valuer
+    charge: Callable[[int], None]
 
 
 class _ById(Request, frozen=True):
@@ -120,7 +122,7 @@ async def list_fills(context: Context, parameters: _FillsQuery) -> Fills:
     """List the participant's fills, corrections and busts, newest first."""
     reports = context.desk.reports
     ends = reports.ends if parameters.cursor is None else reports.parse_cursor(parameters.cursor)
-    return await read_fills(reports, ends, parameters.symbol, parameters.limit)
+    return await read_fills(reports, ends, parameters.symbol, parameters.limit, context.charge)
 
 
 async def get_own_balances(context: Context, parameters: Request) -> Balances:

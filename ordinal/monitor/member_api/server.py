@@ -22,6 +22,8 @@ from ordinal.times import MonotonicNs
 
 MEMBER_TOKEN_BYTES = 4 * 1024 * 1024
 """Size of a token's unfinished requests and responses at which further requests are rejected."""
+_BYTES_PER_REQUEST = 4_096
+"""The size of a response that counts as one more request. Long lists would otherwise keep the event loop busy."""
 _BACKLOG_PERCENT = 30
 """The share of the event loop for WebSockets that are catching up."""
 
@@ -57,7 +59,11 @@ class MemberApi:
         self, route: Route, access: TokenAccess, parameters: Iterable[tuple[str, str]], body: bytes
     ) -> bytes | CsvFile:
         desk = access.open_desk(COSTS.get(route.handler, 1))
-        return await desk.run(partial(route.call, Context(access.token, desk, self._valuer), parameters, body))
+        context = Context(access.token, desk, self._valuer, access.charge)
+        result = await desk.run(partial(route.call, context, parameters, body))
+        if isinstance(result, bytes):
+            access.charge(len(result) // _BYTES_PER_REQUEST)
+        return result
 
     async def _serve_demo_tokens(self, route: Route, request: web.Request) -> web.StreamResponse:
         result = await route.call(self._monitor.tokens or {}, list_parameters(request))

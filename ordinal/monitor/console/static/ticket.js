@@ -61,7 +61,6 @@ export class Ticket {
     this.node = panel("ticket", "Order ticket", this.#form, this.#owner);
     inputs.price.addEventListener("focus", () => (this.#followsMarket = false));
     this.#form.addEventListener("input", () => this.#render());
-    this.#form.addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && event.preventDefault());
     this.#button.addEventListener("click", (event) => {
       if (event.detail > 1 || this.#needsToken) event.preventDefault();
       if (this.#needsToken) openSignIn();
@@ -173,6 +172,7 @@ export class Ticket {
   }
 
   #finish(report) {
+    if (!this.node.isConnected) return; // the view was opened again, and its ticket's Retry needs the stored order
     sessionStorage.removeItem(UNANSWERED_KEY);
     patch(this.#report, report);
     this.#render();

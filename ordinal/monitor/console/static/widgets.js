@@ -134,6 +134,8 @@ export function actionButton(action, text, subject = "") {
 
 /** Call `handlers[action](subject)` for the buttons in `parent`, which `patch` may reuse for other rows. */
 export function onAction(parent, handlers) {
+  // A held Enter would repeat an order, or cancel each row that moves up to the focused button.
+  parent.addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && event.preventDefault());
   parent.addEventListener("click", ({ target, detail }) => {
     const button = target.closest("[data-action]");
     // The second click of a double click may land on a row that has just moved up.

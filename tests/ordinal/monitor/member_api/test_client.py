@@ -1,5 +1,6 @@
 """The member's Python client, its guide and its example."""
 
+import asyncio
 import re
 import signal
 import subprocess
@@ -7,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import aclosing
 from decimal import Decimal
-from itertools import islice
+from itertools import count, islice
 
 import pytest
 
@@ -90,6 +91,26 @@ async def test_failures_have_codes(url: str) -> None:
         async with AsyncClient(address, token) as client:
             with pytest.raises(ApiError, match=f"^{code}: "):
                 await client.buy("ALFA", 1, 1)
+
+
+async def test_a_rejected_token_does_not_decide_a_lost_attempt(venue: RunningVenue) -> None:
+    connections = count()
+
+    async def drop_first(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        request = await reader.readuntil(b"}")
+        if next(connections):
+            replies, requests = await asyncio.open_connection(venue.host, venue.http_port)
+            requests.write(request)
+            writer.write(await replies.readuntil(b"}"))
+            requests.close()
+        writer.close()
+
+    async with await asyncio.start_server(drop_first, "127.0.0.1") as proxy:
+        url = f"http://127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+        async with AsyncClient(url, "revoked") as client:
+            with pytest.raises(ApiError, match=r"^outcome_unknown: no outcome yet \(unauthorized: ") as unknown:
+                await client.buy("ALFA", 1, 1, client_order_id="lost")
+    assert unknown.value.outcome == "lost"
 
 
 def test_the_market_maker_quotes_against_its_position(url: str, bolt_client: Client) -> None:

@@ -122,6 +122,7 @@ async def test_bad_input_enters_no_order(acme: MemberClient) -> None:
         assert (await acme.fail("POST", "orders", build_order() | change))[0] == 400, change
     assert await acme.fail("POST", "orders", build_order(account="x" * 5_000)) == (413, "too_large")
     assert await acme.fail("PATCH", "orders/sym-1-1", {}) == (400, "invalid_request")
+    assert await acme.fail("PATCH", "orders/sym-1-1", {"price": "9", "stop_price": "0.0"}) == (400, "invalid_request")
     assert await acme.fail("GET", "fills", cursor="sym-9:1") == (400, "invalid_request")
     assert await acme.expect("GET", "orders") == {"orders": [], "cursor": cursor}
     _, error = await acme.call("POST", "orders", build_order() | {"price": 10.5})
