@@ -10,6 +10,7 @@ could have freed. A balance that falls beyond its line raises an alert. A settle
 from collections import Counter, deque
 from fractions import Fraction
 
+from ordinal.exchange.records.ledger.operations import Chain, Reversal
 from ordinal.exchange.records.ledger.trades import ConvertPositions, SettleContract, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
@@ -89,7 +90,8 @@ class _Bookings:
                 self._recalled_at[account, asset, partition] = now
         accepted = slow.apply(transaction.id, now, partition, operation)
         assert accepted == (transaction.status is Status.OK), f"wrong outcome: {transaction}"
-        if slow.lacking is not None:
+        # Each balance is recalled once, and an order can take it while an operation waits for its next balance.
+        if slow.lacking is not None and not isinstance(operation, Chain | Reversal):
             self._check_recalled(slow.lacking, self._evidence.find_input(transaction).sequencing_time, transaction)
         for effect in transaction.details.effects:
             if isinstance(effect, GrantBudget):

@@ -18,9 +18,14 @@ def check(evidence: Evidence) -> None:
             outputs = matcher.apply(*record) if matcher.reads(record.stream) else ()
             observed = unchecked.pop((partition, record.position + 1), ())
             tape = (trade_tape.decode_tape(payload) for (_, stream), payload in outputs if stream == trade_tape.STREAM)
-            if observed and any(isinstance(each, _SEVERAL_EVENTS) for each in tape):
+            if observed and _has_several_events(list(tape)):
                 continue
             for symbol, depth, book in observed:
                 expected = book_of(matcher, symbol, depth)
                 assert book == expected, f"subscriber's {symbol} after {record.position}: {book}, expected {expected}"
     assert not unchecked, f"subscriber's books are beyond the log: {list(unchecked)}"
+
+
+def _has_several_events(tape: list[trade_tape.TapePayload]) -> bool:
+    ends = sum(getattr(each, "ends_event", False) for each in tape)  # as when parked orders are released
+    return ends > 1 or any(isinstance(each, _SEVERAL_EVENTS) for each in tape)
