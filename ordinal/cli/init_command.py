@@ -72,6 +72,7 @@ participant = "BOLT"
 comp_id = "ACME-DC"
 participant = "ACME"
 purpose = "drop_copy"
+feed_heartbeat_s = 3                    # lets `ordinal dropcopy` tell a quiet market from a stalled feed
 
 [[session]]
 comp_id = "ACME-MD"

@@ -27,6 +27,9 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
 from ordinal.times import UtcNs
 
+MAX_RECALLS = 3
+"""How often the same funds are recalled for one submission."""
+
 _PART = "booked-trades"
 
 _RULES_PART = "rules"
@@ -191,6 +194,13 @@ class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
     payload: bytes
     is_quarantined: bool
     recalled: list[FundsKey] = []
+
+    def list_final_recalls(self) -> list[FundsKey]:
+        """Return the funds that it may not recall again.
+
+        While a chain waits for one account's funds, an order can take back another's, so those get a further recall.
+        """
+        return [key for key in self.recalled if key == self.recalled[-1] or self.recalled.count(key) == MAX_RECALLS]
 
 
 _decode_waiting = msgspec.msgpack.Decoder(tuple[dict[FundsKey, list[Demand]], dict[str, list[QueuedSubmission]]]).decode

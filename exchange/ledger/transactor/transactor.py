@@ -162,7 +162,7 @@ class Transactor:
         while queue:
             first = queue[0]
             since = first.time if has_timed_out else now
-            recalled = None if is_overdue(since, now) else first.recalled
+            recalled = None if is_overdue(since, now) else first.list_final_recalls()
             if lacking := self._execute(
                 stream, first.stream_position, now, first.payload, first.is_quarantined, recalled
             ):
@@ -183,7 +183,7 @@ class Transactor:
     ) -> FundsKey | None:
         """Output a submission's transaction or, without any effect, return the funds that must be recalled first.
 
-        `recalled` has those that were recalled for it already. None means that it may not wait any longer.
+        `recalled` has those that may not be recalled for it again. None means that it may not wait any longer.
         """
         ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:

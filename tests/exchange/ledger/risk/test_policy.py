@@ -205,6 +205,16 @@ def test_batch_waits_only_once_for_a_stopped_matcher(venue: CreditVenue) -> None
     assert [each.status for each in submitted(venue)[1:]] == [Status.INSUFFICIENT_FUNDS] * 3
 
 
+def test_chain_recalls_again_what_an_order_took_while_it_waited(venue: CreditVenue) -> None:
+    submit(venue, Deposit("ECHO", "USD", 1000))
+    venue.order("ECHO", "DUST", BUY, 1000, 100)
+    assert send(venue, "BETA", BUY, 100) == ACCEPTED
+    submit(venue, Chain((Withdrawal("DUNE", "USD", 800), Withdrawal("ECHO", "USD", 700))), stopped=["matcher:sym-1"])
+    assert send(venue, "BETA", BUY, 100, stopped=["matcher:sym-1"]) == ACCEPTED
+    venue.run()
+    assert (total(venue), total(venue, account="ECHO")) == (200, 300)
+
+
 def test_stopped_matcher_blocks_only_the_funds_in_its_budget(venue: CreditVenue) -> None:
     stopped = ["matcher:sym-2"]
     assert send(venue, "BETA", BUY, 300) == ACCEPTED
