@@ -15,6 +15,7 @@ Remedies = Mapping[str, str]
 
 _Schema = TypeVar("_Schema")
 _MAX_REASON_LENGTH = 300
+_PATTERN_MISMATCH = re.compile(r"Expected `str` matching regex .*(?= - at `)")
 
 
 class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True, omit_defaults=True):
@@ -49,9 +50,12 @@ def decode_body(body: bytes, schema: type[_Schema], remedies: Remedies) -> _Sche
 
 
 def explain_error(error: Exception, remedies: Remedies) -> str:
-    """Return the reason why input could not be decoded, and the first remedy that applies."""
+    """Return the reason why input could not be decoded, and the first remedy that applies.
+
+    A remedy replaces the regular expression that msgspec quotes.
+    """
     reason = reason_of(error)[:_MAX_REASON_LENGTH]
     for pattern, remedy in remedies.items():
         if re.search(pattern, reason):
-            return f"{reason}; {remedy}"
+            return f"{_PATTERN_MISMATCH.sub('Invalid value', reason)}; {remedy}"
     return reason

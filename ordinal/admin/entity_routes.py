@@ -491,6 +491,8 @@ def _route_upsert(path: str, handler: Callable[..., Any], role: TokenRole, model
     return Route("PUT", path, handler, role, table=body)
 
 
+_PRICE = {"price`": 'allowed: decimal text such as "0.5", without a sign, up to 9 digits and 9 decimal places'}
+
 ENTITY_ROUTES = (
     _route_upsert(f"{PREFIX}/instruments/{{symbol}}", put_instrument, "market_operator", Instrument),
     _route_upsert(f"{PREFIX}/participants/{{name}}", put_participant, "administrator", Participant),
@@ -498,7 +500,7 @@ ENTITY_ROUTES = (
     _route_upsert(f"{PREFIX}/sessions/{{comp_id}}", put_session, "administrator", Session, "password"),
     _route_upsert(f"{PREFIX}/tokens/{{name}}", put_token, "administrator", Token),
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/delist", delist_instrument, "market_operator"),
-    Route("POST", f"{PREFIX}/instruments/{{symbol}}/settle", settle_instrument, "market_operator"),
+    Route("POST", f"{PREFIX}/instruments/{{symbol}}/settle", settle_instrument, "market_operator", remedies=_PRICE),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/password", change_password, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/remove", remove_session, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator"),

@@ -29,7 +29,9 @@ def convert_client_errors() -> Iterator[None]:
 
     try:
         yield
-    except (aiohttp.ClientConnectorError, aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError) as error:
+    except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError) as error:
+        raise NotSentError("not a valid URL; give one such as http://127.0.0.1:9080") from error
+    except aiohttp.ClientConnectorError as error:
         raise NotSentError(reason_of(error)) from error
     except aiohttp.ClientError as error:
         raise ConnectionError(reason_of(error)) from error

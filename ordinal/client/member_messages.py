@@ -34,8 +34,10 @@ EventKind = Literal[
 ]  # fmt: skip
 
 REMEDIES = {
+    r"regex.*(quantity|price)`": 'allowed: decimal text such as "10.25", without a sign or an exponent',
+    r"regex.*symbol`": "GET /api/v1/instruments lists the symbols",
     r"Expected `str.*(quantity|price)`": 'send numbers as decimal text in quotes, such as "10.25"',
-    r"client_order_id`": "allowed: 1 to 64 ASCII characters, without spaces",
+    r"(client_order_id|account)`": "allowed: 1 to 64 ASCII characters, without spaces",
     r"Invalid enum.*side`": "allowed: buy, sell",
     r"Invalid enum.*type`": "allowed: limit, market, stop, stop_limit",
     r"Invalid enum.*time_in_force`": "allowed: day, gtc, ioc, fok, at_the_opening, at_the_close",

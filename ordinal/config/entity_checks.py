@@ -35,7 +35,8 @@ _MAX_SESSION_BYTES = MAX_PAYLOAD_BYTES * 3 // 4
 """Maximum encoded size of a session. A larger scope would make its status requests unreadable."""
 _JOURNAL_BYTES_PER_STREAM = 64
 """Session journal bytes per stream, in addition to the stream name, which is stored four times."""
-_NEEDS_LEDGER = "unused; applies only to a venue with [partition.clearing]"
+_ADD_LEDGER = "an [[asset]] in the config adds one at the next start, or with process tables [partition.clearing]"
+_NEEDS_LEDGER = f"needs a ledger, and the venue has none; {_ADD_LEDGER}"
 _LISTED_NAMES = 20
 """The number of allowed names that an error message shows."""
 
@@ -178,10 +179,9 @@ def _check_participants(given: Entities, facts: VenueFacts) -> Iterator[Problem]
     for participant in given.participants:
         key = f"participant[{participant.name}]"
         yield from check_one_of(f"{key}.user_partition", participant.user_partition, facts.user_partitions)
-        if participant.credit_check and not facts.supports_credit:
-            remedy = "add the role risk:clearing:a"
-            yield Problem(f"{key}.credit_check", f"true requires partition.clearing and the risk decoder; {remedy}")
-        for name in () if facts.has_ledger else ("credit_lines", "opening_balances"):
+        if participant.credit_check and facts.has_ledger and not facts.supports_credit:
+            yield Problem(f"{key}.credit_check", "true requires the risk decoder; add the role risk:clearing:a")
+        for name in () if facts.has_ledger else ("credit_check", "credit_lines", "opening_balances"):
             if getattr(participant, name):
                 yield Problem(f"{key}.{name}", _NEEDS_LEDGER)
 

@@ -61,7 +61,7 @@ def test_invalid_clearing_config_is_rejected(
 
 
 def test_assets_require_a_ledger(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"asset: unused; applies only to a venue with \[partition.clearing\]"):
+    with pytest.raises(ConfigError, match="asset: needs a ledger, and the venue has none"):
         load_venue(write_demo(tmp_path, append=ALFA))
 
 

@@ -17,10 +17,10 @@ from tests.ordinal.config.errors import config_errors
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000'
 
 
-def test_credit_check_requires_the_risk_decoder(tmp_path: Path) -> None:
+def test_credit_check_requires_a_ledger(tmp_path: Path) -> None:
     assert config_errors(tmp_path, ('name = "CRUX"\n', 'name = "CRUX"\ncredit_check = true\n')) == [
-        "venue.toml: participant[CRUX].credit_check: true requires partition.clearing and the risk decoder; "
-        "add the role risk:clearing:a"
+        "venue.toml: participant[CRUX].credit_check: needs a ledger, and the venue has none; "
+        "an [[asset]] in the config adds one at the next start, or with process tables [partition.clearing]"
     ]
 
 

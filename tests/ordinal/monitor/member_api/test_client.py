@@ -87,6 +87,11 @@ async def test_failures_have_codes(url: str) -> None:
         async with aclosing(client.follow_events("sym-9:1")) as events:
             with pytest.raises(ApiError, match=r"^invalid_request: cursor"):
                 await anext(events)
+        with pytest.raises(ApiError, match=r"Invalid value - at `\$.quantity`; allowed: .* without a sign"):
+            await client.buy("ALFA", -1, 1)
+    async with AsyncClient(url.removeprefix("http://"), "acme") as client:
+        with pytest.raises(ApiError, match="not a valid URL; give one such as http://"):
+            await client.buy("ALFA", 1, 1)
     for address, token, code in ((url, "wrong", "unauthorized"), ("http://127.0.0.1:1", "acme", "unreachable")):
         async with AsyncClient(address, token) as client:
             with pytest.raises(ApiError, match=f"^{code}: "):
