@@ -26,6 +26,8 @@ RANKING_CACHE_S = 1.0
 """The shortest time for which a ranking is reused."""
 _CACHE_FACTOR = 4
 """A slow ranking is reused for this many times its duration, so that anonymous clients cannot keep the ledger busy."""
+_PRICES_CACHE_FACTOR = 20
+"""In a moving market, prices are reused for this many times the processor time that it took to find them."""
 _LEDGER_TIMEOUT_S = 2
 
 _EXACT = Context(prec=200)
@@ -53,6 +55,14 @@ class Standings(NamedTuple):
 
     currency: str
     members: list[Standing]
+
+
+class _Leaderboard(NamedTuple):
+    """The result of ranking the `public` members of `ranking` among themselves."""
+
+    ranking: Standings
+    public: Collection[str]
+    result: Standings
 
 
 def select_currency(instruments: Iterable[InstrumentState]) -> str:
@@ -144,9 +154,12 @@ class Valuer:
         self._monitor = monitor
         self._source = source
         self._prices: Prices | None = None
+        self._prices_expire: MonotonicSeconds = 0.0
+        self._has_market_moved = False
         self._ranking: asyncio.Task[Standings | ApiError] | None = None
         self._ranking_expires: MonotonicSeconds = 0.0
-        source.listeners.append(lambda _updates: self._forget_prices())
+        self._leaderboard: _Leaderboard | None = None
+        source.listeners.append(lambda _updates: self._note_update())
         source.on_interrupted.append(self._forget_prices)
 
     def list_public_members(self) -> Collection[str]:
@@ -172,6 +185,15 @@ class Valuer:
             raise ApiError(result.code, result.message)
         return result
 
+    async def rank_public_members(self) -> Standings:
+        """Return the leaderboard. It is sorted again only after the ranking or its members have changed."""
+        ranking = await self.rank_members()
+        public, cached = self.list_public_members(), self._leaderboard
+        if cached is None or cached.ranking is not ranking or cached.public != public:
+            members = rank_by_pnl(each for each in ranking.members if each.participant in public)
+            cached = self._leaderboard = _Leaderboard(ranking, public, Standings(ranking.currency, members))
+        return cached.result
+
     async def _compute_ranking(self) -> Standings | ApiError:
         async def read(ledger: LedgerClient) -> Standings:
             prices, names = self._get_prices(), list(self._monitor.entities.participants)
@@ -188,13 +210,19 @@ class Valuer:
             self._ranking_expires = now + max(RANKING_CACHE_S, _CACHE_FACTOR * (now - started))
 
     def _get_prices(self) -> Prices:
-        if self._prices is None:
+        if self._prices is None or (self._has_market_moved and time.monotonic() >= self._prices_expire):
+            started = time.thread_time()
             instruments = self._source.get_market().instruments.values()
             currency = select_currency(instruments)
             record = self._monitor.entities.assets.get(currency)
             scale = DEFAULT_QUOTE_SCALE if record is None else record.asset.scale
             self._prices = Prices(currency, scale, find_prices(instruments, currency))
+            self._prices_expire = time.monotonic() + _PRICES_CACHE_FACTOR * (time.thread_time() - started)
+            self._has_market_moved = False
         return self._prices
+
+    def _note_update(self) -> None:
+        self._has_market_moved = True
 
     def _forget_prices(self) -> None:
         self._prices = None

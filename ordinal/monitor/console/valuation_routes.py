@@ -19,7 +19,7 @@ from ordinal.gateway.http.application import add_routes, list_parameters, send_r
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search
-from ordinal.monitor.valuation import Valuer, rank_by_pnl
+from ordinal.monitor.valuation import Valuer
 
 
 class _Member(Request, frozen=True):
@@ -45,9 +45,8 @@ async def get_leaderboard(valuer: Valuer, parameters: Search) -> Leaderboard:
     """List the members that the operator has made public, ranked among themselves by PnL."""
     if not valuer.list_public_members():
         return Leaderboard([], 0, None)
-    currency, members = await valuer.rank_members()
-    public = valuer.list_public_members()
-    page, total = _select(parameters, rank_by_pnl(each for each in members if each.participant in public))
+    currency, members = await valuer.rank_public_members()
+    page, total = _select(parameters, members)
     return Leaderboard([PublicStanding(each.rank, each.participant, each.pnl) for each in page], total, currency)
 
 
