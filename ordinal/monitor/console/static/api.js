@@ -3,6 +3,7 @@
 const TOKEN_CODES = ["unauthorized", "forbidden"];
 const OPERATOR_PATH = /^(operator|admin)\//;
 const MEMBER_PATH = /^(member|orders|fills|balances|positions)\b/;
+const VERDICT_STATUSES = [400, 409, 422]; // these depend on the request itself
 const TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
 
@@ -16,6 +17,11 @@ export class ApiError extends Error {
   /** Whether the venue has rejected the request. Otherwise it, or an earlier attempt, may have taken effect. */
   get isFinal() {
     return this.status >= 400 && this.status < 500 && this.status !== 429;
+  }
+
+  /** Whether the rejection of a retry also holds for the earlier attempts. A token may have been valid then. */
+  get isFinalForRetry() {
+    return VERDICT_STATUSES.includes(this.status);
   }
 }
 

@@ -125,7 +125,8 @@ function listRows({ orders, fills, valuation, mayTrade }, filter) {
   if (!rows.length) return notice(all.length ? "No matches" : `No ${tab === "orders" ? "open orders" : tab}`);
   const rest =
     rows.length > SHOWN_ROWS && notice(`${grouped(rows.length - SHOWN_ROWS)} more`, "Filter by symbol to see them.");
-  return [table(columns, rows.slice(0, SHOWN_ROWS), "cards"), rest];
+  const keyOf = (row) => tab === "orders" && row.order_id;
+  return [table(columns, rows.slice(0, SHOWN_ROWS), "cards", keyOf), rest];
 }
 
 function positionColumns(currency) {
@@ -196,6 +197,7 @@ function openAmendment(order, report) {
       .filter((input) => input.value !== order[input.name])
       .map((input) => [input.name, input.value]);
     if (!changes.length) return dialog.close();
+    const isRetry = request !== null;
     request ??= JSON.stringify({ client_order_id: `web-${randomId()}`, ...Object.fromEntries(changes) });
     [button.ariaDisabled, fields.disabled] = ["true", true];
     try {
@@ -203,9 +205,10 @@ function openAmendment(order, report) {
       dialog.close();
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
-      if (error.isFinal) [request, fields.disabled] = [null, false];
-      patch(problem, describeReject(error, "Amendment"));
-      report(describeReject(error, "Amendment"));
+      const isFinal = isRetry ? error.isFinalForRetry : error.isFinal;
+      if (isFinal) [request, fields.disabled] = [null, false];
+      patch(problem, describeReject(error, "Amendment", isFinal));
+      report(describeReject(error, "Amendment", isFinal));
       button.ariaDisabled = "false";
     }
   }

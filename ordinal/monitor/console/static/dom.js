@@ -13,10 +13,18 @@ export function el(selector, ...children) {
   return node;
 }
 
-/** Make `parent` contain `children`, reusing its nodes so that focus, selection and scrolling survive. */
+/**
+ * Make `parent` contain `children`, reusing its nodes so that focus, selection and scrolling survive. An element with
+ * a `data-key` is reused only for the same key, so that a pressed or focused button keeps its subject.
+ */
 export function patch(parent, ...children) {
   const wanted = flatten(children).map((child) => (child instanceof Node ? child : new Text(child)));
+  const keys = new Set(wanted.map(keyOf));
+  const keyed = new Map([...parent.children].filter(keyOf).map((node) => [keyOf(node), node]));
+  for (const [key, node] of keyed) if (!keys.has(key)) node.remove();
   wanted.forEach((next, index) => {
+    const present = parent.childNodes[index] ?? null;
+    if (keyOf(present) !== keyOf(next)) parent.insertBefore(keyed.get(keyOf(next)) ?? next, present);
     const node = parent.childNodes[index];
     if (!node) parent.append(next);
     else if (node.nodeName !== next.nodeName) node.replaceWith(next);
@@ -24,6 +32,10 @@ export function patch(parent, ...children) {
     else if (!node.isEqualNode(next)) patchElement(node, next);
   });
   while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
+}
+
+function keyOf(node) {
+  return node?.dataset?.key;
 }
 
 function patchElement(node, next) {

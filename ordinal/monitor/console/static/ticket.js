@@ -67,7 +67,7 @@ export class Ticket {
     });
     onAction(this.#form, { dismiss: () => this.#finish("Check your orders and fills for its outcome.") });
     member.addEventListener("change", () => this.#render());
-    if (this.#unanswered) this.#reportUnknown();
+    if (this.#unanswered) this.#reportUnknown(this.#unanswered);
     if (!memberToken.get()) this.#findDemoMember();
     this.#render();
   }
@@ -153,6 +153,7 @@ export class Ticket {
   async #submit() {
     if (this.#button.ariaDisabled === "true") return;
     if (!memberToken.get()) this.#member.signIn(this.#demoMember.token);
+    const isRetry = this.#unanswered !== null;
     const order = this.#unanswered ?? { client_order_id: `web-${randomId()}`, ...this.#read() };
     sessionStorage.setItem(UNANSWERED_KEY, JSON.stringify({ token: memberToken.get(), order }));
     const lock = sleep(DOUBLE_CLICK_MS);
@@ -163,8 +164,8 @@ export class Ticket {
       this.#finish(describeOutcome(await send("POST", "orders", JSON.stringify(order)), this.#instrument?.tick));
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
-      if (error.isFinal) this.#finish(describeReject(error, "Order"));
-      else this.#reportUnknown(error.message);
+      if (isRetry ? error.isFinalForRetry : error.isFinal) this.#finish(describeReject(error, "Order"));
+      else this.#reportUnknown(order, error.message);
     }
     await lock;
     this.#isSending = false;
@@ -178,8 +179,8 @@ export class Ticket {
     this.#render();
   }
 
-  #reportUnknown(reason) {
-    const summary = `${describeOrder(this.#unanswered)}: outcome unknown. `;
+  #reportUnknown(order, reason) {
+    const summary = `${describeOrder(order)}: outcome unknown. `;
     patch(this.#report, el("b", summary), "A retry cannot enter the order twice. ", el("span.muted", reason));
   }
 }
@@ -190,8 +191,8 @@ export function describeOrder({ side, quantity, symbol, type, price }) {
 }
 
 /** Describe the ApiError of a request, such as "Cancel". */
-export function describeReject(error, request) {
-  return el("span.down", el("b", `${request} ${error.isFinal ? "rejected" : "not confirmed"}: `), error.message);
+export function describeReject(error, request, isFinal = error.isFinal) {
+  return el("span.down", el("b", `${request} ${isFinal ? "rejected" : "not confirmed"}: `), error.message);
 }
 
 /** The venue omits the trailing zeros of an average. */

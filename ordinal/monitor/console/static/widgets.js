@@ -61,9 +61,9 @@ export function errorNotice(error) {
 
 /**
  * A table. A column is [heading, row => content, classes]. If `kind` is "cards", a phone shows each row as a card,
- * without the cells that are empty or have the class "minor".
+ * without the cells that are empty or have the class "minor". `keyOf` returns a row's key for `patch`.
  */
-export function table(columns, rows, kind = "") {
+export function table(columns, rows, kind = "", keyOf = () => null) {
   const cell = (heading, content, classes = "") =>
     el(`td.${classes}.${content == null ? "minor" : ""}`, { "data-label": heading }, content ?? "–");
   const cells = (row) => columns.map(([heading, content, classes]) => cell(heading, content(row), classes));
@@ -78,7 +78,7 @@ export function table(columns, rows, kind = "") {
     ),
     el(
       "tbody",
-      rows.map((row) => el("tr", cells(row))),
+      rows.map((row) => el("tr", { "data-key": keyOf(row) }, cells(row))),
     ),
   );
 }

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page, Route, WebSocketRoute, async_playwright, expect
 
+from ordinal import AsyncClient
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.supervisor.data_directory import replace_sign_in_code
 from ordinal.testing import TemporaryVenue
@@ -313,6 +314,9 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
         await route.fetch()
         await route.abort()
 
+    async def send_wrong_token(route: Route) -> None:
+        await route.continue_(headers={"Authorization": "Bearer wrong"})
+
     await page.route("**/api/v1/orders", lose_reply, times=1)
     await page.goto(f"{traded.url}/#/market?symbol=DLTA")
     await expect(page.locator(".ticket header")).to_contain_text("Demo, as ACME")
@@ -320,11 +324,30 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     await page.keyboard.press("Enter")
     await expect(page.locator(".report")).to_contain_text("Buy 3 DLTA at 4.90: outcome unknown")
     await page.reload()
+    await page.route("**/api/v1/orders", send_wrong_token, times=1)
+    await page.get_by_role("button", name="Retry").click()
+    await expect(page.locator(".report")).to_have_text(re.compile(r"^Buy 3 DLTA at 4.90: outcome unknown.*token"))
     await page.get_by_role("button", name="Retry").click()
     await expect(page.locator(".report")).to_have_text("Accepted: Buy 3 DLTA at 4.90.")
     await expect_rows(page, ".blotter tr:has-text('DLTA')", "DLTA Buy 3 4.90 0 * Amend Cancel")
     await expect_rows(page, ".level:has(.own)", "4.903 3 * 1")
     failed_requests.clear()
+
+
+async def test_focus_stays_with_its_order_when_rows_move(page: Page, traded: TradedVenue) -> None:
+    await sign_in(page, traded, "BOLT", "market?symbol=DLTA")
+    await page.get_by_label("Filter by symbol").fill("dlta")
+    rows = page.locator(".blotter tbody tr:has-text('moving-')")
+    async with AsyncClient(traded.url, "bolt") as bolt:
+        first = await bolt.buy("DLTA", 1, "4.70", client_order_id="moving-1")
+        await page.get_by_role("button", name=f"Cancel {first.order_id}").focus()
+        second = await bolt.buy("DLTA", 2, "4.80", client_order_id="moving-2")
+        await expect(rows).to_contain_text(["moving-2", "moving-1"])
+        await expect(page.locator(":focus")).to_have_attribute("value", first.order_id)
+        await bolt.cancel(second.order_id)
+    await expect(rows).to_have_count(1)
+    await page.keyboard.press("Enter")
+    await expect(page.locator(".report")).to_have_text("Canceled: Buy 1 DLTA at 4.70")
 
 
 async def test_operator_adds_a_member_and_a_contract(page: Page, traded: TradedVenue) -> None:
