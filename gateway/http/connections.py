@@ -104,7 +104,7 @@ class ConnectionTable:
         if self._anonymous.count(connection.address) > limit // 2:
             self._evict(self._anonymous, f"its address has more than {limit // 2} connections without a token")
         elif len(self._anonymous) + len(self._protected) >= limit:
-            self.make_room(f"the port has its limit of {limit} connections")
+            self.make_room(f"the port has its limit of {limit} connections (limits.{self.limits.connections_key})")
         elif lacks_descriptors():
             self.make_room("the process is out of file descriptors; raise RLIMIT_NOFILE (`ulimit -n`)")
         self._anonymous.add(connection, connection.address)

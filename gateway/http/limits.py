@@ -10,6 +10,8 @@ class ListenerLimits(NamedTuple):
     connections: int
     timeout_ms: int
     header_bytes: int
+    connections_key: str = "http_connections"
+    """The setting for `connections`, which the log names."""
 
 
 class RequestLimits(NamedTuple):
@@ -24,11 +26,11 @@ class RequestLimits(NamedTuple):
 class HttpLimits:
     """The limits of the monitor's port: the memory and time that anonymous clients can take."""
 
-    http_connections: int = 1_024
+    http_connections: int = 2_048
     """Open connections, including WebSockets, of each port. One more evicts another."""
     http_client_timeout_ms: int = 10_000
     """Time for a client to complete a TLS handshake, send its next headers, or resume reading."""
-    websocket_connections: int = 256
+    websocket_connections: int = 768
     """Open WebSockets. A further one evicts one of an address that has more, or is rejected."""
     websocket_subscriptions: int = 50
     """Subscriptions of one connection. A further one is rejected."""

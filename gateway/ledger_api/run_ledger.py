@@ -58,7 +58,7 @@ class ApiServer:
         self._service = service
         self._statements = StatementBuilder(config_path)
         timeout_ms = limits.ledger_client_timeout_ms
-        self._limits = ListenerLimits(limits.ledger_connections, timeout_ms, _HEADER_BYTES)
+        self._limits = ListenerLimits(limits.ledger_connections, timeout_ms, _HEADER_BYTES, "ledger_connections")
         request_limits = RequestLimits(limits.ledger_request_bytes, limits.ledger_token_bytes, timeout_ms)
         self._guard = TokenGuard(self._create_context, request_limits)
         self._tokens: Tokens | None = None

@@ -162,7 +162,8 @@ class PublicApi:
             oldest = self._admitted.next_to_evict()
             # Among equals, clients that reconnect would evict each other forever.
             if self._admitted.count(oldest.address) <= self._admitted.count(connection.address) + 1:
-                raise ApiError("overloaded", f"the limit of {limit} WebSocket connections is reached; retry later")
+                remedy = "retry later, or ask the operator to raise limits.websocket_connections"
+                raise ApiError("overloaded", f"the limit of {limit} WebSocket connections is reached; {remedy}")
             self._admitted.discard(oldest)
             oldest.evict()
         self._admitted.add(connection, connection.address)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from decimal import Decimal
+from http import HTTPStatus
 from typing import NamedTuple
 
 import aiohttp
@@ -67,6 +68,8 @@ class BookFeed:
     """Subscribes to each symbol on first use, and again after a reconnect. All symbols share one WebSocket."""
 
     def __init__(self, connect: Connect) -> None:
+        self.is_venue_full = False
+        """Whether the latest attempt to connect was rejected at the venue's limit of WebSockets."""
         self._connect = connect
         self._books: dict[str, asyncio.Future[_LocalBook | ApiError]] = {}
         """A future is pending until the symbol's snapshot has arrived on the current connection."""
@@ -99,10 +102,20 @@ class BookFeed:
                 if self._socket is not None:
                     await self._socket.send_str(msgspec.json.encode(messages.Subscribe(symbol, 0)).decode())
 
+    async def _open_socket(self) -> aiohttp.ClientWebSocketResponse:
+        is_venue_full = False
+        try:
+            return await self._connect()
+        except aiohttp.WSServerHandshakeError as error:  # it does not have the response's body
+            is_venue_full = error.status == HTTPStatus.TOO_MANY_REQUESTS
+            raise
+        finally:
+            self.is_venue_full = is_venue_full
+
     async def _follow(self) -> None:
         while True:
             with suppress(OSError, aiohttp.ClientError):
-                async with await self._connect() as socket:
+                async with await self._open_socket() as socket:
                     self._socket = socket
                     await self._subscribe(list(self._books))
                     async for message in socket:

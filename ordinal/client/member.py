@@ -15,6 +15,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextlib import AsyncExitStack, suppress
 from decimal import Decimal, InvalidOperation
 from functools import wraps
+from types import EllipsisType
 from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar, Unpack
 
 import aiohttp
@@ -123,11 +124,18 @@ class AsyncClient:
         await self._books.close()
         await self._stack.aclose()
 
-    async def buy(self, symbol: str, quantity: Number, price: Number | None, **options: Unpack[OrderOptions]) -> Order:
-        """Enter a buy order, and return its state after any immediate fills. With the price None it is at market."""
+    async def buy(
+        self, symbol: str, quantity: Number, price: Number | EllipsisType = ..., **options: Unpack[OrderOptions]
+    ) -> Order:
+        """Enter a buy order, and return its state after any immediate fills.
+
+        Omit `price` for a market or stop order. A price of None, which `Book.last` can be, raises ApiError.
+        """
         return await self._enter("buy", symbol, quantity, price, options)
 
-    async def sell(self, symbol: str, quantity: Number, price: Number | None, **options: Unpack[OrderOptions]) -> Order:
+    async def sell(
+        self, symbol: str, quantity: Number, price: Number | EllipsisType = ..., **options: Unpack[OrderOptions]
+    ) -> Order:
         """Enter a sell order, like `buy`."""
         return await self._enter("sell", symbol, quantity, price, options)
 
@@ -198,11 +206,15 @@ class AsyncClient:
             async with asyncio.timeout(self._timeout_s):
                 return await self._books.get_book(symbol)
         except TimeoutError:
-            raise ApiError("unreachable", f"{self._url}: no market data within {self._timeout_s:g} s") from None
+            problem = f"{self._url}: no market data within {self._timeout_s:g} s"
+            if self._books.is_venue_full:
+                remedy = "the venue has no free WebSocket; its operator can raise limits.websocket_connections"
+                raise ApiError("overloaded", f"{problem}: {remedy}") from None
+            raise ApiError("unreachable", problem) from None
 
     async def get_cursor(self) -> str:
         """Return the cursor after the participant's latest event."""
-        return (await self._call("GET", "orders", messages.Orders)).cursor
+        return (await self._call("GET", "member", messages.MemberState)).cursor
 
     async def follow_events(self, cursor: str | None = None) -> AsyncGenerator[OrderEvent, None]:
         """Yield the participant's events after `cursor`, or from the first iteration on, each exactly once.
@@ -222,14 +234,19 @@ class AsyncClient:
             await asyncio.sleep(RECONNECT_S)
 
     async def _enter(
-        self, side: Side, symbol: str, quantity: Number, price: Number | None, options: OrderOptions
+        self, side: Side, symbol: str, quantity: Number, price: Number | EllipsisType, options: OrderOptions
     ) -> Order:
         terms: dict[str, Any] = {"client_order_id": uuid.uuid4().hex, **options}
-        terms["stop_price"] = stop_price = _format_number(options.get("stop_price"))
-        order_type: OrderType = "market" if price is None else "limit"
-        if stop_price is not None:
-            order_type = "stop" if price is None else "stop_limit"
-        terms |= {"quantity": _format_number(quantity), "price": _format_number(price), "type": order_type}
+        if price is not ...:
+            terms["price"] = price
+        for name in terms.keys() & {"price", "stop_price"}:
+            if terms[name] is None:
+                raise ApiError("invalid_request", f"{name}: None is not a price; give one, or omit the argument")
+            terms[name] = _format_number(terms[name])
+        order_type: OrderType = "limit" if "price" in terms else "market"
+        if "stop_price" in terms:
+            order_type = "stop_limit" if "price" in terms else "stop"
+        terms |= {"quantity": _format_number(quantity), "type": order_type}
         return await self._call("POST", "orders", Order, messages.NewOrder(symbol=symbol, side=side, **terms))
 
     async def _open_http(self) -> aiohttp.ClientSession:
@@ -248,28 +265,30 @@ class AsyncClient:
         """Repeat a request until it has an outcome. Every request of this API can be repeated safely."""
         target = format_target(f"/api/v1/{path}", {key: it for key, it in parameters.items() if it is not None})
         data = None if body is None else msgspec.json.encode(body)
-        failure, may_have_run = ApiError("unreachable", f"{self._url}: no response"), False
+        failure = ApiError("unreachable", f"{self._url}: no response")
+        is_in_doubt = False  # whether any attempt, including one in progress, may have changed something
         with suppress(TimeoutError):
             async with asyncio.timeout(self._timeout_s):
                 while True:
-                    had_run, may_have_run = may_have_run, method != "GET"
+                    is_earlier_in_doubt = is_in_doubt
+                    is_in_doubt = method != "GET"
                     try:
                         return msgspec.json.decode(await self._send(method, target, data), type=schema)
                     except NotSentError as error:
-                        failure, may_have_run = ApiError("unreachable", f"{self._url}: {error}"), had_run
-                        if not self._has_connected and not had_run:
+                        failure, is_in_doubt = ApiError("unreachable", f"{self._url}: {error}"), is_earlier_in_doubt
+                        if not self._has_connected and not is_earlier_in_doubt:
                             break
                     except ConnectionError as error:
                         failure = ApiError("unreachable", f"{self._url}: {reason_of(error)}")
                     except ApiError as error:
-                        if had_run and error.code in _INCONCLUSIVE_CODES:
+                        if is_earlier_in_doubt and error.code in _INCONCLUSIVE_CODES:
                             failure = error
                             break
                         if error.code not in TEMPORARY_CODES:
                             raise
-                        failure, may_have_run = error, had_run or error.code == "outcome_unknown"
+                        failure, is_in_doubt = error, is_earlier_in_doubt or error.code == "outcome_unknown"
                     await asyncio.sleep(RECONNECT_S)
-        if not may_have_run:
+        if not is_in_doubt:
             raise failure
         request_id = getattr(body, "client_order_id", None)
         remedy = "repeat the call" + (f" with client_order_id={request_id!r}" if request_id else "")

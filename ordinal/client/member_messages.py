@@ -80,6 +80,12 @@ class MemberIdentity(Response, frozen=True):
     may_trade: bool
 
 
+class MemberState(MemberIdentity, frozen=True):
+    """The holder of a member token, and the cursor after its participant's latest event."""
+
+    cursor: str
+
+
 class DemoToken(Response, frozen=True):
     """A member token whose secret, `token`, is published."""
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import re
 import ssl
 from collections import Counter
 from contextlib import aclosing, suppress
@@ -15,7 +16,7 @@ from ordinal import ApiError, AsyncClient, RejectError
 from ordinal.client.member import OrderEvent
 from tests.kit.configs import CLUSTER, DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import values
-from tests.kit.member_client import build_order, open_member
+from tests.kit.member_client import MemberClient, build_order, open_member
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, until
 
@@ -125,18 +126,29 @@ async def check_reports(venue: RunningVenue, trader: Trader, comp_id: str) -> No
     assert group_by_partition(reports) == group_by_partition(values(copies, 17))
 
 
-async def test_a_timeout_says_how_to_find_the_outcome(tmp_path: Path) -> None:
+async def try_cursor(member: MemberClient, cursor: str) -> object:
+    """Return the code with which the event stream rejects a cursor, or None."""
+    async with member.open_stream(cursor=cursor) as stream:
+        return stream.first.get("code")
+
+
+async def test_a_timeout_says_how_to_find_the_outcome_and_rejects_no_cursor(tmp_path: Path) -> None:
     config = write_demo(tmp_path, DISTANT_DAY_END, append=LIMITS, clearing=True, layout="standard")
     with running_venue(tmp_path / "data", config) as venue:
         async with open_member(venue, "acme") as acme:
             await acme.enter()
             order = build_order(client_order_id="slow")
+            cursor = (await acme.expect("GET", "member"))["cursor"]
+            ahead = re.sub(r"(?<=sym-1:)\d+", lambda end: str(int(end[0]) + 1), cursor)
             with venue.paused(*venue.find_all("matcher:sym-1:a", "matcher:sym-1:b")):
-                status, error = await acme.call("POST", "orders", order)
+                (status, error), code = await asyncio.gather(
+                    acme.call("POST", "orders", order), try_cursor(acme, ahead)
+                )
                 assert await acme.fail("POST", "orders", order | {"symbol": "GAMA"}) == (409, "conflict")
             assert (status, error["code"]) == (504, "outcome_unknown")
             assert error["message"].endswith("repeat the request, or GET /api/v1/orders?client_order_id=slow")
             entered = await acme.expect("POST", "orders", order)
+            assert (code, await try_cursor(acme, ahead)) == ("not_ready", None)
             assert (await acme.expect("GET", "orders", client_order_id="slow"))["orders"] == [entered]
             assert len((await acme.expect("GET", "orders"))["orders"]) == 2
 

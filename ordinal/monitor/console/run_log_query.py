@@ -5,7 +5,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from itertools import islice
 from pathlib import Path
 from typing import cast
@@ -15,7 +15,7 @@ import msgspec
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import open_status_client
-from ordinal.exchange.record_text import price_text, printable, quantity_text, time_text
+from ordinal.exchange.record_text import UNIX_EPOCH, price_text, printable, quantity_text, time_text
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import End, Position, StreamPosition
@@ -52,7 +52,6 @@ from ordinal.times import MICROSECOND_NS, UtcNs
 
 _TRACED_RECORDS = 1_000
 _LISTED_MATCHES = 100
-_EPOCH = datetime.fromtimestamp(0, UTC)
 _LATEST_ORDERS = 25
 _SEARCHED_TAPE_RECORDS = 1_000
 
@@ -95,7 +94,7 @@ class _SettledLog:
         position = query.position
         if partition and query.time is not None:
             # Times are shown in microseconds, so the whole of that microsecond is included.
-            after = UtcNs(((query.time - _EPOCH) // timedelta(microseconds=1) + 1) * MICROSECOND_NS)
+            after = UtcNs(((query.time - UNIX_EPOCH) // timedelta(microseconds=1) + 1) * MICROSECOND_NS)
             position = find_by_time(self.log, partition, after, self.ends[partition])
         view = view_book(self, self.log, self.ends, query.symbol, position, _ignore_progress)
         assert partition is not None  # view_book rejects an unknown symbol

@@ -36,7 +36,7 @@ MEMBER_SOCKET_REQUESTS = 100
 """Unanswered requests of one WebSocket. Further ones wait in the socket."""
 HEARTBEAT_S = 5
 _CURSOR_WAIT_S = 3
-"""How long a cursor may be ahead, as one from another monitor can be."""
+"""How long a cursor may be ahead, as one from another monitor can be, before the matcher is asked."""
 _CONNECT_COST = 20
 """The number of requests that a new WebSocket counts as. Its cursor can cause a read of the log."""
 _BUFFER_BYTES = 64 * 1024
@@ -151,7 +151,8 @@ class MemberConnection:
         access.sockets.add(self._end)
         try:
             renew_connection(self._request, is_protected=True)
-            self._positions = await access.open_desk(_CONNECT_COST).run(partial(self._find_start, hello.cursor))
+            desk = access.open_desk(_CONNECT_COST)
+            self._positions = await desk.run(partial(_find_start, desk, hello.cursor))
             member = msgspec.structs.asdict(present_member(access.token))
             await self._send(messages.Authenticated(**member, cursor=format_cursor(self._positions)))
             self._start(self._send_events())
@@ -160,19 +161,6 @@ class MemberConnection:
             self._end(None)
         finally:
             access.sockets.discard(self._end)
-
-    async def _find_start(self, cursor: str | None) -> Positions:
-        reports = self._access.reports
-        positions = reports.ends if cursor is None else reports.parse_cursor(cursor)
-        try:
-            async with asyncio.timeout(_CURSOR_WAIT_S):
-                await reports.wait_until(lambda: all(positions[name] <= end for name, end in reports.ends.items()))
-        except TimeoutError:
-            problem = (
-                f"cursor: {cursor} is ahead of the participant's events, which end at {format_cursor(reports.ends)}"
-            )
-            raise ApiError("conflict", f"{problem}; retry, or start again from GET /api/v1/orders") from None
-        return positions
 
     async def _read_requests(self) -> None:
         async for message in self._socket:
@@ -239,6 +227,22 @@ class MemberConnection:
             self._positions[partition] = position
             if frame is not None:
                 await self._socket.send_frame(frame, WSMsgType.TEXT)
+
+
+async def _find_start(desk: OrderDesk, cursor: str | None) -> Positions:
+    """Return the positions of a cursor. While this monitor may only be behind, wait, so that `desk` times out."""
+    reports = desk.reports
+    positions = reports.ends if cursor is None else reports.parse_cursor(cursor)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_CURSOR_WAIT_S):
+            await reports.wait_until(lambda: all(positions[name] <= end for name, end in reports.ends.items()))
+    for partition, stream in reports.streams.items():
+        if positions[partition] > stream.end:
+            await desk.catch_up(partition)
+        if positions[partition] > stream.end:
+            problem = f"cursor: {cursor} is ahead of the participant's events, which end at {partition}:{stream.end}"
+            raise ApiError("conflict", f"{problem}; start again from GET /api/v1/orders")
+    return positions
 
 
 def _encode_events(partition: str, payloads: list[bytes], positions: Positions) -> list[bytes | None]:

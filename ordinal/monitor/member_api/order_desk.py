@@ -36,6 +36,20 @@ class Attempt(NamedTuple):
     responses: asyncio.Future[Responses]
 
 
+class _Terms(NamedTuple):
+    """An order's terms, in the groups that a reject repeats or omits."""
+
+    identity: tuple[object, ...]
+    amounts: tuple[Decimal | None, ...]
+    handling: tuple[object, ...]
+
+
+class _ChangeInDoubt(NamedTuple):
+    """A change that may have been sent. `remedy` says how to learn its outcome."""
+
+    remedy: str
+
+
 class OrderDesk:
     """Serves one request, which `run` limits in time. `attempts` are the participant's, by ClOrdID.
 
@@ -46,8 +60,7 @@ class OrderDesk:
         self.reports = reports
         self._session = session
         self._attempts = attempts
-        self._remedy = ""
-        """How to learn the outcome, once a change may have been sent."""
+        self._change_in_doubt: _ChangeInDoubt | None = None
 
     async def run(self, work: Callable[[], Awaitable[_Result]]) -> _Result:
         """Load the participant's reports, and return the result of `work`."""
@@ -60,11 +73,11 @@ class OrderDesk:
         except TimeoutError:
             problem = self._session.problem or f"the venue did not respond within {MEMBER_REQUEST_TIMEOUT_S} s"
         except ApiError as error:
-            if not self._remedy or error.code not in ("not_ready", "overloaded", "forbidden"):
+            if self._change_in_doubt is None or error.code not in ("not_ready", "overloaded", "forbidden"):
                 raise
             problem = error.message
-        if self._remedy:
-            raise ApiError("outcome_unknown", f"{problem}. The outcome is unknown: {self._remedy}")
+        if self._change_in_doubt is not None:
+            raise ApiError("outcome_unknown", f"{problem}. The outcome is unknown: {self._change_in_doubt.remedy}")
         raise ApiError("not_ready", f"{problem}. This request has changed nothing; retry, or see /health/ready")
 
     async def enter(self, order: NewOrder) -> Order:
@@ -165,10 +178,16 @@ class OrderDesk:
                     assert isinstance(response, tape.MassStatusReported)
                     streams[partition].is_listed |= response.reject_reason is None
 
+    async def catch_up(self, partition: str) -> None:
+        """Wait until `reports` has all that a symbol partition has reported so far. A new response follows that."""
+        while not await self._send(requests.encode_status_request(format_order_id(partition, 0))):
+            pass  # the connection was lost
+
     async def _send(self, message: Message, remedy: str = "") -> Responses:
         await self._session.wait_until_ready()
         responses = self._session.send(message)
-        self._remedy = remedy or self._remedy
+        if remedy:  # only a change has one
+            self._change_in_doubt = _ChangeInDoubt(remedy)
         return await asyncio.shield(responses)
 
     async def _execute_once(
@@ -179,7 +198,7 @@ class OrderDesk:
         outcome: tuple[str, tape.Report] | None = self.reports.find_outcome(cl_ord_id)
         while outcome is None:
             if cl_ord_id in attempts:
-                self._remedy = remedy
+                self._change_in_doubt = _ChangeInDoubt(remedy)
             await self._session.wait_until_ready()
             if (outcome := self.reports.find_outcome(cl_ord_id)) is not None:
                 break
@@ -190,7 +209,7 @@ class OrderDesk:
                 attempt = attempts[cl_ord_id] = Attempt(terms, self._session.send(encode()))
                 if len(attempts) > MEMBER_HISTORY:
                     del attempts[next(iter(attempts))]
-            self._remedy = remedy
+            self._change_in_doubt = _ChangeInDoubt(remedy)
             for response in await asyncio.shield(attempt.responses):
                 await self._wait_if_parked(cl_ord_id, response[1])
                 outcome = self.reports.find_outcome(cl_ord_id) or response
@@ -225,15 +244,22 @@ def _parse_amounts(*amounts: str | Decimal | None) -> tuple[Decimal | None, ...]
     return tuple([None if amount is None else Decimal(amount) for amount in amounts])
 
 
-def _list_terms(order: NewOrder | Order) -> tuple[object, ...]:
-    amounts = _parse_amounts(order.quantity, order.price, order.stop_price)
-    return order.symbol, order.side, order.account, amounts, order.type, order.time_in_force, order.post_only
+def _list_terms(order: NewOrder | Order) -> _Terms:
+    return _Terms(
+        identity=(order.symbol, order.side, order.account),
+        amounts=_parse_amounts(order.quantity, order.price, order.stop_price),
+        handling=(order.type, order.time_in_force, order.post_only),
+    )
 
 
 def _has_terms(first: Order, order: NewOrder) -> bool:
     """Return whether an order's first report fits a request. A reject may repeat only some of the terms."""
-    known = 3 if first.quantity is None else 4 if first.type is None else None
-    return _list_terms(first)[:known] == _list_terms(order)[:known]
+    reported, requested = _list_terms(first), _list_terms(order)
+    if first.quantity is None:
+        return reported.identity == requested.identity
+    if first.type is None:
+        return reported.identity == requested.identity and reported.amounts == requested.amounts
+    return reported == requested
 
 
 def _has_amounts(replaced: Order, new: Amendment) -> bool:

@@ -1,11 +1,12 @@
 """Converts the records of user streams to the JSON of the member API. Sans-I/O."""
 
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal, cast
 
 from ordinal.client.member_messages import EventKind, Fill, Order, OrderEvent, OrderStatus
+from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading import user_feed
@@ -48,7 +49,6 @@ _EVENTS: Mapping[type, EventKind] = {
     user_feed.FillAmended: "correction",
 }
 """The records that are events. The others answer status requests and mass requests."""
-_EPOCH = datetime.fromtimestamp(0, UTC)
 _NO_OPTIONS = OrderOptions()
 
 
@@ -58,7 +58,7 @@ def _as_number(text: str) -> Decimal:
 
 
 def _present_time(time: UtcNs) -> datetime:
-    return _EPOCH + timedelta(0, 0, time // MICROSECOND_NS)
+    return UNIX_EPOCH + timedelta(0, 0, time // MICROSECOND_NS)
 
 
 def derive_status(record: OrderState) -> OrderStatus:

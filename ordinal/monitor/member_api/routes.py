@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
+from msgspec.structs import asdict
 
 from ordinal.client.admin_messages import Valuation
 from ordinal.client.member_messages import (
@@ -15,7 +16,7 @@ from ordinal.client.member_messages import (
     DemoTokens,
     Fills,
     Identifier,
-    MemberIdentity,
+    MemberState,
     NewOrder,
     Order,
     Orders,
@@ -68,9 +69,9 @@ class _FillsQuery(Request, frozen=True):
     cursor: Cursor | None = None
 
 
-async def get_member(context: Context, parameters: Request) -> MemberIdentity:
-    """Return the token's participant, and whether the token may trade."""
-    return present_member(context.token)
+async def get_member(context: Context, parameters: Request) -> MemberState:
+    """Return the token's participant, whether the token may trade, and the current cursor of the event stream."""
+    return MemberState(**asdict(present_member(context.token)), cursor=format_cursor(context.desk.reports.ends))
 
 
 async def enter_order(context: Context, parameters: Request, body: NewOrder) -> Order:

@@ -3,12 +3,13 @@
 import asyncio
 import socket
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, suppress
 from pathlib import Path
 
 import aiohttp
 import pytest
 
+from ordinal import ApiError, AsyncClient
 from tests.gateway.public_api.api_client import ApiClient, open_api
 from tests.kit.configs import write_demo
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -57,6 +58,16 @@ async def test_flood_from_the_probes_address_spares_probes_and_subscribers(venue
     evictions = [event for event in venue.events() if event["event"] == "HTTP connection evicted"]
     assert (evictions[0]["peer"], evictions[0]["port"]) == ("127.0.0.1", venue.http_port)
     assert len(evictions) < 50
+
+
+async def test_python_client_names_the_limit_of_websockets(venue: RunningVenue) -> None:
+    async with open_api(venue) as api, AsyncExitStack() as stack:
+        await api.wait_for("instruments")
+        for _ in range(4):
+            await stack.enter_async_context(api.session.ws_connect("/api/v1/stream"))
+        client = await stack.enter_async_context(AsyncClient(f"http://{venue.host}:{venue.http_port}", "", timeout_s=3))
+        with pytest.raises(ApiError, match=r"^overloaded: .* raise limits\.websocket_connections$"):
+            await client.get_book("ALFA")
 
 
 async def test_client_that_stops_reading_gets_a_close_code_much_later(venue: RunningVenue) -> None:

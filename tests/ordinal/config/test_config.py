@@ -235,8 +235,8 @@ def test_limit_must_be_a_positive_integer(tmp_path: Path) -> None:
 
 
 def test_a_limit_that_does_not_fit_into_another_is_rejected(tmp_path: Path) -> None:
-    assert config_errors(tmp_path, append="[limits]\nwebsocket_connections = 1025\n") == [
-        "venue.toml: limits.websocket_connections: above limits.http_connections; allowed: at most 1024",
+    assert config_errors(tmp_path, append="[limits]\nwebsocket_connections = 2049\n") == [
+        "venue.toml: limits.websocket_connections: above limits.http_connections; allowed: at most 2048",
     ]
 
 

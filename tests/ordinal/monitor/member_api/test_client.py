@@ -9,7 +9,9 @@ from collections.abc import Iterator
 from contextlib import aclosing
 from decimal import Decimal
 from itertools import count, islice
+from typing import Any
 
+import aiohttp
 import pytest
 
 from ordinal import ApiError, AsyncClient, Client, RejectError
@@ -56,7 +58,7 @@ def test_a_trade_appears_in_events_fills_book_and_positions(url: str, bolt_clien
     order = bolt_client.sell("GAMA", Decimal("1E+1"), 20.1, client_order_id="mine")
     bolt_client.sell("GAMA", 1, 21, time_in_force="gtc")
     with Client(url, "acme") as acme:
-        assert acme.buy("GAMA", 4, None).average_price == Decimal("20.1")
+        assert acme.buy("GAMA", 4).average_price == Decimal("20.1")
 
     events = list(islice(bolt_client.follow_events(cursor), 3))
     assert [event.event for event in events] == ["accepted", "accepted", "fill"]
@@ -96,6 +98,23 @@ async def test_failures_have_codes(url: str) -> None:
         async with AsyncClient(address, token) as client:
             with pytest.raises(ApiError, match=f"^{code}: "):
                 await client.buy("ALFA", 1, 1)
+
+
+def test_only_an_omitted_price_makes_a_market_or_stop_order(bolt_client: Client) -> None:
+    last: Any = bolt_client.get_book("BETA").last
+    with pytest.raises(ApiError, match=r"^invalid_request: price: None is not a price"):
+        bolt_client.buy("BETA", 1, last)
+    with pytest.raises(ApiError, match=r"^invalid_request: stop_price: None is not a price"):
+        bolt_client.sell("BETA", 1, stop_price=last)
+    assert bolt_client.buy("BETA", 1, stop_price=50).type == "stop"
+    assert bolt_client.buy("BETA", 1, 51, stop_price=50).type == "stop_limit"
+
+
+async def test_one_address_can_follow_500_books(url: str) -> None:
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http, AsyncClient(url, "acme") as last:
+        sockets = [await http.ws_connect(f"{url}/api/v1/stream") for _ in range(499)]
+        assert (await last.get_book("ALFA")).symbol == "ALFA"
+        await asyncio.gather(*(socket.close() for socket in sockets))
 
 
 async def test_a_rejected_token_does_not_decide_a_lost_attempt(venue: RunningVenue) -> None:

@@ -313,7 +313,11 @@ async def test_a_read_only_token_cannot_trade_even_by_fix(venue: RunningVenue, a
     assert values(await fix.until("35=j"), 372) == ["q"]
     fix.close()
     async with open_member(venue, secret) as viewer, viewer.open_stream() as stream:
-        assert await viewer.expect("GET", "member") == {"token": "risk", "participant": "ACME", "may_trade": False}
+        assert select(await viewer.expect("GET", "member"), "token", "participant", "may_trade") == (
+            "risk",
+            "ACME",
+            False,
+        )
         assert (await viewer.expect("GET", "orders"))["orders"] == [order]
         assert await viewer.fail("POST", "orders", build_order()) == (403, "forbidden")
         assert await viewer.fail("DELETE", "orders") == (403, "forbidden")
