@@ -90,7 +90,6 @@ DECODERS = (
         factory=_create_risk_decoder,
         input=PartitionKind.CLEARING,
         outputs=(OutputStreams(CREDIT, into=PartitionKind.SYMBOL, optional=True),),
-        batched=True,
         required=False,
     ),
     DecoderSpec(
