@@ -205,7 +205,10 @@ def test_admin(run: Run, venue: RunningVenue, order_ids: list[str], monkeypatch:
             "instrument add EPSI --partition sym-2 --tick 0.01 --lot 1 --largest-order 9",
             "EPSI added: clearing position N, sym-2 position N",
         ),
-        ("participant add DUNE --user-partition user-2", "DUNE added: sym-1 position N, sym-2 position N"),
+        (
+            "participant add DUNE --user-partition user-2",
+            "DUNE added: clearing position N, sym-1 position N, sym-2 position N",
+        ),
         ("session add DUNE-1 --participant DUNE", "DUNE-1 added: sym-1 position N"),
         ("session password DUNE-1 --why test", "DUNE-1 password changed: sym-1 position N"),
         ("session reset BOLT-1 --why test", "BOLT-1 sequence numbers reset to 1: sym-2 position N"),

@@ -74,7 +74,7 @@ def test_stages_of_the_demo() -> None:
         "clearer:symbol": (["symbol"], ["clearing"]),
         "clock:clearing": ([], ["clearing"]),
         "transactor:clearing": (["clearing"], ["clearing"]),
-        "risk:clearing": (["clearing"], ["symbol", "clearing"]),
+        "risk:clearing": (["clearing"], ["symbol"]),
         "reports": (["user"], []),
         "ledger": (["clearing"], ["clearing"]),
         "log": ([], []),
