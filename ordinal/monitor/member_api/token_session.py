@@ -26,6 +26,7 @@ MEMBER_PENDING_REQUESTS = 1_000
 _CONNECT_TIMEOUT_S = 2
 _RETRY_S = 0.2
 _HEART_BT_INT = 10
+_SENDING_TIME_ACCURACY = b"10"
 _DICTIONARY = DataDictionary(b"FIX.4.4")
 
 Responses = list[tuple[str, tape.Report]]
@@ -141,7 +142,10 @@ class TokenSession:
                 request := self._requests.pop(int(event.fields[Tag.REF_SEQ_NUM]), None)
             ):
                 text = printable(event.fields.get(Tag.TEXT, b"").decode("latin-1"))
-                request.done.set_exception(ApiError("invalid_request", f"the gateway rejected the request: {text}"))
+                # A step of the venue's own clock is not the member's fault, and a retry succeeds.
+                is_clock = event.fields.get(Tag.SESSION_REJECT_REASON) == _SENDING_TIME_ACCURACY
+                code = "not_ready" if is_clock else "invalid_request"
+                request.done.set_exception(ApiError(code, f"the gateway rejected the request: {text}"))
 
     def _on_response(self, partition: str, record: tape.Report) -> None:
         if type(record) is tape.MassStatusReported and record.request_id == self._first_request_id:
