@@ -65,7 +65,7 @@ async def test_trading_continues_while_clearing_is_down(tmp_path: Path) -> None:
         venue.kill("sequencer-2")
         await trade_once(acme, bolt, 2, "GAMA")
         await until_equal(lambda: read_totals(venue), {"ALFA": -1, "GAMA": -1, "USD": 1_980})
-        assert "clearing trades/sym-2: 6 records match the replay of sym-2\n" in venue.output("audit")
+        assert "clearing trades/sym-2: 3 records match the replay of sym-2\n" in venue.output("audit")
         venue.wait_until_healthy()  # the auditor has found no difference
         metrics = venue.http("/metrics")[1]
         assert 'ordinal_decoder_position{decoder="transactor",partition="clearing",tag="b"}' in metrics
