@@ -109,7 +109,8 @@ def test_venue_is_found_by_its_config_or_its_data_directory(
 def test_deployment_is_private_and_has_no_entities(venue: RunningVenue) -> None:
     file = venue.data / "run" / "deployment"
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
-    assert [word for word in ("ACME", "ALFA", "argon2") if word in file.read_text()] == []
+    # A member's token names its participant, so CRUX, which has none, stands for the participants.
+    assert [word for word in ("CRUX", "ACME-1", "ALFA", "argon2") if word in file.read_text()] == []
 
 
 def test_copied_data_directory_does_not_lead_to_the_original(venue: RunningVenue, tmp_path: Path) -> None:
