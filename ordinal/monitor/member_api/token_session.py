@@ -13,6 +13,7 @@ from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
@@ -26,7 +27,7 @@ MEMBER_PENDING_REQUESTS = 1_000
 _CONNECT_TIMEOUT_S = 2
 _RETRY_S = 0.2
 _HEART_BT_INT = 10
-_SENDING_TIME_ACCURACY = b"10"
+_SENDING_TIME_ACCURACY = str(SessionRejectReason.SENDING_TIME_ACCURACY.reason).encode()
 _DICTIONARY = DataDictionary(b"FIX.4.4")
 
 Responses = list[tuple[str, tape.Report]]
