@@ -73,6 +73,35 @@ def test_only_the_highest_fencing_token_appends() -> None:
     assert msgspec.structs.astuple(fold.streams["s"]) == (2, 2, None, False, None)
 
 
+def test_a_run_that_is_absorbed_whole_leaves_no_empty_run() -> None:
+    runs = fold_all(PartitionFold("sym-1"), append("tape", 0, "ab"), append("tape", 0, "AB", "c"))
+    assert runs == [(0, "tape", 0, 0, b"ab"), (2, "tape", 2, 1, b"c")]
+
+
+def test_only_the_appends_of_a_writer_after_its_fencing_are_fenced() -> None:
+    attempts = [
+        Claim("sym-1", "s", 1, "one", "i1"),
+        append("s", 0, "a", token=1),
+        Claim("sym-1", "s", 2, "two", "i2"),
+        append("s", 1, "x", token=1),
+        append("s", 0, "a", token=2),
+        append("s", 1, "b", token=2),
+        append("s", 2, "y", token=1),
+    ]
+    fold = PartitionFold("sym-1")
+    fold_all(fold, *attempts)
+    entries = [NatsLogEntry(sequence, 5, 0, attempt) for sequence, attempt in enumerate(attempts, 1)]
+    assert [entry.sequence for entry in entries if fold.is_fenced(entry)] == [4, 7]
+
+
+def test_a_damaged_index_entry_is_never_decoded_to_another_state() -> None:
+    fold = PartitionFold("sym-1")
+    fold_all(fold, append("tape", 0, "abc"))
+    data = encode_index_entry(fold)
+    for at in range(len(data)):
+        assert decode_index_entry(data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]) in (None, fold)
+
+
 def test_shared_stream_ignores_claims() -> None:
     fold = PartitionFold("sym-1")
     attempts = Share("sym-1", "tape"), Claim("sym-1", "tape", 1, "one", "i1"), append("tape", 0, "a", tag="a")

@@ -2,17 +2,20 @@
 
 import pytest
 
+from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
+from ordinal.exchange.records.platform.epochs import decode_epoch_record
 from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.local.appender import Appender, RejectedRun
+from ordinal.exchange.streams.local import appender as appender_module
+from ordinal.exchange.streams.local.appender import Appender, RejectedRun, epoch_payloads
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_runs
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
 from ordinal.times import LogTimeNs
 
 
-def appender_at(end: int = 0, recent_bytes: int = 1_000_000) -> Appender:
+def appender_at(end: int = 0, recent_bytes: int = 1_000_000, committers: int = 1) -> Appender:
     table = LoggedPartition("sym-1", 3, End(end))
     table.epoch_starts(Epoch(1))
-    return Appender(table, recent_bytes, streams_limit=3)
+    return Appender(table, recent_bytes, streams_limit=3, committers=committers)
 
 
 def run(first: int, *payloads: bytes) -> object:
@@ -38,6 +41,19 @@ def test_first_replica_appends_and_second_is_absorbed() -> None:
     assert sealed.header.end == 4
     assert sealed.header.sequencing_time == 77
     assert (tape.end, tape.appended, tape.absorbed) == (3, {"a": 2, "b": 1}, {"a": 1, "b": 2})
+
+
+def test_a_later_block_counts_from_its_own_first_position() -> None:
+    appender = appender_at(40)
+    tape = appender.bind("tape", LogTimeNs(1))
+    appender.seal(LogTimeNs(1), 0)
+    appender.publish(tape, None, run(0, b"x", b"yy"))
+    appender.record_owner(tape, 7, "gateway-1", LogTimeNs(2))
+    assert (appender.open_size, tape.fencing_token, tape.owned_from) == (96, 7, 44)
+    sealed = appender.seal(LogTimeNs(2), 0)
+    assert (sealed.header.first, sealed.header.record_count, [each.offset for each in sealed.runs]) == (41, 3, [0, 2])
+    assert decode_binding(sealed.runs[1].payloads[0]) == StreamOwned(1, 7, "gateway-1")
+    assert appender.open_size == 0
 
 
 def test_a_gap_writes_nothing() -> None:
@@ -67,6 +83,42 @@ def test_a_stream_is_settled_when_its_block_is() -> None:
     assert (appender.settled, tape.settled) == (4, 3)
 
 
+def test_a_writer_is_notified_when_its_stream_grows_and_when_it_settles() -> None:
+    notified = []
+
+    class Writer:
+        def mark_progress(self, appender: Appender, streams: dict) -> None:
+            notified.extend((stream.name, stream.end, stream.settled) for stream in streams)
+
+    appender = appender_at()
+    tape = appender.bind("tape", LogTimeNs(1))
+    tape.writers[None] = Writer()
+    appender.publish(tape, None, run(0, b"x"))
+    sealed = appender.seal(LogTimeNs(1), 0)
+    assert appender.latest_blocks == {2: sealed}
+    appender.report_progress()
+    appender.settle(sealed)
+    appender.report_progress()
+    appender.report_progress()
+    assert (notified, appender.latest_blocks) == ([("tape", 1, 0), ("tape", 1, 1)], {})
+
+
+def test_a_commit_level_needs_that_many_committers_and_never_moves_back() -> None:
+    alone = appender_at(10)
+    assert (alone.commit(End(12), []), alone.committed) == ((1,), [12])
+    appender = appender_at(10, committers=3)
+    assert appender.committed == [10, 0, 0]
+    assert (appender.commit(End(20), [End(12), End(15)]), appender.committed) == ([1, 2, 3], [20, 15, 12])
+    assert (appender.commit(End(20), [End(25), End(0)]), appender.committed) == ([2], [20, 20, 12])
+
+
+def test_streams_are_selected_by_name() -> None:
+    appender = appender_at()
+    tape = appender.bind("tape", LogTimeNs(1))
+    assert appender.select_streams(("unbound", "tape")) == [tape]
+    assert [stream.name for stream in appender.select_streams(None)] == ["streams", "tape"]
+
+
 def test_stream_limit_is_enforced() -> None:
     appender = appender_at()
     names = [appender.bind(name, LogTimeNs(1)) for name in ("a", "b", "c", "d", "a")]
@@ -88,6 +140,40 @@ def test_recent_blocks_are_evicted_only_when_settled() -> None:
     appender.report_progress()
     assert appender.recent.first == 3
     assert [len(appender.recent.blocks_from(Position(p))) for p in (3, 4)] == [2, 1]
+
+
+def test_the_cache_finds_the_latest_blocks_of_a_stream_across_compactions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(appender_module, "_COMPACT_FROM", 4)
+    appender = appender_at(recent_bytes=3_500)  # three blocks
+    once, tape = appender.bind("once", LogTimeNs(1)), appender.bind("tape", LogTimeNs(1))
+    appender.publish(once, None, run(0, b"x"))
+    recent, blocks = appender.recent, []
+    for first in range(0, 40, 2):
+        appender.publish(tape, None, run(first, bytes(500)))
+        appender.publish(tape, None, run(first + 1, bytes(500)))
+        sealed = appender.seal(LogTimeNs(1), 0)
+        blocks.append(sealed.block)
+        appender.settle(sealed)
+        appender.report_progress()
+        assert recent.all_of_stream(tape.number) == blocks[-3:]
+        for position in range(first + 2):
+            found, expected = recent.of_stream(tape.number, StreamPosition(position)), blocks[position // 2 :]
+            assert (found and list(found)) == (expected if len(expected) <= 3 else None)
+    assert (recent.first, recent.of_stream(once.number, StreamPosition(0))) == (37, None)
+    assert [len(recent.blocks_from(Position(position))) for position in range(37, 43)] == [3, 3, 2, 2, 1, 1]
+
+
+def test_the_ends_of_all_streams_are_split_into_records_that_fit() -> None:
+    appender = appender_at()
+    for letter in "abc":
+        appender.publish(appender.bind(letter * 100, LogTimeNs(1)), None, run(0, b"x"))
+    records = [decode_epoch_record(payload) for payload in epoch_payloads([appender], 324)]
+    assert {(record.partition, record.epoch, record.end) for record in records} == {("sym-1", 1, 6)}
+    assert [[(each.name[0], each.end) for each in record.streams] for record in records] == [
+        [("s", 3), ("a", 1), ("b", 1)],
+        [("c", 1)],
+    ]
+    assert [len(epoch_payloads([appender], size)) for size in (301, 300)] == [2, 3]
 
 
 def test_appender_resumes_at_the_log_end() -> None:
@@ -125,3 +211,24 @@ def test_replicas_are_compared_however_they_group_records(standby_runs: list[tup
     for standby_run in standby_runs:
         appender.publish(tape, "b", run(*standby_run))
     assert tape.differing_at == differing_at
+
+
+def test_replicas_are_compared_only_over_the_latest_runs() -> None:
+    appender = appender_at()
+    tape = appender.bind("tape", LogTimeNs(1))
+    for first in range(256):
+        appender.publish(tape, "a", run(first, b"x"))
+    appender.publish(tape, "b", run(0, b"?"))
+    assert tape.differing_at is None
+    appender.publish(tape, "b", run(1, b"?"))
+    assert tape.differing_at == 1
+
+
+def test_an_untagged_writer_between_equal_replicas_is_no_difference() -> None:
+    appender = appender_at()
+    tape = appender.bind("tape", LogTimeNs(1))
+    for tag, each in (("a", run(0, b"u", b"v")), ("b", run(0, b"u")), (None, run(2, b"w")), ("a", run(3, b"x"))):
+        appender.publish(tape, tag, each)
+    appender.publish(tape, "b", run(1, b"v", b"w", b"x"))
+    appender.publish(tape, "c", run(0, b"u", b"v", b"w", b"x"))
+    assert tape.differing_at is None
