@@ -34,6 +34,7 @@ from tests.laws.programs import small_pages
 STEPS = int(os.environ.get("ORACLE_STEPS", "8000"))
 SEED = int(os.environ.get("ORACLE_SEED", "0"))
 PROGRAM_STEPS = 400
+SEEDS = range(SEED, SEED + STEPS // PROGRAM_STEPS)
 SPARE_PROGRAMS = 60
 """Further programs, which run only until every expected outcome has occurred."""
 BOUNDS = [
@@ -136,30 +137,49 @@ def use_small_pages() -> Iterator[None]:
         yield
 
 
-def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture(scope="module")
+def outcomes_by_seed() -> dict[int, Counter[str]]:
+    """The outcomes of the long programs that have run."""
+    return {}
+
+
+def run_long_program(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    """Compare one program, and return its outcomes."""
+    for module, name, bound, specified in BOUNDS:  # random programs never reach the real bounds
+        assert bound == specified
+        for each in (module, oracle_trading):
+            monkeypatch.setattr(each, name, 2 if seed % 2 else bound)
+    for module in (connection_tracker, oracle):
+        monkeypatch.setattr(module, "GATEWAY_TIMEOUT_TICKS", 5)
+        monkeypatch.setattr(module, "MAX_TRACKED_CONNECTIONS", 2 if seed % 2 else 16)
+    for module in (credit, oracle_credit):
+        monkeypatch.setattr(module, "MAX_PARKED", 4 if seed % 2 else 2_000)
+    comparison = Comparison(random.Random(seed))
+    try:
+        comparison.run(PROGRAM_STEPS)
+    except AssertionError as error:
+        error.add_note(f"ORACLE_SEED={seed}, position {comparison.partition.next_position - 1}")
+        raise
+    return comparison.outcomes + comparison.slow.reached
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_long_programs_match_the_oracle(
+    seed: int, outcomes_by_seed: dict[int, Counter[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Cover deep queues and long histories, which Hypothesis rarely generates."""
-    outcomes: Counter[str] = Counter()
-    end = SEED + STEPS // PROGRAM_STEPS
-    for seed in range(SEED, end + SPARE_PROGRAMS):
-        if seed >= end and all(outcomes[outcome] for outcome in EXPECTED_OUTCOMES):
-            break
-        for module, name, bound, specified in BOUNDS:  # random programs never reach the real bounds
-            assert bound == specified
-            for each in (module, oracle_trading):
-                monkeypatch.setattr(each, name, 2 if seed % 2 else bound)
-        for module in (connection_tracker, oracle):
-            monkeypatch.setattr(module, "GATEWAY_TIMEOUT_TICKS", 5)
-            monkeypatch.setattr(module, "MAX_TRACKED_CONNECTIONS", 2 if seed % 2 else 16)
-        for module in (credit, oracle_credit):
-            monkeypatch.setattr(module, "MAX_PARKED", 4 if seed % 2 else 2_000)
-        comparison = Comparison(random.Random(seed))
-        try:
-            comparison.run(PROGRAM_STEPS)
-        except AssertionError as error:
-            error.add_note(f"ORACLE_SEED={seed}, position {comparison.partition.next_position - 1}")
-            raise
-        outcomes += comparison.outcomes + comparison.slow.reached
-    assert [outcome for outcome in EXPECTED_OUTCOMES if not outcomes[outcome]] == []
+    outcomes_by_seed[seed] = run_long_program(seed, monkeypatch)
+
+
+def test_long_programs_reach_every_outcome(
+    outcomes_by_seed: dict[int, Counter[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    missing = list(EXPECTED_OUTCOMES)
+    for seed in range(SEED, SEEDS.stop + SPARE_PROGRAMS):
+        if missing:
+            outcomes = outcomes_by_seed.get(seed) or run_long_program(seed, monkeypatch)
+            missing = [outcome for outcome in missing if not outcomes[outcome]]
+    assert missing == []
 
 
 @given(st.randoms(use_true_random=False), st.integers(0, 50))
