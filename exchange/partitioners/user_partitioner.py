@@ -15,6 +15,7 @@ from ordinal.exchange.records.trading import clock, reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reference_data import ParticipantSet, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import (
+    ContractSettled,
     Report,
     TapeRecord,
     Trade,
@@ -80,6 +81,8 @@ class UserPartitioner:
             if isinstance(record, Report):
                 destination = self._destinations.get(record.participant)
                 return () if destination is None else ((destination, payload),)
+            if isinstance(record, ContractSettled):  # only the ledger knows which participants have a position
+                return [(destination, payload) for destination in self._destinations.values()]
             return self._deliver_fills(split_tape_record(record))
         if stream == clock.HEARTBEAT_STREAM:
             return self._deliver_heartbeats(position, payload)

@@ -8,6 +8,7 @@ from ordinal.exchange.records.trading.reference_data import SessionSet
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
 from ordinal.exchange.records.trading.trade_tape import (
     CancelRejected,
+    ContractSettled,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
@@ -144,6 +145,10 @@ class ScopeHistory:
     def in_scope(self, record: UserFeedPayload) -> bool:
         """Whether a record is an order event that was in scope at its own time."""
         return isinstance(record, OrderEvent) and self.reporting_session(record) is not None
+
+    def has_settlement(self, record: UserFeedPayload, stream: str) -> TypeGuard[ContractSettled]:
+        """Whether a record is a settlement, at a time when anything of its user stream was in scope."""
+        return isinstance(record, ContractSettled) and self.at(record.transact_time).reads(stream)
 
     def reads(self, stream: str) -> bool:
         """Whether a user stream may contain events of any scope in the history."""

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
+from ordinal.exchange.records.trading.trade_tape import ContractSettled
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import OrderEvent, ScopeHistory
 from ordinal.exchange.streams.search import LogSearch
@@ -37,7 +38,7 @@ from ordinal.gateway.messages.application_sequencing import (
     parse_application_request,
 )
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.news import LostRange, format_lost_range
+from ordinal.gateway.messages.news import LostRange, format_lost_range, settlement_news
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 
 _RESEND_FLAG: Final = b"1352=Y\x01"
@@ -67,6 +68,12 @@ def replayed_copy(stream: DropCopyEncoder, position: int, session: str, report: 
     """Return a report's drop copy with ApplResendFlag(1352) but without PossResend(97)."""
     msg_type, body = report
     return stream.wrap(position, session, (msg_type, _RESEND_FLAG + body))
+
+
+def replayed_settlement(stream: DropCopyEncoder, position: int, record: ContractSettled) -> Message:
+    """Return the News of a settlement with ApplResendFlag(1352) but without PossResend(97)."""
+    msg_type, body = settlement_news(stream.symbol_partition, record)
+    return stream.add_sequence_fields(position, (msg_type, _RESEND_FLAG + body))
 
 
 class ApplicationReplay(HistoryReplay[Message | ReplayedCopies]):
@@ -134,8 +141,8 @@ class ApplicationReplay(HistoryReplay[Message | ReplayedCopies]):
             search.answer(payloads is not None)
         return search.found
 
-    def _matches(self, record: UserFeedPayload) -> bool:
-        return self._scope.in_scope(record)
+    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
+        return self._scope.in_scope(record) or self._scope.has_settlement(record, stream)
 
     def _emit(self, found: MatchedRange) -> Steps[None]:
         stream = DropCopyEncoder(found.stream, Dialect.EXTENDED, self._dates)
@@ -143,9 +150,13 @@ class ApplicationReplay(HistoryReplay[Message | ReplayedCopies]):
         while position < found.end:
             copies = ReplayedCopies(found.stream, [], [])
             for payload in (yield from self._read(found.stream, position, found.end, COPIES_PER_READ)):
-                record = decode_user_feed(payload)
+                record, copy = decode_user_feed(payload), None
                 if isinstance(record, OrderEvent) and (session := self._scope.reporting_session(record)):
-                    msg_type, body = replayed_copy(stream, position, session, stream.report(record, session))
+                    copy = replayed_copy(stream, position, session, stream.report(record, session))
+                elif self._scope.has_settlement(record, found.stream):
+                    copy = replayed_settlement(stream, position, record)
+                if copy is not None:
+                    msg_type, body = copy
                     copies.positions.append(position)
                     copies.messages.append((msg_type, POSS_RESEND + body))
                 position += 1

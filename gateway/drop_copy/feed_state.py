@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ordinal.exchange.records.trading.trade_tape import (
+    ContractSettled,
     MassCanceled,
     MassResponse,
     MassStatusReported,
@@ -17,13 +18,20 @@ from ordinal.exchange.records.trading.trade_tape import (
     Report,
     StatusReport,
     StatusUnknown,
+    TapeRecord,
 )
 from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, cause_of
 from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
-from ordinal.gateway.drop_copy.application_replay import replayed_copy
+from ordinal.gateway.drop_copy.application_replay import replayed_copy, replayed_settlement
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
+from ordinal.gateway.messages.news import (
+    FEED_HEARTBEAT_BUILDERS,
+    RunningTotals,
+    TotalsState,
+    not_delivered_news,
+    settlement_news,
+)
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.dispatcher import ReportBatch
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
@@ -120,7 +128,8 @@ class DropCopyFeedState:
         output: list[ReportBatch | Message] = [batch]
         for index, record in enumerate(records):
             position = first + index
-            message = copied = None
+            message = None
+            copied: TapeRecord | None = None
             if isinstance(record, OrderEvent):
                 session = scopes.reporting_session(record)
                 if session == record.session:
@@ -133,6 +142,8 @@ class DropCopyFeedState:
                 self.completed_requests += position >= counted and not isinstance(record, OrderListed)
             elif isinstance(record, NotDelivered) and scopes.latest.reads(name):
                 message = self._render(stream, position, record)
+            elif scopes.has_settlement(record, name):
+                message, copied = self._render(stream, position, record), record
             elif isinstance(record, MassResponse) and position >= counted:
                 response = self._on_mass_response(stream, position, record, scopes.at(record.transact_time))
                 if response is not None and position >= unsent:
@@ -190,6 +201,10 @@ class DropCopyFeedState:
             return stream.report(_remove_echo(record), self._name)
         if isinstance(record, NotDelivered):
             return stream.add_sequence_fields(position, not_delivered_news())
+        if isinstance(record, ContractSettled):
+            if replayed:
+                return replayed_settlement(stream, position, record)
+            return stream.add_sequence_fields(position, settlement_news(stream.symbol_partition, record))
         assert isinstance(record, OrderEvent)
         session = self.scopes.sent_as(record)
         make = replayed_copy if replayed else DropCopyEncoder.wrap

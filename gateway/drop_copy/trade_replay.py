@@ -7,7 +7,8 @@ The caller drives a replay as follows, and may send live drop copies between ste
         send(replay.on_records(read(replay.next_read)))
 
 A stream is ordered by cause, so a binary search finds the first matching record. The records are read twice: the first
-pass counts them, because the acknowledgement states the number of trades.
+pass counts them, because the acknowledgement states the number of trades. That pass also repeats the settlements, so
+that a client has them all when it has counted the last trade.
 """
 
 from abc import ABC, abstractmethod
@@ -15,7 +16,7 @@ from collections.abc import Generator, Mapping, Sequence
 from typing import Generic, NamedTuple, TypeVar
 
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.records.trading.trade_tape import Report
+from ordinal.exchange.records.trading.trade_tape import TapeRecord
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.search import LogSearch
@@ -24,6 +25,7 @@ from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND, Tag
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from ordinal.gateway.messages.news import settlement_news
 from ordinal.gateway.messages.trade_capture import (
     TradeRejectReason,
     TradeRequest,
@@ -97,8 +99,11 @@ class HistoryReplay(ABC, Generic[_Output]):
         """Perform the replay, appending the messages to send to `_output`."""
 
     @abstractmethod
-    def _matches(self, record: UserFeedPayload) -> bool:
+    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
         """Whether a decoded user-stream record matches the request."""
+
+    def _on_unmatched(self, stream: str, record: UserFeedPayload) -> None:
+        """Take a record that the first pass does not count."""
 
     def _is_after(self, record: UserFeedPayload) -> bool:
         """Whether a non-matching record implies that no later record matches."""
@@ -110,12 +115,14 @@ class HistoryReplay(ABC, Generic[_Output]):
         while position < end:
             for payload in (yield from self._read(name, position, end, RECORDS_PER_READ)):
                 record = decode_user_feed(payload)
-                if self._matches(record):
+                if self._matches(name, record):
                     match_first = match_first if matches else position
                     match_end = position + 1
                     matches += 1
                 elif self._is_after(record):
                     return MatchedRange(name, match_first, match_end, matches)
+                else:
+                    self._on_unmatched(name, record)
                 position += 1
         return MatchedRange(name, match_first, match_end, matches)
 
@@ -184,14 +191,14 @@ class TradeReplay(HistoryReplay[Message]):
     def _is_before(self, record: UserFeedPayload) -> bool:
         """Whether this record, and so every earlier one, precedes the requested range."""
         request = self._request
-        if isinstance(record, Report) and record.transact_time < request.since:
+        if isinstance(record, TapeRecord) and record.transact_time < request.since:
             return True
         return request.cause is not None and cause_of(record) < request.cause
 
     def _is_after(self, record: UserFeedPayload) -> bool:
         """Whether this record, and so every later one, follows the requested range."""
         request = self._request
-        if not isinstance(record, Report):
+        if not isinstance(record, TapeRecord):
             return False
         if request.ordinal is not None and request.cause is not None and record.cause > request.cause:
             return True
@@ -217,7 +224,13 @@ class TradeReplay(HistoryReplay[Message]):
                     remaining -= 1
                 position += 1
 
-    def _matches(self, record: UserFeedPayload) -> bool:
+    def _on_unmatched(self, stream: str, record: UserFeedPayload) -> None:
+        if self._scope.has_settlement(record, stream) and self._request.includes(record):
+            # It has no ApplSeqNum, because it can overtake live drop copies.
+            msg_type, body = settlement_news(stream.partition("/")[0], record)
+            self._output.append((msg_type, POSS_RESEND + body))
+
+    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
         return isinstance(record, _Captured) and self._request.matches(record) and self._scope.in_scope(record)
 
 

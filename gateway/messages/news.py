@@ -1,4 +1,4 @@
-"""Builds feed heartbeats and the News(B) messages about resets and missing history. Sans-I/O.
+"""Builds feed heartbeats and the News(B) messages about settlements, resets and missing history. Sans-I/O.
 
 Totals are computed from the records of a user stream, so every gateway gets the same result. They are stored with the
 session, and the next gateway resumes from them after a failover.
@@ -8,9 +8,10 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 from zlib import crc32
 
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.ids import format_exec_id
-from ordinal.exchange.records.trading.trade_tape import CancelRejected, ReplaceRejected, Report
+from ordinal.exchange.records.trading.trade_tape import CancelRejected, ContractSettled, ReplaceRejected, TapeRecord
 from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.messages import Message
@@ -36,10 +37,10 @@ class TotalsState(NamedTuple):
 class RunningTotals:
     """Totals of the drop copies sent from one user stream on the day of the latest one.
 
-    The day is the UTC date of TransactTime(60). `reports` counts ExecutionReports(8) and OrderCancelRejects(9), and
-    `fills` counts executions. `digest` is the sum of the CRC-32 of each ExecID(17), modulo 2**32. `first` is the
-    1-based position of the first report counted, which is the day's first unless counting began later. `end` is the
-    next stream position to read.
+    The day is the UTC date of TransactTime(60). `reports` counts ExecutionReports(8), OrderCancelRejects(9) and
+    settlements, and `fills` counts executions. `digest` is the sum of the CRC-32 of each ExecID(17), modulo 2**32.
+    `first` is the 1-based position of the first report counted, which is the day's first unless counting began later.
+    `end` is the next stream position to read.
 
     To start in the middle of a stream, pass a state with only `end` set.
     """
@@ -51,7 +52,7 @@ class RunningTotals:
         self.end, self.day, self.first, self.reports, self.fills, self.digest = state
         self._day_end = self.day + DAY_NS if self.day else 0
 
-    def add(self, copied: Report | None) -> None:
+    def add(self, copied: TapeRecord | None) -> None:
         """Count the record at `end`. `copied` is that record if the session was sent a drop copy of it."""
         self.end += 1
         if copied is None:
@@ -132,6 +133,13 @@ def history_removed_news(begin: int, end: int, lost: Iterable[LostRange]) -> Mes
 def not_delivered_news() -> Message:
     """Build the News that reports a record which the operator quarantined."""
     return news("NOT_DELIVERED", ("a quarantined record was skipped: an event may be missing",))
+
+
+def settlement_news(symbol_partition: str, record: ContractSettled) -> Message:
+    """Build the News that closes every position in a contract. A standard News has no tags for its values."""
+    exec_id = format_exec_id(symbol_partition, record.cause, record.ordinal)
+    price, time = decimal_text(*record.price).decode(), timestamp_text(record.transact_time).decode()
+    return news("CONTRACT_SETTLED", (f"{record.symbol} price {price} exec_id {exec_id} time {time}",))
 
 
 def reset_news(reset: UtcSeconds, left_s: int) -> Message:

@@ -11,6 +11,7 @@ from ordinal.exchange.records.trading.ids import (
     split_exec_id,
     split_trade_id,
 )
+from ordinal.exchange.records.trading.trade_tape import ContractSettled
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
 from ordinal.gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, encode_fields, group_entries, parse_timestamp
 from ordinal.gateway.fix.codec.messages import Message
@@ -97,6 +98,11 @@ class TradeRequest(NamedTuple):
             and self.symbol in (None, fill.attributes.symbol)
             and self.number in (None, fill.trade_number)
         )
+
+    def includes(self, settlement: ContractSettled) -> bool:
+        """Whether a settlement matches the filters. None does if they name a trade."""
+        is_in_period = self.since <= settlement.transact_time < self.until
+        return is_in_period and self.cause is None and self.symbol in (None, settlement.symbol)
 
 
 def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | TradeRejectReason:

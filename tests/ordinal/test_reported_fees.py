@@ -1,4 +1,4 @@
-"""Fees in a running venue agree in the reports, the drop copy, the ledger, the trade file and the member's books."""
+"""Fees and settlements agree in the reports, the drop copy, the ledger, the trade file and the member's books."""
 
 import csv
 import json
@@ -96,6 +96,37 @@ async def test_a_trade_its_correction_and_its_bust_agree_everywhere(tmp_path: Pa
     for member, fees in FEES.items():
         assert values(venue.output("messages", f"{member}-DC", "--raw").splitlines(), 12) == fees
     assert "fee=-1.05" in venue.output("trace", "S")
+
+
+async def test_a_settlement_closes_the_position_in_the_members_books(tmp_path: Path) -> None:
+    with (
+        running_venue(tmp_path / "data", write_config(tmp_path)) as venue,
+        open_back_office(tmp_path, "BOLT", venue) as books,
+    ):
+        books.start()
+
+        def expect_position(quantity: str, realized_pnl: str) -> None:
+            expected = [(quantity, realized_pnl)]
+            books.wait_for(lambda: [(it["quantity"], it["realized_pnl"]) for it in books.positions()], expected)
+
+        terms = "--tick", "0.01", "--lot", "1", "--largest-order", "100", "--cash-settled"
+        venue.output("admin", "instrument", "add", "RAIN", *terms)
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
+        await acme.order("S", "sell 100 RAIN 0.40")
+        await acme.until("|150=0|")
+        await bolt.order("B", "buy 100 RAIN 0.40")
+        (trade_id,) = values(await bolt.until("|150=F|"), 527)
+        expect_position("100", "0")
+        administer(venue, "instrument", "settle", "RAIN", "--price", "1")
+        expect_position("0", "60")
+        administer(venue, "correct", trade_id, "--quantity", "50")
+        expect_position("0", "30")
+        acme.close()
+        bolt.close()
+        path = export_trades(venue, "BOLT")
+        assert read_columns(path, "action quantity price") == ["fill 100 0.40", "settlement  1", "correction 50 0.40"]
+        result = json.loads(books.command("reconcile", str(path), "--json"))
+        assert [result[name] for name in ("matched", "booked", "conflicts", "unlisted")] == [3, 0, 0, 0]
 
 
 async def test_the_trade_file_separates_function_fees_from_rate_fees(tmp_path: Path) -> None:

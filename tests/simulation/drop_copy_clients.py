@@ -15,6 +15,14 @@ def is_mass_cancel_report(copy: ReportBody) -> bool:
     return any(tag == b"531" for tag, _ in copy)
 
 
+def _read_tags(copy: ReportBody) -> Fields:
+    """Return the tags of a drop copy. A settlement has its ExecID and its time in the text."""
+    tags = dict(copy)
+    if b"148" in tags:
+        *_, tags[b"17"], _, tags[b"60"] = tags[b"58"].split()
+    return tags
+
+
 class FeedPosition(NamedTuple):
     """The stream position of a drop-copy event: ApplID and ApplSeqNum."""
 
@@ -58,7 +66,7 @@ class DropCopyClient(FixClient):
         return is_next
 
     def _on_message(self, number: int, fields: Fields) -> None:
-        if b"148" in fields:
+        if fields.get(b"148") not in (None, b"CONTRACT_SETTLED"):
             self.feed_heartbeats += 1
             self.wrong_feed_heartbeats += filter(self._is_wrong, fields[b"58"].decode().split("; "))
             return
@@ -84,7 +92,9 @@ class DropCopyClient(FixClient):
         del reported["tick_age_ms"]
         positions = ((self.positions[copy], copy) for copy in self.stored_reports & self.positions.keys())
         copies = [
-            (position.number, dict(copy)) for position, copy in sorted(positions) if position.stream == stream.encode()
+            (position.number, _read_tags(copy))
+            for position, copy in sorted(positions)
+            if position.stream == stream.encode()
         ]
         day = copies[-1][1][b"60"][:8] if copies else b"none"
         of_day = [(number, copy) for number, copy in copies if copy[b"60"].startswith(day)]

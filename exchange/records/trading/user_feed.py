@@ -1,8 +1,8 @@
 """Records of the `<symbol partition>/<participant>` streams in a user partition: each participant's reports.
 
 Tape records about a participant's orders and requests arrive unchanged, except that a Trade becomes one Fill per side
-that the participant owns, without the counterparty. Records about the symbol partition itself are written once, to
-`<symbol partition>/*`.
+that the participant owns, without the counterparty. Every participant receives a ContractSettled. Records about the
+symbol partition itself are written once, to `<symbol partition>/*`.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,7 @@ from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.trade_tape import OrderReport, Report, ReportPayload
+from ordinal.exchange.records.trading.trade_tape import ContractSettled, OrderReport, ReportPayload, TapeRecord
 from ordinal.times import UtcNs
 
 ALL_PARTICIPANTS = "*"
@@ -86,7 +86,7 @@ class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):
     symbol_position: int
 
 
-UserFeedPayload = ReportPayload | Fill | FillAmended | FeedHeartbeat | NotDelivered
+UserFeedPayload = ReportPayload | Fill | FillAmended | ContractSettled | FeedHeartbeat | NotDelivered
 """A record of a user stream."""
 
 decode_user_feed: Callable[[bytes], UserFeedPayload] = msgspec.msgpack.Decoder(UserFeedPayload).decode
@@ -95,7 +95,7 @@ decode_user_feed: Callable[[bytes], UserFeedPayload] = msgspec.msgpack.Decoder(U
 
 def cause_of(record: UserFeedPayload) -> int:
     """Return the symbol partition position that caused a record."""
-    return record.cause if isinstance(record, Report) else record.symbol_position
+    return record.cause if isinstance(record, TapeRecord) else record.symbol_position
 
 
 def user_stream(symbol_partition: str, participant: str) -> str:

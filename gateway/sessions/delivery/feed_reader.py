@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from ordinal.exchange.records.trading.trade_tape import Report
+from ordinal.exchange.records.trading.trade_tape import TapeRecord
 from ordinal.exchange.records.trading.user_feed import cause_of, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError, ReadRun, StreamClient
 from ordinal.exchange.streams.search import LogSearch
@@ -152,7 +152,7 @@ class FeedReader:
             except HistoryRemovedError:
                 search.skip_removed()
                 continue
-            time = next((record.transact_time for record in records if isinstance(record, Report)), 0)
+            time = next((record.transact_time for record in records if isinstance(record, TapeRecord)), 0)
             search.answer(time >= since)
             if time < since:
                 first = position + 1

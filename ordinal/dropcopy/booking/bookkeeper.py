@@ -68,6 +68,8 @@ class Bookkeeper:
                 self._pair(report, received_at)
             if amendments:
                 self._attach(amendments)
+        elif report.action == "settlement":
+            report.status, report.sort_key = "booked", build_sort_key(report)
         else:
             self._attach([report])
         if report.account == self._rules.booking.placeholder_account:

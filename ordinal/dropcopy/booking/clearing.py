@@ -30,7 +30,9 @@ _OPTIONAL = (
     "function_fee", "function_fee_base",
 )  # fmt: skip
 """The last two, from Ordinal's trade file, are not compared: no drop copy has the fees of ledger functions."""
-_ACTIONS: dict[str, Action] = {"": "fill", "fill": "fill", "bust": "bust", "correction": "correction"}
+_ACTIONS: dict[str, Action] = {
+    "": "fill", "fill": "fill", "bust": "bust", "correction": "correction", "settlement": "settlement",
+}  # fmt: skip
 _SIDES = {"buy": "buy", "sell": "sell", **SIDES}
 _LIQUIDITY = {"": "", "add": "add", "remove": "remove", "1": "add", "2": "remove"}
 _HEX = re.compile(r"0x((?:[0-9a-f]{2})+)")
@@ -66,6 +68,8 @@ def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[
 def parse_record(record: dict[str, str], config: DropCopyConfig) -> JournalEntry:
     """Convert the columns of one line to a report. Raise BookingError for an invalid value."""
     action = parse_choice("action", record.get("action", "").lower(), _ACTIONS)
+    if action == "settlement":
+        return _parse_settlement(record)
     entry = JournalEntry(
         action,
         parse_text("exec_id", record["exec_id"]),
@@ -91,6 +95,15 @@ def parse_record(record: dict[str, str], config: DropCopyConfig) -> JournalEntry
     elif config.profile.pairing == "trade_id":
         entry.trade_id = parse_optional_text("trade_id", record.get("trade_id"))
     return entry
+
+
+def _parse_settlement(record: dict[str, str]) -> JournalEntry:
+    for name in ("account", "side", "quantity"):
+        if record[name]:
+            raise build_error(name, record[name], "a settlement closes every position in its symbol; leave it empty")
+    exec_id, symbol = parse_text("exec_id", record["exec_id"]), parse_text("symbol", record["symbol"])
+    price, time = parse_amount("price", record["price"]), _parse_any_time("transact_time", record["transact_time"])
+    return JournalEntry("settlement", exec_id, "", "", "", symbol, price=price, transact_time=time)
 
 
 def _read_account(record: dict[str, str]) -> str:

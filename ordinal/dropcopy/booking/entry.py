@@ -23,7 +23,7 @@ CONFLICTING_AMENDMENT = "CONFLICTING_AMENDMENT"
 CONFLICTING_CONTRACT = "CONFLICTING_CONTRACT"
 MULTIPLIER_CHANGED = "MULTIPLIER_CHANGED"
 
-Action = Literal["fill", "bust", "correction", "placeholder", "status"]
+Action = Literal["fill", "bust", "correction", "placeholder", "settlement", "status"]
 Identity = tuple[str, int, str, str]
 """ExecID, trade generation, side and symbol. The last two are empty unless the profile scopes ExecIDs by them."""
 Multileg = Literal["leg", "summary"]
@@ -45,6 +45,7 @@ class JournalEntry(Struct, eq=False, gc=False):
 
     A report is an entry that was read from a message or a clearing record, and is not yet in the journal.
     Busts and corrections are amendments. The amendments and the placeholder of a fill are its dependents.
+    A settlement closes all positions in its symbol at its price. It has no account, side or quantity.
     A report with the action `status` gives only the CumQty of an order, and never enters the journal.
     """
 

@@ -1,4 +1,4 @@
-"""Reads fills, busts, corrections and the status of orders from FIX 4.2, 4.4 and 5.0 messages."""
+"""Reads fills, busts, corrections, settlements and the status of orders from FIX 4.2, 4.4 and 5.0 messages."""
 
 from decimal import Decimal
 
@@ -17,6 +17,7 @@ from ordinal.dropcopy.booking.fields import (
     split_message,
 )
 from ordinal.dropcopy.config import DropCopyConfig
+from ordinal.dropcopy.database.log import CONTRACT_SETTLED, SETTLEMENT_TEXT
 from ordinal.dropcopy.database.schema import Fees, format_amount
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.times import DAY_NS
@@ -73,6 +74,8 @@ class MessageReader:
 
     def read(self, msg_type: str | None, raw: bytes) -> list[JournalEntry]:
         """Return a message's reports. Raise BookingError if it may carry a trade but is not understood."""
+        if msg_type == "B" and b"\x01148=%b\x01" % CONTRACT_SETTLED in raw:
+            return [_read_settlement(split_message(raw)[0])]
         if msg_type in self._ignored:
             return []
         fields, sides = split_message(raw)
@@ -283,6 +286,15 @@ class MessageReader:
             if reported in _ACCOUNT_ROLES:
                 remedy = f"Parties(453) names an account; set profile.account_party_role = {reported}"
                 raise build_error("Account(1)", None, remedy)
+
+
+def _read_settlement(fields: Fields) -> JournalEntry:
+    """Read Ordinal's News of a settlement."""
+    if not (terms := SETTLEMENT_TEXT.fullmatch(fields.get(Tag.TEXT, ""))):
+        raise build_error("Text(58)", fields.get(Tag.TEXT), "expected SYMBOL price P exec_id ID time T")
+    exec_id, symbol = parse_text("exec_id", terms["exec_id"]), parse_text("the symbol", terms["symbol"])
+    price, time = parse_amount("price", terms["price"]), parse_time("time", terms["time"])
+    return JournalEntry("settlement", exec_id, "", "", "", symbol, price=price, transact_time=time)
 
 
 def _read_order(entry: JournalEntry, side: Fields) -> None:

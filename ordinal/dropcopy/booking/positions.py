@@ -68,6 +68,11 @@ class NetPosition(Struct):
             self.fees = sum_fees(self.fees + fill.fee)
         self.fills += 1
 
+    def settle(self, price: Decimal) -> None:
+        """Close the position at a settlement price. The decimal context must be EXACT."""
+        self.realized_pnl += self.quantity * price * self.multiplier - self.cost
+        self.quantity = self.cost = ZERO
+
     def change_multiplier(self, fill: JournalEntry, rules: BookingRules) -> None:
         """Carry an open position over to the multiplier of the next fill. The decimal context must be EXACT.
 
@@ -90,16 +95,23 @@ def update_positions(connection: Connection, changes: Iterable[JournalEntry], ru
 
     `changes` holds new entries, and both versions of changed ones, if their status is `booked`. If they all follow a
     position's last fill, they are added to it. Otherwise the position is recomputed from an earlier checkpoint.
+    A settlement follows all fills, whenever they arrive, so no checkpoint includes it.
     Raises BookingError as `change_multiplier` does.
     """
     groups: defaultdict[tuple[str, str], list[JournalEntry]] = defaultdict(list)
     for entry in sorted(changes, key=attrgetter("sort_key")):
-        groups[entry.account, entry.symbol].append(entry)
+        if entry.action == "settlement":
+            for account in connection.scalars(select(net_positions.c.account).filter_by(symbol=entry.symbol)):
+                groups[account, entry.symbol].append(entry)
+        else:
+            groups[entry.account, entry.symbol].append(entry)
     if not groups:
         return
+    symbols = {symbol for _, symbol in groups}
+    settlement_prices = _read_settlement_prices(connection, symbols)
     query = select(net_positions).where(
         is_among(connection, net_positions.c.account, {account for account, _ in groups}),
-        is_among(connection, net_positions.c.symbol, {symbol for _, symbol in groups}),
+        is_among(connection, net_positions.c.symbol, symbols),
     )
     stored = {(row[0], row[1]): NetPosition(*row) for row in connection.execute(query)}
     positions, checkpoints = [], []
@@ -107,7 +119,7 @@ def update_positions(connection: Connection, changes: Iterable[JournalEntry], ru
         for key, entries in groups.items():
             position = stored.get(key) or NetPosition(*key)
             fills: Iterable[JournalEntry] = entries
-            if entries[0].sort_key <= position.sort_key:
+            if entries[0].sort_key <= position.sort_key or position.symbol in settlement_prices:
                 position = _rewind(connection, *key, entries[0].sort_key)
                 fills = read_booked(connection, *key, position.sort_key)
             for fill in fills:
@@ -119,6 +131,8 @@ def update_positions(connection: Connection, changes: Iterable[JournalEntry], ru
                     if len(checkpoints) == _READ_ROWS:
                         insert_rows(connection, position_checkpoints, checkpoints)
                         checkpoints.clear()
+            if position.symbol in settlement_prices:
+                position.settle(settlement_prices[position.symbol])
             positions.append(astuple(position))
     connection.execute(
         delete(net_positions).filter_by(account=bindparam("account"), symbol=bindparam("symbol")),
@@ -126,6 +140,14 @@ def update_positions(connection: Connection, changes: Iterable[JournalEntry], ru
     )
     insert_rows(connection, net_positions, positions)
     insert_rows(connection, position_checkpoints, checkpoints)
+
+
+def _read_settlement_prices(connection: Connection, symbols: set[str]) -> dict[str, Decimal]:
+    """Return the price of the latest settlement of each symbol that has one."""
+    columns = fill_journal.c
+    query = select(columns.symbol, columns.price).filter_by(account="", action="settlement").order_by(columns.sort_key)
+    rows = connection.execute(query.where(is_among(connection, columns.symbol, symbols)))
+    return {row.symbol: row.price for row in rows}
 
 
 def _rewind(connection: Connection, account: str, symbol: str, sort_key: bytes) -> NetPosition:

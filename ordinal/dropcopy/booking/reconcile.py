@@ -147,7 +147,7 @@ class HoleCoverage:
                     for report in self._reader.read(row.msg_type, row.raw) if row.unreadable is None else ():
                         amended.add(report.ref_exec_id)
                         is_repeated = self._rules.identify(report) in recorded
-                        if report.action in ("fill", "bust", "correction"):
+                        if report.action != "status":
                             recorded.add(self._rules.identify(report))
                         if row.position >= hole.position and report.action == "fill" and not is_repeated:
                             later.append(report)

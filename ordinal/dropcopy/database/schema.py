@@ -219,7 +219,7 @@ def _partial_index(name: str, condition: str, *columns: str) -> Index:
     return Index(name, *columns, sqlite_where=text(condition), postgresql_where=text(condition))
 
 
-# Every fill, bust, correction and placeholder; see booking.entry.Entry. Never pruned, because it makes replay safe.
+# Every fill, bust, correction, settlement and placeholder; see booking.entry. Never pruned: it makes replay safe.
 fill_journal = Table(
     "fill_journal",
     metadata,

@@ -14,7 +14,14 @@ from zlib import crc32
 
 import msgspec
 
-from ordinal.dropcopy.database.log import DATA_LOST, LogRow, ResolutionKind, parse_losses
+from ordinal.dropcopy.database.log import (
+    CONTRACT_SETTLED,
+    DATA_LOST,
+    SETTLEMENT_TEXT,
+    LogRow,
+    ResolutionKind,
+    parse_losses,
+)
 from ordinal.dropcopy.errors import USE_NEW_DATABASE
 from ordinal.dropcopy.recorder.batch import Hole, HoleKind, Resolution, decode_text
 from ordinal.gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
@@ -152,6 +159,9 @@ class FeedVerifier:
         headline, text = fields.get(Tag.HEADLINE), decode_text(fields.get(Tag.TEXT, b"none"))
         if headline == b"BEACON" or fields.get(Tag.APPL_REPORT_TYPE) == b"2":
             return self._on_feed_heartbeat(text, parse_timestamp(fields.get(Tag.SENDING_TIME, b"")), row)
+        if headline == CONTRACT_SETTLED and (terms := SETTLEMENT_TEXT.fullmatch(text)):
+            as_tags = {Tag.EXEC_ID: terms["exec_id"].encode(), Tag.TRANSACT_TIME: terms["time"].encode()}
+            return self._on_report(fields | as_tags, row)
         if headline == b"HISTORY_REMOVED":
             # The totals omit reports that were never sent, so they prove nothing about the listed ranges.
             is_lost = any(not self._is_verified(name, int(last)) for name, last in _LOST_RANGE.findall(text))
@@ -200,7 +210,7 @@ class FeedVerifier:
             stream.last_time = time
         if time and (stream.day == "none" or time[:8] > stream.day):
             stream.day, stream.fills, stream.digest = time[:8], 0, 0
-        if row.msg_type == "8":
+        if row.msg_type in ("8", "B"):
             # In FIX 4.2, only ExecTransType(20) tells a bust or correction from a fill.
             is_amendment = fields.get(Tag.EXEC_TRANS_TYPE) in (b"1", b"2")
             stream.fills += fields.get(Tag.EXEC_TYPE) in (b"F", b"1", b"2") and not is_amendment

@@ -1,4 +1,4 @@
-"""The rows of a member's trade file: its side of each trade, bust and correction, with all fees.
+"""The rows of a member's trade file: its side of each trade, bust and correction, with all fees, and each settlement.
 
 Rate fees are on the tape. The fees of the ledger's `trade_fee` function are the rest of what the ledger has charged.
 """
@@ -23,13 +23,13 @@ from ordinal.exchange.records.ledger.transactions import Status, Transaction, de
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.trade_tape import Fee, Trade, TradeAmended
+from ordinal.exchange.records.trading.trade_tape import ContractSettled, Fee, Trade, TradeAmended
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
 from ordinal.history.order_search import encode_needle
 from ordinal.history.reporting.merged_tape import Coverage, MergedTape, TapeEvent, decode_tape_at
-from ordinal.history.reporting.rows import MemberTradeRow, build_member_row
+from ordinal.history.reporting.rows import MemberTradeRow, build_member_row, build_settlement_row
 from ordinal.history.trace import CLOCK_MARGIN_NS
 from ordinal.history.venue_log import read_state
 from ordinal.times import UtcNs
@@ -56,6 +56,8 @@ class MemberTrades:
         """Yield the rows in merge order. A self-trade has two, the maker's first."""
         for event in self._tape.read(progress):
             trade = event.record
+            if isinstance(trade, ContractSettled):
+                yield build_settlement_row(event.partition, trade)
             if not isinstance(trade, Trade | TradeAmended):
                 continue
             both = split_trade(trade) if isinstance(trade, Trade) else split_amendment(trade)

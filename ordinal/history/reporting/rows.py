@@ -12,12 +12,14 @@ import msgspec
 
 from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
 from ordinal.exchange.record_text import escape_cell, fee_text, find_fee_currency, price_text, quantity_text, value_text
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
+    ContractSettled,
     Fee,
     OrderAccepted,
     OrderCanceled,
@@ -30,6 +32,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderTriggered,
     Report,
     RequestRejected,
+    TapeRecord,
     Trade,
     TradeAmended,
 )
@@ -125,20 +128,20 @@ class TradeRow(msgspec.Struct, gc=False):
 
 
 class MemberTradeRow(msgspec.Struct, gc=False):
-    """One participant's side of a trade, bust or correction, as `ordinal dropcopy reconcile` reads it."""
+    """One participant's side of a trade, bust or correction, or a settlement, as `dropcopy reconcile` reads it."""
 
     exec_id: str
     transact_time: Time
     account: MemberText
     symbol: str
-    side: str
-    quantity: DecimalText
-    price: DecimalText
-    liquidity: str | None
-    fee: DecimalText
-    fee_currency: str | None
-    trade_id: str
-    order_id: str
+    side: str | None = None
+    quantity: DecimalText = None
+    price: DecimalText = None
+    liquidity: str | None = None
+    fee: DecimalText = None
+    fee_currency: str | None = None
+    trade_id: str | None = None
+    order_id: str | None = None
     action: str = "fill"
     ref_exec_id: str | None = None
     function_fee: DecimalText = None
@@ -169,6 +172,12 @@ def build_member_row(partition: str, fill: Fill | FillAmended) -> MemberTradeRow
     if order.account and not _is_preserved_in_csv(order.account):
         row.account_hex = f"0x{order.account.encode('latin-1').hex()}"
     return row
+
+
+def build_settlement_row(partition: str, record: ContractSettled) -> MemberTradeRow:
+    """Build the row of a settlement, which applies to every account."""
+    exec_id, price = _format_exec_id(partition, record), decimal_text(*record.price).decode()
+    return MemberTradeRow(exec_id, record.transact_time, None, record.symbol, price=price, action="settlement")
 
 
 def _is_preserved_in_csv(text: str) -> bool:
@@ -302,7 +311,7 @@ def _set_attributes(row: OrderEventRow, order: OrderAttributes, units: Units) ->
         row.min_quantity = _format_quantity(order.options.min_qty, units)
 
 
-def _format_exec_id(partition: str, report: Report) -> str:
+def _format_exec_id(partition: str, report: TapeRecord) -> str:
     return format_exec_id(partition, report.cause, report.ordinal)
 
 

@@ -1,8 +1,8 @@
 """Checks that each drop-copy session receives every in-scope event once, with the same content as order entry.
 
-The expected events are recomputed from the scopes and reports in the log: all order reports, but no status responses.
-Each must be in the client's store, new events must arrive in stream order, and the totals in every feed heartbeat must
-match the store.
+The expected events are recomputed from the scopes and reports in the log: all order reports and settlements, but no
+status responses. Each must be in the client's store, new events must arrive in stream order, and the totals in
+every feed heartbeat must match the store.
 
 No order is defined between different streams.
 """
@@ -11,10 +11,11 @@ from collections.abc import Iterator
 
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.reference_data import SessionSet, decode_reference_data
-from ordinal.exchange.records.trading.trade_tape import MassCanceled
+from ordinal.exchange.records.trading.trade_tape import ContractSettled, MassCanceled
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.news import settlement_news
 from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.drop_copy_clients import is_mass_cancel_report
@@ -60,6 +61,10 @@ def _expected_drop_copies(evidence: Evidence, since: int, scope: Scope) -> Itera
         for record in evidence.records[partition]:
             source, slash, participant = record.stream.partition("/")
             event = decode_user_feed(record.payload) if slash else None
+            position = {b"627": b"1", b"628": record.stream.encode(), b"630": b"%d" % (record.stream_position + 1)}
+            if isinstance(event, ContractSettled) and participant in scope.owners():
+                _, body = settlement_news(source, event)
+                yield body_of(dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1]) | position)
             sessions = [name for name, _ in recipients(event)] if slash and not isinstance(event, ControlReport) else []
             if not sessions or event.transact_time < since:
                 continue
@@ -74,9 +79,8 @@ def _expected_drop_copies(evidence: Evidence, since: int, scope: Scope) -> Itera
                     or (is_owner and participant in scope.participants)
                     or (is_owner and (tags.get(b"1", b"").decode(), participant) in scope.accounts)
                 ):
-                    position = {b"628": record.stream.encode(), b"630": b"%d" % (record.stream_position + 1)}
                     indicator = {b"797": b"Y"} if msg_type == b"8" else {}
-                    yield body_of(tags | {b"115": session.encode(), b"627": b"1"} | position | indicator)
+                    yield body_of(tags | {b"115": session.encode()} | position | indicator)
                     break
 
 

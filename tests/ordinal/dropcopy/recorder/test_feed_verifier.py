@@ -170,3 +170,15 @@ def test_feed_is_only_as_current_as_its_last_clock_tick(age: object, current_at:
     venue = Ordinal()
     venue.beacon(1, age=age)
     assert venue.state.current_at == current_at
+
+
+@pytest.mark.parametrize("version", ["FIX.4.2", "FIX.4.4"])
+@pytest.mark.parametrize("times_received", [0, 1, 2])
+def test_settlement_counts_once_in_the_totals(version: str, times_received: int) -> None:
+    venue, hops = Ordinal(version), "627=1|628=sym-1/ACME|630=2|" if version == "FIX.4.4" else ""
+    for _ in range(times_received):
+        text = "BIG RAIN price 1 exec_id sym-1-2-1 time 20260105-11:30:00.000000"
+        venue.send("B", f"{hops}148=CONTRACT_SETTLED|33=1|58={text}|")
+    totals = f"from 1 reports 2 fills 1 digest {(crc32(b'sym-1-1-1') + crc32(b'sym-1-2-1')) % 2**32:08x} tick_age_ms 0"
+    venue.send("B", f"148=BEACON|33=1|58=sym-1/ACME position 2 day 20260105 {totals}|")
+    assert len(venue.stored.holes) == (0 if times_received else 1)
