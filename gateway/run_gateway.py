@@ -97,7 +97,7 @@ class Gateway:
             config.name, clients, entry.symbol_partitions, self._dispatchers, converter, levels, limits
         )
         self._drop_copy = DropCopyApplication(
-            clients, self._dispatchers, converter, levels, limits, self._scopes_of, self._dispatcher_of
+            clients, self._dispatchers, converter, levels, self._scopes_of, self._dispatcher_of
         )
         self._feed = feed = MarketDataFeed(clients, config.limits.select(MarketDataLimits))
         self.market_data = MarketDataApplication(feed, self._references, limits)

@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 
 from ordinal.admin.attribution import Attribution
+from ordinal.admin.loss import check_local_engine
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import sequencer_dir
 from ordinal.config.venue import Venue
@@ -50,6 +51,7 @@ CONFIG_DIR = "config"
 _NAME = "manifest.json"
 _REMEDY = "use another backup"
 
+_USE_NATS = "use the NATS tools (docs/operators/backup.md, JetStream)"
 _SETTLE_TIMEOUT_S = 30
 _POLL_S = 0.02
 
@@ -68,15 +70,6 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     partitions: dict[str, str]
     has_all_history: bool
     files: dict[str, str]
-
-
-def check_engine(venue: Venue, command: str) -> None:
-    """Raise UsageError for a JetStream venue."""
-    if venue.jetstream is not None:
-        raise UsageError(
-            f"{command}: applies only to the local engine, but {venue.file} uses JetStream; "
-            "use the NATS tools (docs/operators/backup.md, JetStream)"
-        )
 
 
 def hash_file(path: Path) -> str:
@@ -134,7 +127,7 @@ def create_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress
 
     Raises UsageError or UnreachableError before anything is written. CheckFailedError leaves an incomplete backup.
     """
-    check_engine(venue, "backup")
+    check_local_engine(venue, "backup", _USE_NATS)
     try:
         find_log_directories(data_dir)
     except LogNotFoundError as error:
@@ -213,7 +206,7 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
     The next start records the loss. Raises UsageError if nothing may be restored, and CheckFailedError if the backup is
     damaged or cannot be copied.
     """
-    check_engine(venue, "restore")
+    check_local_engine(venue, "restore", _USE_NATS)
     manifest = load_backup(backup)
     _check_config(venue, backup, manifest)
     if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock

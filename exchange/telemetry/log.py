@@ -45,9 +45,6 @@ structlog = _import_structlog()
 class Logger(Protocol):
     """A structured logger. Each call takes an event name and values, never a formatted sentence."""
 
-    def bind(self, **values: object) -> "Logger":
-        """Return a logger that adds `values` to every event."""
-
     def info(self, event: str, **values: object) -> object:
         """Log a normal lifecycle event."""
 

@@ -40,7 +40,6 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn
-from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES, RequestConverter, SessionReject
@@ -87,13 +86,11 @@ class DropCopyApplication:
         dispatchers: Mapping[str, ReportDispatcher],
         converter: RequestConverter,
         levels: CommitLevels,
-        limits: GatewayLimits,
         scopes_of: Callable[[Session], ScopeHistory],
         dispatcher_of: Callable[[str], ReportDispatcher | None],
     ) -> None:
         self.clients = clients
         self.converter = converter
-        self.limits = limits
         self.handlers: dict[SessionContext, DropCopyHandler] = {}
         self._dispatchers = dispatchers
         self._levels = levels

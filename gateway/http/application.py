@@ -76,6 +76,15 @@ def add_routes(
             application.router.add_route(method, pattern, partial(serve, route), expect_handler=_defer_continue)
 
 
+def add_open_routes(application: web.Application, routes: Iterable[Route], context: object, timeout_ms: int) -> None:
+    """Add routes that take no body, and check no token themselves. Their handlers get `context`."""
+
+    async def serve(route: Route, request: web.Request) -> web.StreamResponse:
+        return await send_result(request, await route.call(context, list_parameters(request)), timeout_ms)
+
+    add_routes(application, routes, serve)
+
+
 async def _defer_continue(_request: web.Request) -> None:
     """Send no `100 Continue` yet. The reader of the body sends it, after the token and the size are checked."""
 

@@ -2,12 +2,13 @@
 
 import hashlib
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from enum import Enum
 
 import msgspec
 
 from ordinal.exchange.ledger.service.queries import Balance
+from ordinal.exchange.record_text import UNIX_EPOCH, shortest_text
 from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.operations import CallFunction, Chain, RegisterFunction, Reversal
@@ -20,7 +21,6 @@ from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.operations import format_type
 from ordinal.times import MICROSECOND_NS, UtcNs
 
-_EPOCH = datetime.fromtimestamp(0, UTC)
 _PUBLIC_FIELDS = ("type", "trade_id", "symbol", "price", "quantity")
 """A token that is limited to some accounts sees only these fields. Others could identify a counterparty."""
 
@@ -154,15 +154,13 @@ class Presenter:
                 fields["credit_lines"] = {it: self.format_amount(line, it) for it, line in record.credit_lines.items()}
             case Remainder() | CreditRecord():
                 fields |= {
-                    key: _format_exact(fields[key]) for key in ("amount", "reserved") if fields.get(key) is not None
+                    key: shortest_text(int(fields[key]), EXACT_DECIMALS)
+                    for key in ("amount", "reserved")
+                    if fields.get(key) is not None
                 }
             case _ if fields.get("amount") is not None:
                 fields["amount"] = self.format_amount(fields["amount"], fields["asset"])
         return {"type": format_type(type(record).__name__), **{key: _to_json(value) for key, value in fields.items()}}
-
-
-def _format_exact(amount: Amount) -> str:
-    return decimal_text(int(amount), EXACT_DECIMALS).decode().rstrip("0").removesuffix(".")
 
 
 def _to_json(value: object) -> object:
@@ -172,4 +170,4 @@ def _to_json(value: object) -> object:
 
 
 def _to_datetime(nanoseconds: UtcNs) -> datetime:
-    return _EPOCH + timedelta(microseconds=nanoseconds // MICROSECOND_NS)
+    return UNIX_EPOCH + timedelta(microseconds=nanoseconds // MICROSECOND_NS)

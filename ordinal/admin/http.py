@@ -14,11 +14,10 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.application import (
     Identify,
     TokenGuard,
+    add_open_routes,
     add_routes,
     authorize,
     identify_unix_user,
-    list_parameters,
-    send_result,
 )
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import RequestLimits
@@ -38,11 +37,8 @@ def add_token_routes(application: web.Application, service: OperatorService, mon
     def identify(request: web.Request) -> Token:
         return authenticate(monitor.tokens, request.headers.get("Authorization", ""))
 
-    async def sign_in(route: Route, request: web.Request) -> web.StreamResponse:
-        return await send_result(request, await route.call(service, list_parameters(request)), timeout_ms)
-
     _add_routes(application, service, timeout_ms, identify, "token:")
-    add_routes(application, [SIGN_IN_ROUTE], sign_in)
+    add_open_routes(application, [SIGN_IN_ROUTE], service, timeout_ms)
 
 
 def add_socket_routes(application: web.Application, service: OperatorService, timeout_ms: int) -> None:

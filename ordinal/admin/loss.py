@@ -11,14 +11,13 @@ from ordinal.exchange.hosting.local_storage import NotApplicableError, accept_lo
 from ordinal.history.venue_log import DATA_DIR_HINT
 from ordinal.times import LogTimeNs
 
+_REPLACE_NODE = "replace the node whose store is lost or damaged (docs/operators/cluster.md, Replacing a node)"
 
-def check_local_engine(venue: Venue, command: str) -> None:
-    """Raise UsageError if a command that repairs log files is given for a JetStream venue."""
+
+def check_local_engine(venue: Venue, command: str, remedy: str = _REPLACE_NODE) -> None:
+    """Raise UsageError if a command that works on log files is given for a JetStream venue."""
     if venue.jetstream is not None:
-        raise UsageError(
-            f"{command}: applies only to the local engine, but {venue.file} uses JetStream; "
-            "replace the node whose store is lost or damaged (docs/operators/cluster.md, Replacing a node)"
-        )
+        raise UsageError(f"{command}: applies only to the local engine, but {venue.file} uses JetStream; {remedy}")
 
 
 def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:

@@ -19,7 +19,7 @@ from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.streams.tls import TlsEntry, server_context, watch_handshakes
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.http.application import create_application
+from ordinal.gateway.http.application import add_open_routes, create_application
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
@@ -28,7 +28,7 @@ from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.console.application import build_application, build_public_application
 from ordinal.monitor.console.openapi import build_document
-from ordinal.monitor.console.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES, add_valuation_routes
+from ordinal.monitor.console.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 from ordinal.monitor.member_api.members import Members
 from ordinal.monitor.member_api.server import MemberApi
 from ordinal.monitor.monitor import Monitor
@@ -74,7 +74,7 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
     add_socket_routes(local, operator, limits.timeout_ms)
     valuer = Valuer(monitor, source)
     for application in (main, local):
-        add_valuation_routes(application, VALUATION_ROUTES, valuer, limits.timeout_ms)
+        add_open_routes(application, VALUATION_ROUTES, valuer, limits.timeout_ms)
     members = Members(monitor, deployment.venue, service.connect)
     member_api = MemberApi(monitor, members, valuer, limits.timeout_ms)
     if extension is None:  # a sandbox takes orders only through its proxy, and its config does not have its ports
@@ -82,7 +82,7 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
     ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
     if entry.public_port is not None:
         public = build_public_application(monitor, api)
-        add_valuation_routes(public, [LEADERBOARD_ROUTE], valuer, limits.timeout_ms)
+        add_open_routes(public, [LEADERBOARD_ROUTE], valuer, limits.timeout_ms)
         member_api.add_to(public)
         ports.append((entry.public_host or entry.host, entry.public_port, public, entry.tls))
 

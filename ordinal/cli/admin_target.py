@@ -29,7 +29,7 @@ from ordinal.exchange.streams.tls import client_context
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.errors import ApiError
-from ordinal.history.venue_log import name_venue, poll_partitions
+from ordinal.history.venue_log import fetch_partitions, name_venue
 
 TOKEN_VARIABLE = "ORDINAL_TOKEN"
 _AUTHORITIES_VARIABLE = "ORDINAL_AUTHORITIES"
@@ -106,7 +106,7 @@ class AdminTarget:
                         raise
             if not call.path.startswith(PREFIX):  # it needs the monitor's market data
                 raise UnreachableError(f"{name_venue(venue, data_dir)}: no monitor responds; start the venue")
-            if await poll_partitions(deployment.observer) is None:
+            if await fetch_partitions(venue, data_dir) is None:
                 raise UnreachableError(
                     f"{name_venue(venue, data_dir)}: the venue is not running; nothing was published"
                 )

@@ -3,21 +3,17 @@
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from rich.console import Console
-from rich.table import Table
-
-from ordinal.exchange.record_text import printable
-from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
+from ordinal.cli.ledger_output import print_rows
+from ordinal.exchange.record_text import printable, time_text
+from ordinal.times import SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
     from ordinal.dropcopy.consumers.rebuild import Rebuild
     from ordinal.dropcopy.health import IngestionHealth
     from ordinal.dropcopy.log_check import LogCheck
-
-_NUMBERS = {"quantity", "price", "average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
 
 
 class LogFormatter(logging.Formatter):
@@ -30,18 +26,12 @@ class LogFormatter(logging.Formatter):
 
 def format_time(nanoseconds: UtcNs) -> str:
     """Format a time since 1970 as ISO 8601 in UTC, with milliseconds."""
-    seconds, rest = divmod(nanoseconds, SECOND_NS)
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest // MILLISECOND_NS:03}Z"
+    return f"{time_text(nanoseconds)[:-4]}Z"
 
 
 def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) -> None:
-    """Print the given keys of each row. Amounts are never truncated to fit the terminal."""
-    table = Table(box=None, pad_edge=False)
-    for column in columns:
-        table.add_column(column, justify="right" if column in _NUMBERS else "left", overflow="fold")
-    for row in rows:
-        table.add_row(*(_format_cell(_select_value(row, column)) for column in columns))
-    Console(width=1000, markup=False, emoji=False).print(table)
+    """Print the given keys of each row, or only the headings if there are no rows."""
+    print_rows(({column: _select_value(row, column) for column in columns} for row in rows), empty="  ".join(columns))
 
 
 def print_health(health: "IngestionHealth") -> None:
@@ -78,6 +68,8 @@ def print_health(health: "IngestionHealth") -> None:
 def _select_value(row: Mapping[str, Any], column: str) -> object:
     if column in ("fee", "fees") and row.get("fees_by_currency"):
         return " + ".join(f"{amount} {currency}".rstrip() for currency, amount in row["fees_by_currency"].items())
+    if isinstance(row[column], bool):
+        return "yes" if row[column] else "no"
     return row[column]
 
 
@@ -117,9 +109,3 @@ def print_log_check(result: "LogCheck") -> None:
         f"{result.messages} messages from the venue, of which {result.stopped_messages} would stop booking;"
         f" {result.other_messages} other messages ignored"
     )
-
-
-def _format_cell(value: object) -> str:
-    if isinstance(value, bool):
-        return "yes" if value else "no"
-    return "-" if value is None else printable(str(value))

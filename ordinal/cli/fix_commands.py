@@ -15,6 +15,7 @@ from ordinal.cli.parameters import console, progress_bars
 from ordinal.config.checks import is_loopback
 from ordinal.config.loader import load_venue
 from ordinal.config.location import find_config
+from ordinal.config.process_plan import join_address
 from ordinal.errors import CheckFailedError, ConfigError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.tls import client_context
@@ -66,8 +67,7 @@ def client(
     if password is None:
         password = getpass.getpass(f"Password for {session}: ")
     http_port = http_port or _find_http_port(host, port)
-    authority = f"[{host}]" if ":" in host else host
-    api_url = None if http_port is None else f"{'https' if tls else 'http'}://{authority}:{http_port}"
+    api_url = None if http_port is None else f"{'https' if tls else 'http'}://{join_address(host, http_port)}"
     logon = LogonSettings(host, port, session, target, password, parse_tls(tls, certificate))
     out = console()
 

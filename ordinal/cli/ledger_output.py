@@ -1,4 +1,4 @@
-"""Text output of the `ordinal ledger` commands. Names and references are escaped."""
+"""Text output of the `ordinal ledger` commands, whose tables other commands also use. Names are escaped."""
 
 import sys
 from collections.abc import Iterable, Mapping, Sequence
@@ -25,6 +25,7 @@ _NUMBERS = {
     "code",
 }
 _NUMBERS |= {"net_deposits", "quantity", "price", "rank", "equity", "pnl", "unpriced"}
+_NUMBERS |= {"average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
 
 
 def print_json(result: object) -> None:

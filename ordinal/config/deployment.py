@@ -30,11 +30,6 @@ class Deployment:
     data_dir: Path
 
     @property
-    def operator(self) -> ProcessConfig:
-        """The config with which a command writes."""
-        return peer_config(self.venue, self.data_dir, OPERATOR)
-
-    @property
     def observer(self) -> ProcessConfig:
         """The config with which a command reads. Errors show `data_dir` as it was given."""
         return replace(peer_config(self.venue, self.data_dir, OBSERVER), data_dir=str(self.data_dir))

@@ -5,19 +5,18 @@ from datetime import datetime
 
 from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.gateway.sessions.reset_schedule import load_zone
-from ordinal.times import UtcSeconds
+from ordinal.times import DAY_S, UtcSeconds
 
-_DAY_S = 86_400
-_PUBLISHED_S = 20 * 365 * _DAY_S
+_PUBLISHED_S = 20 * 365 * DAY_S
 """How far ahead a record holds offsets."""
-_CHECKED_S = 10 * 365 * _DAY_S
+_CHECKED_S = 10 * 365 * DAY_S
 """How far ahead the published offsets must agree with the time zone database."""
 
 
 def resolve_future_offsets(name: str, now: UtcSeconds) -> ZoneOffsets:
     """Return a zone's offsets for a record that is published at `now`, in seconds UTC. See `resolve_offsets`."""
     # The day in progress may have had its new end up to two days ago.
-    return resolve_offsets(name, now - 3 * _DAY_S, now + _PUBLISHED_S)
+    return resolve_offsets(name, now - 3 * DAY_S, now + _PUBLISHED_S)
 
 
 def offsets_agree(published: ZoneOffsets, resolved: ZoneOffsets, now: UtcSeconds) -> bool:
@@ -39,8 +38,8 @@ def resolve_offsets(name: str, start: int, end: int) -> ZoneOffsets:
     # `zoneinfo` does not list transitions, so compare consecutive days. No zone changes twice within a day.
     transitions = []
     previous = offset_at(start)
-    for day in range(start, end, _DAY_S):
-        seconds = range(day, min(day + _DAY_S, end) + 1)
+    for day in range(start, end, DAY_S):
+        seconds = range(day, min(day + DAY_S, end) + 1)
         if (offset := offset_at(seconds[-1])) != previous:
             transitions.append((seconds[bisect_left(seconds, True, key=lambda it: offset_at(it) == offset)], offset))
             previous = offset

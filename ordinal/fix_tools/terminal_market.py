@@ -23,6 +23,8 @@ from ordinal.fix_tools.terminal_language import SYMBOL, Command, InvalidCommandE
 from ordinal.gateway.fix.codec.fields import Fields, group_entries
 from ordinal.gateway.fix.dictionary.data_dictionary import GroupDefinition
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.http.errors import Error
+from ordinal.gateway.public_api.messages import Book
 from ordinal.history.book import build_book_table
 
 _ENTRY_TAGS = frozenset(
@@ -112,14 +114,7 @@ class MarketView:
             if watch_id is None:
                 raise InvalidCommandError(f"not watching {symbol}")
             if self._requests.pop(watch_id).is_answered:
-                self._send(
-                    b"e",
-                    encode_body(
-                        (Tag.SECURITY_STATUS_REQ_ID, watch_id),
-                        (Tag.SYMBOL, symbol),
-                        (Tag.SUBSCRIPTION_REQUEST_TYPE, "2"),
-                    ),
-                )
+                self._request_status(watch_id, symbol, "2")
             return b"V", encode_body((Tag.MD_REQ_ID, watch_id), (Tag.SUBSCRIPTION_REQUEST_TYPE, "2"))
         if verb == "watch" and watch_id is not None:
             raise InvalidCommandError(f"already watching {symbol}")
@@ -138,6 +133,14 @@ class MarketView:
             (Tag.NO_RELATED_SYM, "1"),
             (Tag.SYMBOL, symbol),
         )
+
+    def _request_status(self, request_id: str, symbol: str, request_type: str) -> None:
+        body = encode_body(
+            (Tag.SECURITY_STATUS_REQ_ID, request_id),
+            (Tag.SYMBOL, symbol),
+            (Tag.SUBSCRIPTION_REQUEST_TYPE, request_type),
+        )
+        self._send(b"e", body)
 
     def reject_oldest(self) -> BookCommand | None:
         """Remove and return the oldest unanswered request, after a reject that carries no MDReqID."""
@@ -174,14 +177,7 @@ class MarketView:
         if is_continued:
             return
         if request.is_watch and not request.is_answered:
-            self._send(
-                b"e",
-                encode_body(
-                    (Tag.SECURITY_STATUS_REQ_ID, key),
-                    (Tag.SYMBOL, request.symbol),
-                    (Tag.SUBSCRIPTION_REQUEST_TYPE, "1"),
-                ),
-            )
+            self._request_status(key, request.symbol, "1")
         request.is_answered = True
         if not request.is_watch:
             del self._requests[key]
@@ -210,26 +206,6 @@ class BookUnavailableError(Exception):
     """The REST API did not return a book. The message is shown to the user."""
 
 
-class _RestIndication(msgspec.Struct):
-    price: str
-    volume: str
-    imbalance: str
-    imbalance_side: str | None
-
-
-class _RestBook(msgspec.Struct):
-    status: str
-    stale: bool
-    bids: list[PriceLevel]
-    asks: list[PriceLevel]
-    indication: _RestIndication | None = None
-
-
-class _RestError(msgspec.Struct):
-    code: str
-    message: str
-
-
 def fetch_book(api_url: str, tls: ssl.SSLContext | None, request: BookCommand) -> Table:
     """Request a book from the REST API, and return it as a table. Blocks. Raises BookUnavailableError."""
     url = f"{api_url}/api/v1/book?{urlencode({'symbol': request.symbol, 'depth': request.depth})}"
@@ -237,10 +213,10 @@ def fetch_book(api_url: str, tls: ssl.SSLContext | None, request: BookCommand) -
     try:
         try:
             with opener.open(url, timeout=_HTTP_TIMEOUT_S) as response:
-                book = msgspec.json.decode(response.read(), type=_RestBook)
+                book = msgspec.json.decode(response.read(), type=Book)
         except HTTPError as error:
             with error:
-                raise BookUnavailableError(msgspec.json.decode(error.read(), type=_RestError).message) from error
+                raise BookUnavailableError(msgspec.json.decode(error.read(), type=Error).message) from error
     except (OSError, HTTPException, msgspec.DecodeError) as error:
         remedy = "give the venue's HTTP port with --http-port"
         raise BookUnavailableError(f"no book from {api_url}: {reason_of(error)}; {remedy}") from error

@@ -25,6 +25,7 @@ from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import History
+from ordinal.gateway.public_api.messages import Level
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import VenueLayout, connect_status, find_partitions, observer_config, read_state
@@ -122,7 +123,7 @@ def print_book(view: BookView, console: Console) -> None:
         console.print(f"stops and other orders outside the book: {view.waiting}")
 
 
-def build_book_table(title: str, bids: Iterable[PriceLevel], asks: Iterable[PriceLevel]) -> Table:
+def build_book_table(title: str, bids: Iterable[PriceLevel | Level], asks: Iterable[PriceLevel | Level]) -> Table:
     """Return a table with bids on the left and asks on the right. Give both best first."""
     table = Table(title=Text(printable(title), "table.title"), title_justify="left", box=None, pad_edge=False)
     for heading, style in (("orders", "green"), ("quantity", "green"), ("bid", "bold green")):

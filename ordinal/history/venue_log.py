@@ -108,11 +108,7 @@ async def fetch_partitions(venue: Venue, data_dir: Path) -> list[PartitionStatus
 
     Returns None if the venue is not running. Raises UnreachableError if it is, but a partition's ends are unknown.
     """
-    return await poll_partitions(observer_config(venue, data_dir))
-
-
-async def poll_partitions(config: ProcessConfig) -> list[PartitionStatus] | None:
-    """Do the same as `fetch_partitions`, with a command's config."""
+    config = observer_config(venue, data_dir)
     async with connect_status(config) as client:
         poller = PartitionPoller(client, config)
         partitions = await poller.poll()

@@ -117,15 +117,14 @@ class VenueCollector(Collector):
 
 
 def _gauge(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
-    family = GaugeMetricFamily(f"ordinal_{name}", text, labels=labels)
-    for values, value in samples:
-        if value is not None:
-            family.add_metric(values, value)
-    return family
+    return _add_samples(GaugeMetricFamily(f"ordinal_{name}", text, labels=labels), samples)
 
 
 def _counter(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
-    family = CounterMetricFamily(f"ordinal_{name}", text, labels=labels)
+    return _add_samples(CounterMetricFamily(f"ordinal_{name}", text, labels=labels), samples)
+
+
+def _add_samples(family: GaugeMetricFamily | CounterMetricFamily, samples: Samples) -> Metric:
     for values, value in samples:
         if value is not None:
             family.add_metric(values, value)

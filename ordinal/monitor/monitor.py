@@ -85,12 +85,13 @@ class Monitor:
         self._collector = VenueCollector(config)
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
-        self._health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
+        self.health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
+        """The latest health result."""
         self._health_log = HealthLog(time.monotonic())
         self._metrics: dict[bool, bytes] = {}
         self.disconnects = Disconnects()
         self._observer = PipelineObserver()
-        self.pipeline = Pipeline(config.venue, datetime.now(UTC), self._health.status, {}, [], [], [])
+        self.pipeline = Pipeline(config.venue, datetime.now(UTC), self.health.status, {}, [], [], [])
 
     async def poll_once(self) -> None:
         """Poll every process once, so that the first health result is based on real data."""
@@ -136,15 +137,10 @@ class Monitor:
         health = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
         supervisors = select_statuses(self.polled, NodeStatus)
         self._health_log.observe(health, {name for name, status in supervisors.items() if not status.open}, now)
-        self._health = health
+        self.health = health
         self._collector.observe(self._poller.latest, health)
         self._metrics.clear()
         self.pipeline = self._observer.observe(self.config, self.polled, health, datetime.now(UTC))
-
-    @property
-    def health(self) -> Health:
-        """The latest health result."""
-        return self._health
 
     @property
     def polled(self) -> Mapping[str, PollResult]:
@@ -154,7 +150,7 @@ class Monitor:
     def status(self) -> MonitorStatus:
         """Return the monitor's own status, which includes the health result for `ordinal status`."""
         end = 0 if self._plan_log is None else self._plan_log.end
-        return MonitorStatus(ready=True, health=self._health, plan_log=end, http_disconnects=self.disconnects.counts)
+        return MonitorStatus(ready=True, health=self.health, plan_log=end, http_disconnects=self.disconnects.counts)
 
     def render_metrics(self, has_sessions: bool) -> bytes:
         """Return the metrics in the Prometheus text format, with or without the series that name sessions.

@@ -5,6 +5,7 @@ import reprlib
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
+from ordinal.config.checks import is_loopback
 from ordinal.exchange.hosting.process_config import MonitorEntry
 from ordinal.gateway.http.cors import check_origin
 from ordinal.gateway.http.errors import ApiError
@@ -62,7 +63,7 @@ def _is_local(entry: MonitorEntry, headers: Mapping[str, str], peer: str) -> boo
         return False
     # Behind a reverse proxy on the same machine, every peer is a loopback address.
     is_proxied = bool(entry.http_hosts) or any(name in headers for name in _PROXY_HEADERS)
-    return not is_proxied and all(map(_is_loopback, (entry.host, _parse_host(headers.get("Host", "").lower()), peer)))
+    return not is_proxied and all(map(is_loopback, (entry.host, _parse_host(headers.get("Host", "").lower()), peer)))
 
 
 def _check_token(tokens: Tokens | None, headers: Mapping[str, str]) -> None:
@@ -89,8 +90,3 @@ def _parse_address(host: str) -> IPv4Address | IPv6Address | None:
         return ip_address(host)
     except ValueError:
         return None
-
-
-def _is_loopback(host: str) -> bool:
-    address = _parse_address(host)
-    return host == "localhost" if address is None else address.is_loopback

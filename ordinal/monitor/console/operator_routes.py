@@ -8,7 +8,7 @@ from aiohttp import web
 from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.telemetry.status import DecoderHostStatus, GatewayStatus, SessionStatus, select_latest_sessions
-from ordinal.gateway.http.application import add_routes, list_parameters, send_result
+from ordinal.gateway.http.application import add_open_routes
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
@@ -165,10 +165,5 @@ CONSOLE_ROUTES = (
 
 def add_console_routes(application: web.Application, monitor: Monitor) -> None:
     """Add the console's routes to an application."""
-    context = _Context(monitor)
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
-
-    async def serve(route: Route, request: web.Request) -> web.StreamResponse:
-        return await send_result(request, await route.call(context, list_parameters(request)), timeout_ms)
-
-    add_routes(application, CONSOLE_ROUTES, serve)
+    add_open_routes(application, CONSOLE_ROUTES, _Context(monitor), timeout_ms)

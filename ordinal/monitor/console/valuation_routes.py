@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 from typing import Annotated
 
-from aiohttp import web
 from msgspec import Meta
 
 from ordinal.client.admin_messages import (
@@ -15,7 +14,6 @@ from ordinal.client.admin_messages import (
     Standing,
     Valuation,
 )
-from ordinal.gateway.http.application import add_routes, list_parameters, send_result
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search
@@ -56,14 +54,3 @@ VALUATION_ROUTES = (
     Route("GET", RANKING_PATH, get_ranking),
     LEADERBOARD_ROUTE,
 )
-
-
-def add_valuation_routes(
-    application: web.Application, routes: Iterable[Route], valuer: Valuer, timeout_ms: int
-) -> None:
-    """Add some of VALUATION_ROUTES to an application, which must guard the operator's."""
-
-    async def serve(route: Route, request: web.Request) -> web.StreamResponse:
-        return await send_result(request, await route.call(valuer, list_parameters(request)), timeout_ms)
-
-    add_routes(application, routes, serve)

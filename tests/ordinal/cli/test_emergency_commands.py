@@ -23,11 +23,13 @@ from tests.kit.waiting import wait_for
 HOLD_STREAMS = """
 import asyncio, pathlib, sys
 from ordinal.config.deployment import load_deployment
+from ordinal.config.process_plan import OPERATOR, peer_config
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.telemetry.log import set_up_logging
 
 async def hold():
-    clients = select_engine(load_deployment(pathlib.Path(sys.argv[1])).operator).connect()
+    deployment = load_deployment(pathlib.Path(sys.argv[1]))
+    clients = select_engine(peer_config(deployment.venue, deployment.data_dir, OPERATOR)).connect()
     for client in set(clients.values()):
         client.start()
     for partition in ("sym-1", "sym-2"):

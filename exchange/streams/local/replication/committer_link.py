@@ -54,15 +54,13 @@ class CommitterLink(asyncio.Protocol):
     and `ends` (positions by partition number) are its synced progress. They survive a disconnect, as its data does.
     """
 
-    def __init__(
-        self, name: str, path: Path, limits: StreamLimits, on_change: Callable[[], object] = lambda: None
-    ) -> None:
+    def __init__(self, name: str, path: Path, limits: StreamLimits) -> None:
         self.name = name
         self.log_state: LogState | None = None
         self.end = 0
         self.ends: dict[int, End] = {}
         self.reason = "not connected yet"
-        self.on_change = on_change
+        self.on_change: Callable[[], object] = lambda: None
         self._path = path
         self._limits = limits
         self._loop = asyncio.get_running_loop()
