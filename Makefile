@@ -16,6 +16,9 @@ INSTALLED_BENCH := $(VENV)/.installed-bench
 JSPUREFIX := build/jspurefix/.installed
 BASE_IMAGE := build/base-image
 NEWEST := python3.14
+# Followed by the number of workers. tests/conftest.py groups the tests.
+PARALLEL := --dist loadgroup --no-loadscope-reorder --numprocesses
+SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis"
 
 # `make PYTHON=...` replaces a venv of another interpreter. Without it, the existing venv is kept.
 identify = $(shell $(1) -c 'import sys; print(sys.base_prefix, sys.version)' 2>/dev/null)
@@ -25,7 +28,7 @@ ifneq ($(call identify,$(PYTHON)),$(call identify,$(BIN)/python))
 endif
 endif
 
-.PHONY: run run-cluster test test-long test-jetstream test-containers soak endurance lock golden docs oracle simulate fuzz check bench vendor clean bytecode
+.PHONY: run run-cluster test test-quick test-long test-jetstream test-containers soak soak-rest endurance lock golden docs oracle simulate fuzz check bench vendor clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
@@ -41,12 +44,20 @@ check: $(INSTALLED_TEST)
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache --no-logo
 
-# Runs on two workers; tests/conftest.py groups the tests.
+# Three workers keep two cores busy, because many tests wait for a timer or a disk.
 test: check system-packages bytecode
-	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup --no-loadscope-reorder
+	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 3
 
+# The order path, the ledger and the log, in directories whose tests start no venue processes.
+test-quick: $(INSTALLED_TEST) bytecode
+	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 3 tests/golden \
+		$(addprefix tests/exchange/,matching ledger streams/local decoding partitioners records reference) \
+		$(addprefix tests/gateway/,fix messages order_entry)
+
+# The cluster tests run alone: three nodes need both cores to keep their timeouts.
 test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX) bytecode
-	$(BIN)/pytest -m "long and not soak"
+	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 2 --ignore tests/cluster
+	$(BIN)/pytest -m "long and not soak" tests/cluster
 
 # A short subset on the newest supported Python, in a venv of its own. The interpreter comes from PATH or conda-forge.
 .PHONY: test-newest test-subset
@@ -60,7 +71,7 @@ test-newest:
 
 # What depends most on the version of Python: sockets, tasks, subprocesses and the freeing of memory.
 test-subset: $(INSTALLED_TEST) bytecode
-	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup \
+	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 2 \
 		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
 		tests/gateway/ledger_api/test_connections.py tests/ordinal/monitor/console/test_operator_routes.py \
 		tests/ordinal/fix_tools/test_certify.py tests/ordinal/dropcopy/test_service.py
@@ -74,9 +85,17 @@ test-containers: $(INSTALLED_TEST) network-tools container-tools
 	$(BIN)/pytest -m soak tests/containers
 
 # Not in CI: the full kill matrix, 50 node faults, every simulator mutation, 2,000 simulator seeds in each layout, and
-# the endurance test.
+# the endurance test, which runs beside the rest. TESTS selects a part: make soak TESTS='tests/simulation -k single'
 soak: $(INSTALLED_TEST) system-packages network-tools container-tools bytecode
-	$(BIN)/pytest -m soak
+ifdef TESTS
+	$(SOAK) $(PARALLEL) 2 $(TESTS)
+else
+	$(MAKE) --jobs 2 --keep-going endurance soak-rest
+endif
+
+soak-rest:
+	$(SOAK) $(PARALLEL) 2 --ignore tests/cluster --ignore tests/endurance
+	$(SOAK) tests/cluster
 
 # Two hours of the demo with day ends, retention and kills. Part of soak. MINUTES=30 sets the duration.
 endurance: $(INSTALLED_TEST) system-packages bytecode

@@ -1,9 +1,11 @@
-"""Grouping of tests for the parallel workers of `make test`, and cleanup between tests."""
+"""Grouping of tests for parallel workers, and cleanup between tests."""
 
 import asyncio
+import gc
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -11,13 +13,26 @@ import uvloop
 
 from ordinal.exchange.telemetry.log import structlog
 from tests.kit.fix_client import close_all
-from tests.tidy.sources import imports
+from tests.kit.program import forked_commands
+from tests.tidy.sources import imports, within
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Hide the modules and the test items from the garbage collector, which would take a second for each scan."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Keep each file's tests on one worker, because they may share a venue, and put all load tests in one group.
 
-    The load tests take longest and run first, so that the other worker is not left idle at the end.
+    Two load tests at once could stall each other's venue. They take longest and run first, so that no worker is left
+    idle at the end.
     """
     items.sort(key=lambda item: not _is_load_test(item.path))
     for item in items:
@@ -32,8 +47,17 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], a
     return {"asyncio": asyncio.new_event_loop}
 
 
+@cache
 def _is_load_test(file: Path) -> bool:
-    return file.parent.name == "processes"
+    """Return whether a file's tests may keep a venue busy, as those with the load kit, a benchmark or nodes do."""
+    return file.parent.name == "cluster" or any(within(name, "tests.kit.load", "bench") for name in imports(file))
+
+
+@pytest.fixture(autouse=True, scope="session")
+def fork_commands() -> Iterator[None]:
+    """Spare `ordinal` commands their imports."""
+    with forked_commands():
+        yield
 
 
 @pytest.fixture(autouse=True)

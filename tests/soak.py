@@ -1,5 +1,6 @@
-"""Splits the cases of a long test between `make test-long` and `make soak`."""
+"""Splits the cases of a test between CI and `make soak`."""
 
+import os
 from collections.abc import Collection, Iterable
 
 import pytest
@@ -15,3 +16,8 @@ def soak_except(in_ci: Collection[tuple[object, ...]], cases: Iterable[tuple[obj
 def soak_after(count: int, values: Iterable[object]) -> list[object]:
     """Return test parameters of which the first `count` run in CI, and the rest only in `make soak`."""
     return [pytest.param(value, marks=pytest.mark.soak if index >= count else ()) for index, value in enumerate(values)]
+
+
+def count_examples(in_soak: int) -> int:
+    """Return Hypothesis's `max_examples`: `in_soak` if ALL_EXAMPLES is set, as in `make soak`, and else a quarter."""
+    return in_soak if os.environ.get("ALL_EXAMPLES") else in_soak // 4

@@ -169,6 +169,8 @@ def _write_atomically(file: Path, text: str) -> Path:
 
 DEMO = write_demo(CONFIGS.parent / "build" / "demo")
 """The demo without clearing. The path is fixed, because it appears in test ids, on which all workers must agree."""
+SINGLE = write_demo(DEMO.parent.with_name("demo-single"), layout="single")
+"""The same in one process, which starts with a third of the CPU time. Prefer it, unless a test is about processes."""
 
 
 @cache

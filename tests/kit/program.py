@@ -5,20 +5,23 @@ import os
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 
+from tests.kit.command_server import CommandServer
 from tests.kit.waiting import DEADLINE_S
 from tests.tidy.sources import PACKAGES, ROOT
 
 ORDINAL = str(Path(sys.executable).with_name("ordinal"))
+_server: CommandServer | None = None
 
 
 def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
     """Copy the sources to `directory` and apply (file, old, new) patches. Pass the result as `sources`."""
     for package in PACKAGES:
-        shutil.copytree(
-            ROOT / package, directory / package, symlinks=True, ignore=shutil.ignore_patterns("__pycache__")
-        )
+        # The bytecode stays valid, because the copies keep their times. The pattern is that of a file being written.
+        shutil.copytree(ROOT / package, directory / package, symlinks=True, ignore=shutil.ignore_patterns("*.pyc.*"))
     for name, old, new in changes:
         file = directory / name
         text = file.read_text()
@@ -33,11 +36,24 @@ def environment(sources: Path | None) -> dict[str, str]:
     return {**os.environ} if sources is None else os.environ | {"PYTHONPATH": str(sources)}
 
 
-def ordinal(*arguments: str, stdin: str | None = None, sources: Path | None = None) -> subprocess.CompletedProcess[str]:
+@contextmanager
+def forked_commands() -> Iterator[None]:
+    """Let `ordinal` fork a process that has imported the program. Benchmarks measure real starts instead."""
+    global _server  # noqa: PLW0603 - one server for each test process
+    with closing(CommandServer()) as _server:
+        yield
+    _server = None
+
+
+def ordinal(
+    *arguments: str, stdin: str | None = None, sources: Path | None = None, cwd: Path | None = None
+) -> subprocess.CompletedProcess[str]:
     """Run `ordinal` to completion."""
+    if _server is not None and _server.is_usable() and sources is None:
+        return _server.run([ORDINAL, *arguments], stdin or "", cwd or Path.cwd(), DEADLINE_S)
     return subprocess.run(
         [ORDINAL, *arguments], input=stdin, capture_output=True, text=True, timeout=DEADLINE_S, check=False,
-        env=environment(sources),
+        env=environment(sources), cwd=cwd,
     )  # fmt: skip
 
 

@@ -43,6 +43,7 @@ from tests.laws.programs import (
     rulebook_program,
     small_pages,
 )
+from tests.soak import count_examples, soak_after
 
 ROOT = Path(__file__).resolve().parents[2]
 each_decoder = pytest.mark.parametrize("case", CASES, ids=[case.name for case in CASES])
@@ -132,11 +133,12 @@ def test_a_lasting_part_has_the_same_bytes_in_every_snapshot(case: Case) -> None
     assert len(published) > 50 or case.name != "matcher"
 
 
-def test_output_is_independent_of_the_hash_seed() -> None:
+@pytest.mark.parametrize("programs", soak_after(1, (1, 3)))
+def test_output_is_independent_of_the_hash_seed(programs: int) -> None:
     """Output and state are independent of the process's hash seed and time zone."""
     digests = {
         subprocess.run(
-            [sys.executable, "-m", "tests.laws.replay_digest"],
+            [sys.executable, "-m", "tests.laws.replay_digest", str(programs)],
             cwd=ROOT,
             env={**os.environ, "PYTHONHASHSEED": seed, "TZ": zone, "LC_ALL": "C"},
             capture_output=True,
@@ -146,7 +148,7 @@ def test_output_is_independent_of_the_hash_seed() -> None:
         for seed, zone in (("0", "UTC"), ("1", "Asia/Tokyo"), ("4242", "America/Lima"))
     }
     assert len(digests) == 1
-    assert len(digests.pop().splitlines()) == 3 * len(CASES)
+    assert len(digests.pop().splitlines()) == programs * len(CASES)
 
 
 scalars = st.one_of(
@@ -195,7 +197,7 @@ given_hostile_records = given(st.lists(st.tuples(streams, hostile_payloads), min
 
 
 @given_hostile_records
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=count_examples(300), deadline=None)
 def test_apply_never_raises_and_keeps_state_consistent(hostile: Hostile) -> None:
     """For any bytes: order streams get a response, outputs are valid records, and the state remains restorable."""
     for case in CASES:
@@ -239,7 +241,7 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
         )
     ]
 )
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=count_examples(300), deadline=None)
 def test_quarantined_record_is_rejected_without_changing_state(hostile: Hostile) -> None:
     """The resulting rejects must also render as FIX messages."""
     for case in CASES:
@@ -256,7 +258,7 @@ hostile_ledger_records = st.sampled_from(ledger_inputs).flatmap(
 
 
 @given(st.lists(hostile_ledger_records, min_size=4, max_size=12))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=count_examples(100), deadline=None)
 def test_transactor_answers_every_record_and_quarantine_changes_no_table(hostile: Hostile) -> None:
     applying, skipping = funded(ACME=5_000, BOLT=5_000), funded(ACME=5_000, BOLT=5_000)
     before = deepcopy(skipping.transactor.ledger.state)
@@ -276,7 +278,7 @@ hostile_credit_records = st.sampled_from(credit_inputs).flatmap(
 
 
 @given(st.lists(hostile_credit_records, min_size=4, max_size=12))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=count_examples(60), deadline=None)
 def test_altered_and_reordered_credit_records_never_raise(hostile: Hostile) -> None:
     for kind, partition in (("matcher", "sym-1"), ("transactor", "clearing"), ("risk", "clearing")):
         case = next(case for case in CASES if case.name == kind)
@@ -290,7 +292,7 @@ hostile_rulebook_records = st.sampled_from(rulebook_inputs).flatmap(
 
 
 @given(st.lists(hostile_rulebook_records, min_size=4, max_size=12))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=count_examples(60), deadline=None)
 def test_altered_and_reordered_rulebook_records_never_raise(hostile: Hostile) -> None:
     for case in CASES:
         if case.inputs is rulebook_program:

@@ -30,12 +30,14 @@ runs = ["auditor:sym-1", "auditor:clearing"]
 
 
 async def test_ledger_added_by_a_restart_clears_earlier_and_later_trades(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_demo(tmp_path)) as venue:
+    with running_venue(tmp_path / "data", write_demo(tmp_path, layout="single")) as venue:
         acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         await trade_once(acme, bolt, 1, "ALFA")
         for member in (acme, bolt):
             await member.log_off()
-    with running_venue(tmp_path / "data", write_demo(tmp_path, ("scale = 2", "scale = 4"), clearing=True)) as venue:
+    with running_venue(
+        tmp_path / "data", write_demo(tmp_path, ("scale = 2", "scale = 4"), clearing=True, layout="single")
+    ) as venue:
         acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         add = ("instrument", "add", "X/EUR", "--partition", "sym-2", "--tick", "0.01", "--largest-order", "9999")
         problem = "3 decimals are finer than asset ALFA; allowed: at most 0, the scale of the asset"

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from ordinal.gateway.fix.dictionary.tags import Version
-from tests.kit.configs import CONFIGS
+from tests.kit.configs import CONFIGS, SINGLE
 from tests.kit.operations import run_admin
 from tests.kit.program import ordinal
 from tests.kit.running_venue import running_venue
@@ -20,7 +20,7 @@ def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Pat
     guide = (ROOT / "docs" / "members" / "fix.md").read_text()
     (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", guide, re.DOTALL)
     (program,) = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         (tmp_path / "ordinal.cfg").write_text(settings.replace("=9001\n", f"={venue.order_entry_port}\n"))
         done = subprocess.run(
             [sys.executable, "-c", program],
@@ -43,7 +43,7 @@ def test_documented_settings_trade_in_every_version_and_survive_a_reset(tmp_path
         r"^ordinal (dictionary .*) \.$", (ROOT / "docs" / "members" / "engines.md").read_text(), re.MULTILINE
     )
     assert [ordinal(*command.split(), str(tmp_path)).returncode for command in printed] == [0, 0, 0]
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         for version, session in zip(Version, ("ACME-1", "ACME-2", "BOLT-1"), strict=True):
             connection = tmp_path, venue.order_entry_port, session
             with StockClient(*connection, reset="N", stored=True, version=version, dictionaries=tmp_path) as client:
@@ -66,7 +66,7 @@ def test_documented_order_transcript_passes_repeatedly(tmp_path: Path) -> None:
         r"### With orders\n.*?```\n(.*?)```", (ROOT / "docs" / "members" / "certification.md").read_text(), re.DOTALL
     )
     (tmp_path / "order.fix").write_text(transcript)
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         address, script = f"127.0.0.1:{venue.order_entry_port}", str(tmp_path / "order.fix")
         who = ("--session", "ACME-1", "--password", "demo")
         played = [ordinal("certify", address, "--script", script, *who) for _ in range(2)]

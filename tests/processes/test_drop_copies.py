@@ -14,7 +14,7 @@ ORDERS = 2_000
 
 
 async def test_quickfix_accepts_drop_copies_trade_replay_and_order_reject(scratch: Path) -> None:
-    with running_venue(scratch / "data", write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
+    with running_venue(scratch / "data", write_demo(scratch, NO_FEED_HEARTBEATS, layout="single")) as venue:
         port = venue.order_entry_port
         with StockClient(scratch, port, "ACME-1") as acme, StockClient(scratch, port + 1, "ACME-DC") as copy:
             for cl_ord_id, side in (("a1", "1"), ("a2", "2")):
@@ -37,7 +37,7 @@ async def test_quickfix_accepts_drop_copies_trade_replay_and_order_reject(scratc
 
 async def test_quickfix_with_empty_store_receives_every_drop_copy(scratch: Path) -> None:
     """Its first Logons have too low a MsgSeqNum. QuickFIX counts the Logout reply in place of a drop copy."""
-    with running_venue(scratch / "data", write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
+    with running_venue(scratch / "data", write_demo(scratch, NO_FEED_HEARTBEATS, layout="single")) as venue:
         port = venue.order_entry_port
         copy = await FixClient.connect(port + 1, "ACME-DC")
         await copy.log_on("98=0|108=30|141=Y|554=demo|")

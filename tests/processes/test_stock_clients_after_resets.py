@@ -56,7 +56,7 @@ def check_reset(scratch: Path, venue: RunningVenue, reset: Callable[[], None]) -
 
 
 async def test_quickfix_recovers_from_operator_reset(scratch: Path) -> None:
-    config = write_demo(scratch, NO_FEED_HEARTBEATS)
+    config = write_demo(scratch, NO_FEED_HEARTBEATS, layout="single")
     with running_venue(scratch / "data", config) as venue:
 
         def reset() -> None:

@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+from tests.kit.configs import SINGLE
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
 
@@ -55,7 +56,7 @@ async def test_two_stock_clients_cross_an_order_and_cancel_the_rest(scratch: Pat
 
 
 async def test_quickfix_replace_status_and_fill_or_kill(scratch: Path) -> None:
-    with running_venue(scratch / "data") as venue:
+    with running_venue(scratch / "data", SINGLE) as venue:
         port = venue.order_entry_port
         with StockClient(scratch, port, "ACME-1") as first, StockClient(scratch, port, "ACME-2") as second:
             first.send("D", {11: "a1", 55: "GAMA", 54: BUY, 38: "10", 40: LIMIT, 44: "100.50", 59: GTC})

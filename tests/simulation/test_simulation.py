@@ -1,4 +1,4 @@
-"""Simulate the whole venue with 50 seeds, which take the layouts in turn. `make test-long` and `make soak` run more."""
+"""Simulate the whole venue with a few seeds in each layout. `make test-long` and `make soak` run many more."""
 
 import os
 import re
@@ -21,9 +21,9 @@ from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 from tests.soak import soak_except
 
-SEEDS = 50
-LONG_SEEDS = 200
-SOAK_SEEDS = 2_000
+SEEDS = 8
+LONG_SEEDS = 242
+SOAK_SEEDS, PART_SEEDS = 2_000, 250
 CI_MUTATIONS = (
     ("fencing_tokens_lost", SEPARATE),
     ("answer_before_commit", SEPARATE),
@@ -50,31 +50,54 @@ EVENTS = (
     "revocation of lost funds", "amendment before a settlement", "amendment after a settlement",
 )  # fmt: skip
 RARE_EVENTS = ("checked stop buy", "alert for ParticipantSet", "alert for TradeBusted", "crash during a settlement")
-"""The shortest run could miss these by chance."""
+"""One part of the soak could miss these by chance."""
 ROOT = Path(__file__).parents[2]
 
 
 def run_simulator(*options: str, hash_seed: str = "0") -> subprocess.CompletedProcess[str]:
+    """Run the simulator, at a low priority because it would take all CPUs from the venues of other tests."""
     return subprocess.run(
-        [sys.executable, "-m", "tests.simulation", *options],
+        ["nice", sys.executable, "-m", "tests.simulation", *options],
         cwd=ROOT, capture_output=True, text=True, check=False, env=os.environ | {"PYTHONHASHSEED": hash_seed},
     )  # fmt: skip
 
 
-@pytest.mark.parametrize(
-    "options",
-    [
-        f"--seeds {SEEDS}",
-        pytest.param(f"--seeds {LONG_SEEDS} --start {SEEDS}", marks=pytest.mark.long),
-        *(pytest.param(f"--seeds {SOAK_SEEDS} --layout {layout}", marks=pytest.mark.soak) for layout in ALL_LAYOUTS),
-    ],
-)
-def test_invariants_hold_under_faults(options: str) -> None:
+def run_seeds(options: str) -> str:
+    """Run seeds that must all pass, and return the simulator's summary."""
     run = run_simulator(*options.split())
     assert run.returncode == 0, run.stdout + run.stderr
-    assert [name for name in LEDGER_OPERATIONS if name not in run.stdout] == [], "the ledger never accepted these"
-    events = EVENTS if options == f"--seeds {SEEDS}" else EVENTS + RARE_EVENTS
-    assert [name for name in events if name not in run.stdout] == [], "no seed reached these"
+    return run.stdout
+
+
+def assert_reached(summary: str, events: tuple[str, ...]) -> None:
+    assert [name for name in LEDGER_OPERATIONS if name not in summary] == [], "the ledger never accepted these"
+    assert [name for name in events if name not in summary] == [], "no seed reached these"
+
+
+def test_invariants_hold_under_faults() -> None:
+    assert f"{SEEDS} seeds from 0: 0 failed" in run_seeds(f"--seeds {SEEDS}")
+
+
+@pytest.mark.long
+def test_invariants_hold_in_seeds_that_reach_every_event() -> None:
+    assert_reached(run_seeds(f"--seeds {LONG_SEEDS} --start {SEEDS}"), EVENTS + RARE_EVENTS)
+
+
+@pytest.fixture(scope="module")
+def summaries() -> dict[str, list[str]]:
+    """The summaries of the parts that have run, by layout."""
+    return {layout: [] for layout in ALL_LAYOUTS}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("layout", "start"), list(product(ALL_LAYOUTS, range(0, SOAK_SEEDS, PART_SEEDS))))
+def test_invariants_hold_in_each_layout(layout: str, start: int, summaries: dict[str, list[str]]) -> None:
+    """Each part must reach the common events, and a layout's parts together the rare ones."""
+    parts = summaries[layout]
+    parts.append(run_seeds(f"--seeds {PART_SEEDS} --start {start} --layout {layout}"))
+    assert_reached(parts[-1], EVENTS)
+    if len(parts) * PART_SEEDS == SOAK_SEEDS:
+        assert_reached("".join(parts), RARE_EVENTS)
 
 
 def test_run_is_independent_of_hash_seed() -> None:

@@ -1,6 +1,7 @@
 """The repository's own files, for the tests that read them."""
 
 import ast
+import os
 import subprocess
 import sys
 from functools import cache
@@ -52,16 +53,12 @@ def within(module: str, *packages: str) -> bool:
 def text_files() -> list[Path]:
     """Return the repository's hand-written text files."""
     suffixes = {".py", ".md", ".toml", ".yml", ".cfg", ".json", ".fix", ""}
-    skipped = {".git", ".venv", "data", "build", "out", "__pycache__"}
-    return [
-        path
-        for path in sorted(ROOT.rglob("*"))
-        if path.is_file()
-        and path.suffix in suffixes
-        and not any(part in skipped or part.endswith(("_cache", ".egg-info")) for part in path.relative_to(ROOT).parts)
-        and not path.name.startswith(".coverage")
-        and ".hypothesis" not in path.parts
-    ]
+    skipped = {".git", ".venv", "data", "build", "out", "__pycache__", ".hypothesis"}
+    found = []
+    for directory, directories, files in os.walk(ROOT):
+        directories[:] = [it for it in directories if it not in skipped and not it.endswith(("_cache", ".egg-info"))]
+        found += [Path(directory, it) for it in files if it not in skipped and not it.startswith(".coverage")]
+    return sorted(path for path in found if path.suffix in suffixes and path.is_file())
 
 
 def packages_loaded_by(entry: str) -> set[str]:

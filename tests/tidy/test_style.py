@@ -6,8 +6,6 @@ import re
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.tidy.sources import ROOT, modules, text_files, tree
 
 MAX_FUNCTION_LINES = 70
@@ -77,10 +75,11 @@ def test_no_module_has_a_vague_name() -> None:
     assert [name for name in modules() if name.rpartition(".")[2] in VAGUE_NAMES] == []
 
 
-@pytest.mark.parametrize("path", text_files(), ids=lambda path: path.relative_to(ROOT).as_posix())
-def test_file_has_no_local_path_or_unfinished_marker(path: Path) -> None:
-    text = path.read_text()
+def test_no_file_has_a_local_path() -> None:
     local_paths = [str(ROOT), str(Path.home()), sys.prefix]
-    assert [local_path for local_path in local_paths if local_path in text] == []
-    if path != Path(__file__):
-        assert UNFINISHED_MARKERS.findall(text) == []
+    texts = {file: file.read_text() for file in text_files()}
+    assert [(file, path) for file, text in texts.items() for path in local_paths if path in text] == []
+
+
+def test_no_file_has_an_unfinished_marker() -> None:
+    assert [file for file in text_files() if UNFINISHED_MARKERS.search(file.read_text())] == [Path(__file__)]

@@ -12,7 +12,7 @@ import pytest
 
 from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
 from ordinal.exchange.matching.matcher import VERSION, Matcher
-from tests.kit.configs import DEMO
+from tests.kit.configs import DEMO, SINGLE
 from tests.kit.fix_client import FixClient, values
 from tests.kit.operations import run_admin
 from tests.kit.program import ORDINAL, checkout, environment, ordinal
@@ -46,11 +46,11 @@ async def submit_order(client: FixClient, cl_ord_id: str, order_text: str) -> li
 async def test_new_version_takes_over_where_the_previous_one_stopped(tmp_path: Path) -> None:
     other = checkout(tmp_path / "other", (MATCHER, RULE, REJECT_QUANTITY_13), (MATCHER, *NEXT_VERSION))
     data = tmp_path / "data"
-    with running_venue(data) as venue:
+    with running_venue(data, SINGLE) as venue:
         client = await venue.logged_on("ACME-1")
         assert await submit_order(client, "A1", "buy 13 ALFA 9.90") == ["0"]
         client.close()
-    with running_venue(data, sources=other) as venue:
+    with running_venue(data, SINGLE, sources=other) as venue:
         client = await venue.logged_on_again(client)
         assert await submit_order(client, "A2", "buy 13 ALFA 9.90") == ["8"]
         assert await submit_order(client, "A3", "sell 12 ALFA 9.90") == ["0"]
@@ -69,7 +69,7 @@ async def test_new_version_takes_over_where_the_previous_one_stopped(tmp_path: P
         (other, f"0 to {position - 1}", 0, VERSION, 3),
         (None, rf"{position} to \d+", 1, VERSION + 1, 1),
     ):
-        audit = ordinal("audit", str(DEMO), "--data", str(data), sources=sources)
+        audit = ordinal("audit", str(SINGLE), "--data", str(data), sources=sources)
         assert audit.returncode == 4
         # There is no line for sym-2: both versions produce the same bytes there, which proves all of it.
         assert re.fullmatch(

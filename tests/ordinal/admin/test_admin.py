@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ordinal.cli.app import run_command
-from tests.kit.configs import DEMO, write_demo
+from tests.kit.configs import DEMO, SINGLE, write_demo
 from tests.kit.fix_client import FixClient, summarize_reports, utc_now, values
 from tests.kit.operations import USER, admin, apply, edit_config, run_admin
 from tests.kit.program import ordinal
@@ -90,7 +90,7 @@ async def test_session_reset_restarts_sequence_numbers_at_1(venue: RunningVenue)
 
 
 async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         assert admin(venue, "instrument", "add", "EPSI", *EPSI, "--min-notional", "4.20") == (
             0, "EPSI added: sym-1 position N\n",
         )  # fmt: skip
@@ -115,7 +115,7 @@ async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(
         acme.close()
         await add_and_trade_btc(venue)
         venue.stop()
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         dune = await venue.logged_on_again(dune, "secret")
         await dune.cancel("D2", "D1", "sell", "EPSI")
         (report,) = await dune.frames(1)
@@ -128,9 +128,6 @@ async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(
 
 
 SYM_3 = """
-[partition.sym-3]
-home = "sequencer"
-
 [[instrument]]
 symbol = "HOTL"
 partition = "sym-3"
@@ -143,12 +140,10 @@ largest_order = 1000
 async def test_participant_added_by_command_can_trade_in_a_new_partition(
     tmp_path: Path,
 ) -> None:
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         assert admin(venue, "participant", "add", "DUNE", "--user-partition", "user-2", "--why", "joined")[0] == 0
         assert admin(venue, "session", "add", "DUNE-1", "--participant", "DUNE", stdin="secret\n")[0] == 0
-    roles = ((f'"{role}:sym-1:{tag}"', f'"{role}:sym-1:{tag}", "{role}:sym-3:{tag}"')
-             for role in ("matcher", "partitioner", "clock") for tag in "ab")  # fmt: skip
-    with running_venue(tmp_path / "data", write_demo(tmp_path, *roles, append=SYM_3)) as venue:
+    with running_venue(tmp_path / "data", write_demo(tmp_path, append=SYM_3, layout="single")) as venue:
         assert apply(venue)[0] == 0
         dune = await venue.logged_on("DUNE-1", "secret")
         await dune.order("D1", "buy 10 HOTL 1.05")
@@ -206,7 +201,7 @@ async def test_a_removed_session_is_logged_out_and_may_be_added_with_another_pas
 
 
 async def test_apply_publishes_additions_and_rejects_changes(tmp_path: Path) -> None:
-    config = write_demo(tmp_path)
+    config = write_demo(tmp_path, layout="single")
     before = config.read_text()
     with running_venue(tmp_path / "data", config) as venue:
         assert apply(venue) == (0, "nothing to change: the venue already matches\n")
@@ -235,7 +230,7 @@ async def test_apply_publishes_additions_and_rejects_changes(tmp_path: Path) -> 
 
 def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
     command = ("participant", "add", "FERN", "--user-partition", "user-1")
-    with running_venue(tmp_path / "data") as venue, ThreadPoolExecutor(3) as operators:
+    with running_venue(tmp_path / "data", SINGLE) as venue, ThreadPoolExecutor(3) as operators:
         outcomes = sorted(operators.map(lambda _: admin(venue, *command), range(3)))
     duplicate = (2, f"participant[FERN]: {EXISTS}\n")
     assert outcomes == [(0, "FERN added: sym-1 position N, sym-2 position N\n"), duplicate, duplicate]

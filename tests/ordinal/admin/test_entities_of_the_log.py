@@ -21,9 +21,6 @@ PROJECTION = """
 [projection.sessions]
 partition = "sym-1"
 records = "session_set"
-
-[process.projector]
-runs = ["projection:sessions:a"]
 """
 REFERENCES = """
 [[account]]
@@ -59,7 +56,7 @@ async def send_one_order(venue: RunningVenue) -> None:
 def stopped(tmp_path_factory: pytest.TempPathFactory) -> RunningVenue:
     """A stopped venue whose instrument ECHO, participant DUNE and its two sessions are only in the log."""
     directory = tmp_path_factory.mktemp("entities")
-    with running_venue(directory / "data", write_demo(directory, append=PROJECTION)) as venue:
+    with running_venue(directory / "data", write_demo(directory, append=PROJECTION, layout="single")) as venue:
         administer(venue, "instrument", "add", "ECHO", "--tick", "0.05", "--lot", "1", "--largest-order", "900")
         administer(venue, "participant", "add", "DUNE")
         for name in ("DUNE-1", "DUNE-2"):
@@ -113,7 +110,7 @@ def test_status_has_the_stored_sequence_numbers_after_a_restart(stopped: Running
 
 
 async def test_the_files_and_the_bots_may_name_them(stopped: RunningVenue, tmp_path: Path) -> None:
-    config = write_demo(tmp_path, append=PROJECTION + REFERENCES)
+    config = write_demo(tmp_path, append=PROJECTION + REFERENCES, layout="single")
     hashes = {"DUNE-1": hashed_password("by a start"), "DUNE-DC": PASSWORD_HASH, "GONE-1": PASSWORD_HASH}
     add_credentials(tmp_path, "".join(f'{name} = "{text}"\n' for name, text in hashes.items()))
     assert ordinal("book", str(config), "ECHO", "--data", str(stopped.data)).returncode == 0
@@ -130,7 +127,7 @@ async def test_the_files_and_the_bots_may_name_them(stopped: RunningVenue, tmp_p
 
 
 def test_the_first_start_rejects_an_unknown_name(tmp_path: Path) -> None:
-    config = write_demo(tmp_path)
+    config = write_demo(tmp_path, layout="single")
     add_credentials(tmp_path, f'GONE-1 = "{PASSWORD_HASH}"\n')
     with RunningVenue(tmp_path / "data", config) as venue:
         assert venue.process.wait(60) == 2

@@ -25,7 +25,9 @@ LADDER = [
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("book")
-    with running_venue(directory / "data", write_demo(directory, append=LIMITS, market_data=True)) as running:
+    with running_venue(
+        directory / "data", write_demo(directory, append=LIMITS, market_data=True, layout="single")
+    ) as running:
         yield running
 
 

@@ -15,7 +15,7 @@ import quickfix
 import trustme
 
 from ordinal.cli.app import run_command
-from tests.kit.configs import CONFIGS, DEMO, SCENARIOS, write_demo
+from tests.kit.configs import CONFIGS, DEMO, SCENARIOS, SINGLE, write_demo
 from tests.kit.program import ORDINAL, ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_for
@@ -308,7 +308,7 @@ def test_an_interrupted_command_exits_with_1() -> None:
 
 
 def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         venue.stop()
     data = str(venue.data)
     as_text, as_json = (venue.run("status", *form) for form in ((), ("--json",)))

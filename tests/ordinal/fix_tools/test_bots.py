@@ -96,7 +96,7 @@ def test_make_run_starts_the_bots_of_a_config_that_has_them(config: str, options
 
 
 async def test_funded_bots_trade_with_each_other_and_with_a_member(tmp_path: Path) -> None:
-    config = write_demo(tmp_path, bots=True, clearing=True, funded=True)
+    config = write_demo(tmp_path, bots=True, clearing=True, funded=True, layout="single")
     with running_venue(tmp_path / "data", config, None, "--bots") as venue:
         assert "  bots             trading BETA, GAMA, DLTA\n" in venue.printed
         await wait_for_trading(venue, *SYMBOLS)

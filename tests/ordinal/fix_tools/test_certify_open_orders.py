@@ -23,7 +23,7 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
         "ACME-2": 'mass_cancel = "participant"',
     }
     changes = [(f'comp_id = "{name}"', f'{text}\ncomp_id = "{name}"') for name, text in options.items()]
-    with running_venue(directory / "data", write_demo(directory, *changes)) as venue:
+    with running_venue(directory / "data", write_demo(directory, *changes, layout="single")) as venue:
         yield venue
 
 

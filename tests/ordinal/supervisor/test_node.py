@@ -11,7 +11,7 @@ import pytest
 
 from ordinal.exchange.operating_system import open_pidfd
 from ordinal.exchange.records.partitions import VENUE_PARTITIONS
-from tests.kit.configs import DEMO, write_demo
+from tests.kit.configs import DEMO, SINGLE, write_demo
 from tests.kit.local_streams import open_log
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ordinal
@@ -49,10 +49,10 @@ def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -
 
 def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
     data = tmp_path / "data"
-    with running_venue(data) as venue:
+    with running_venue(data, SINGLE) as venue:
         venue.stop(signal.SIGINT)
     ends = {name: partition.end for name, partition in open_log(data).partitions.items()}
-    with running_venue(data) as venue:
+    with running_venue(data, SINGLE) as venue:
         venue.stop()
         published = venue.events("reference data published")
     assert [bool(event["records"]) for event in published] == [True, False]
@@ -64,9 +64,11 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
 
 
 def test_start_keeps_the_published_settings_and_says_how_the_config_differs(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         venue.stop()
-    with running_venue(tmp_path / "data", write_demo(tmp_path, ('tick = "0.01"', 'tick = "0.05"'))) as venue:
+    with running_venue(
+        tmp_path / "data", write_demo(tmp_path, ('tick = "0.01"', 'tick = "0.05"'), layout="single")
+    ) as venue:
         warnings = venue.events("the config differs from the venue")
     assert [event["differences"] for event in warnings] == ['instrument[ALFA].tick: "0.01" -> "0.05"']
 

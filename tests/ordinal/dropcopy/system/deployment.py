@@ -10,7 +10,7 @@ from pathlib import Path
 from pyarrow import parquet
 
 from tests.kit.ports import free_port
-from tests.kit.program import ORDINAL
+from tests.kit.program import ORDINAL, ordinal
 from tests.kit.running_venue import http
 from tests.kit.waiting import DEADLINE_S
 
@@ -43,10 +43,7 @@ class Deployment:
         return self._processes.pop(name).returncode
 
     def command(self, name: str, *options: str, exit_code: int = 0) -> str:
-        command = [ORDINAL, "dropcopy", name, *self._arguments, *options]
-        done = subprocess.run(
-            command, cwd=self.directory, capture_output=True, text=True, timeout=DEADLINE_S, check=False
-        )
+        done = ordinal("dropcopy", name, *self._arguments, *options, cwd=self.directory)
         assert done.returncode == exit_code, done.stdout + done.stderr
         return done.stdout
 
