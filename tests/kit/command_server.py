@@ -9,13 +9,13 @@ import subprocess
 import sys
 import tempfile
 import threading
-import traceback
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from ordinal.cli import console_script
+
 _PRELOADED = (
-    "ordinal.cli.console_script",
     "ordinal.cli.app",
     "ordinal.cli.ledger_target",
     "aiohttp",
@@ -50,12 +50,13 @@ class CommandServer:
             theirs.close()
             ours.sendall(request)
             ours.shutdown(socket.SHUT_WR)
-            exit_code = ours.recv(1)
+            exit_code = int(ours.recv(16))
             for output in outputs:
                 output.seek(0)
             stdout, stderr = (output.read() for output in outputs)
-        assert exit_code, f"{command} was killed, or took more than {timeout_s} s: {stdout}{stderr}"
-        return subprocess.CompletedProcess(command, exit_code[0], stdout, stderr)
+        if exit_code == -signal.SIGALRM:
+            raise subprocess.TimeoutExpired(command, timeout_s, stdout, stderr)
+        return subprocess.CompletedProcess(command, exit_code, stdout, stderr)
 
     def close(self) -> None:
         """Stop the server."""
@@ -79,43 +80,35 @@ def _describe_surroundings() -> tuple[dict[str, str], str]:
     return variables, Path("/proc/thread-self/ns/net").resolve().name
 
 
-def _serve(requests: socket.socket) -> None:
-    """Fork for each request, until the test process closes the socket."""
-    for module in _PRELOADED:
-        importlib.import_module(module)
+def _wait_for_request(requests: socket.socket) -> list[int]:
+    """Fork for each request, and return its descriptors in the fork. Exit when the test process closes the socket."""
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # leaves no zombies
-    while descriptors := socket.recv_fds(requests, 1, 4)[1]:
-        if os.fork() == 0:
-            try:
-                requests.close()
+    with requests:
+        while descriptors := socket.recv_fds(requests, 1, 4)[1]:
+            if os.fork() == 0:
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-                _run_command(*descriptors)
-            finally:
-                os._exit(0)
-        for descriptor in descriptors:
-            os.close(descriptor)
+                return descriptors
+            for descriptor in descriptors:
+                os.close(descriptor)
+    sys.exit()
 
 
-def _run_command(connection: int, *standard_streams: int) -> None:
-    """Read a request from `connection`, run the console script, and reply with the exit code."""
+def _prepare_command(connection_descriptor: int, *standard_streams: int) -> None:
+    """Read a request, and fork again. The child returns to run the command, and the parent reports its exit code."""
+    with socket.socket(fileno=connection_descriptor) as connection, connection.makefile() as request:
+        sys.argv, directory, timeout_s = json.load(request)
+        if pid := os.fork():
+            connection.sendall(b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+            os._exit(0)
     for target, descriptor in enumerate(standard_streams):
         os.dup2(descriptor, target)
         os.close(descriptor)
-    with open(connection, "rb", closefd=False) as request:
-        sys.argv, directory, timeout_s = json.load(request)
     os.chdir(directory)
     signal.alarm(timeout_s)
-    exit_code = 1
-    try:
-        sys.modules["ordinal.cli.console_script"].main()
-    except SystemExit as exited:
-        exit_code = exited.code
-    except BaseException:
-        traceback.print_exc()
-    sys.stdout.flush()
-    sys.stderr.flush()
-    os.write(connection, bytes([exit_code]))
 
 
 if __name__ == "__main__":
-    _serve(socket.socket(fileno=int(sys.argv[1])))
+    for module in _PRELOADED:
+        importlib.import_module(module)
+    _prepare_command(*_wait_for_request(socket.socket(fileno=int(sys.argv[1]))))
+    console_script.main()

@@ -12,7 +12,7 @@ import pytest
 
 from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
 from ordinal.exchange.matching.matcher import VERSION, Matcher
-from tests.kit.configs import DEMO, SINGLE
+from tests.kit.configs import DEMO, SINGLE, write_demo
 from tests.kit.fix_client import FixClient, values
 from tests.kit.operations import run_admin
 from tests.kit.program import ORDINAL, checkout, environment, ordinal
@@ -84,7 +84,8 @@ async def test_version_installed_at_run_time_publishes_nothing_until_activated(
     tmp_path: Path,
 ) -> None:
     installed = checkout(tmp_path / "installed")
-    with running_venue(tmp_path / "data", sources=installed) as venue:
+    config = write_demo(tmp_path, append="[limits]\nstall_timeout_ms = 120_000\n")  # both matchers restart at once
+    with running_venue(tmp_path / "data", config, installed) as venue:
         client = await venue.logged_on("ACME-1")
         assert await submit_order(client, "A1", "buy 13 ALFA 9.90") == ["0"]
         matcher = installed / MATCHER
