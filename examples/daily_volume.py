@@ -21,7 +21,7 @@ import zstandard
 
 SEGMENT_HEADER = struct.Struct("<8sIIQ")
 BLOCK_HEADER = struct.Struct("<4sBxHIQqIIQI")
-ARCHIVE_ROW = struct.Struct("<QII")
+ARCHIVE_ROW = struct.Struct("<QIQII")
 ARCHIVE_TRAILER = struct.Struct("<QIII8s")
 DIGEST_HEADER = struct.Struct("<QQqqI")
 STREAM_BOUND, TRADE, CALENDAR_SET, TRADE_AMENDED = 1, 42, 180, 221
@@ -37,12 +37,13 @@ def read_segment(path):
     if path.exists():
         return path.read_bytes()
     data = path.with_suffix(".archive").read_bytes()
-    _, count, _, version, magic = ARCHIVE_TRAILER.unpack(data[-ARCHIVE_TRAILER.size :])
-    require((magic, version) == (b"ORDARCHV", 1), f"{path}: unknown archive format")
+    segment_size, count, _, version, magic = ARCHIVE_TRAILER.unpack(data[-ARCHIVE_TRAILER.size :])
+    require((magic, version) == (b"ORDARCHV", 2), f"{path}: unknown archive format")
     table = data[-ARCHIVE_TRAILER.size - count * ARCHIVE_ROW.size : -ARCHIVE_TRAILER.size]
-    chunks = [data[offset : offset + size] for offset, size, _ in ARCHIVE_ROW.iter_unpack(table)]
-    require(all(chunks), f"{path}: retention has removed records")
-    return b"".join(map(zstandard.decompress, chunks))
+    chunks = [data[offset : offset + size] for _, _, offset, size, _ in ARCHIVE_ROW.iter_unpack(table)]
+    segment = b"".join(map(zstandard.decompress, chunks))
+    require(len(segment) == segment_size, f"{path}: retention has removed records")
+    return segment
 
 
 def read_blocks(log):

@@ -35,7 +35,7 @@ DAYS = WINDOWS * len(PROCESSES)
 DAY_S = float(os.environ.get("MINUTES") or 120) * 60 / DAYS
 CHECKPOINT_S = max(2, round(DAY_S / 3))
 SCALE = CHECKPOINT_S / 600
-"""Segments and archive chunks shrink with the checkpoint interval, because a chunk with a checkpoint is permanent."""
+"""Segments shrink with the checkpoint interval, so that retention removes many during the run."""
 REMEMBERED = max(200, round(2 * DAY_S))
 
 LIMITS = f"""
@@ -50,11 +50,8 @@ remembered_trades = {REMEMBERED}
 deduplication_window = {REMEMBERED}
 """
 """These windows fill during the warm-up."""
-FIXED_LIMITS = (
-    ("exchange/streams/limits.py", "recent_bytes: int = 8 * 1024 * 1024", "recent_bytes: int = 64 * 1024"),
-    ("exchange/streams/local/storage/segment.py", "CHUNK_BYTES = 1024 * 1024", f"CHUNK_BYTES = {round(MIB * SCALE)}"),
-)
-"""The limits that must shrink too, but are not keys of the config."""
+SMALL_CACHE = ("exchange/streams/limits.py", "recent_bytes: int = 8 * 1024 * 1024", "recent_bytes: int = 64 * 1024")
+"""This limit must shrink too, but is not a key of the config."""
 SETTINGS = (
     ("[durability]\n", '[durability]\nhistory = "remove"\n'),
     ('name = "BOLT"\n', 'name = "BOLT"\ncredit_check = true\n'),
@@ -153,6 +150,7 @@ def check_retention(data: Path, history: Path) -> None:
     written, remainder = (sum(sum_sizes(it / "log", f"{name}.*") for name in removed) for it in (history, data))
     print(f"retention: {remainder / MIB:.1f} MiB remain of {written / MIB:.1f} MiB in {len(removed)} segments")
     assert written > sum_sizes(history / "log", "*") / 2
+    assert remainder < written / 10
 
 
 async def test_the_demo_runs_for_days_without_growth(tmp_path: Path) -> None:
@@ -160,7 +158,7 @@ async def test_the_demo_runs_for_days_without_growth(tmp_path: Path) -> None:
     config = write_demo(
         tmp_path, *SETTINGS, append=LIMITS, clearing=True, market_data=True, bots=True, funded=True, layout="standard"
     )
-    sources, clock, usage = checkout(tmp_path / "sources", *FIXED_LIMITS), FakeClock(tmp_path), Usage(WINDOWS)
+    sources, clock, usage = checkout(tmp_path / "sources", SMALL_CACHE), FakeClock(tmp_path), Usage(WINDOWS)
     with clock.installed():
         venue = RunningVenue(data, config, sources, "--bots")
     with venue:

@@ -26,9 +26,10 @@ DESCRIPTORS = Measure("descriptors", 1, 2)
 RESTART_CPU = Measure("restart (CPU s)", 1.5, 0.3)
 RESTART_TIME = Measure("restart (s)", None)
 """It depends on the machine's load, so its CPU time is asserted instead."""
-DISK = Measure("disk (MiB)", 1.5)
+DISK = Measure("disk (MiB)", 1.5, 3)
 """It rises and falls with the segments and the message logs."""
 REMAINDER = Measure("removed segments (MiB)", None)
+"""The part of DISK that is permanent."""
 
 
 class Usage:
@@ -53,12 +54,14 @@ class Usage:
                     self._lives[measure, name, pid].append(value)
 
     def sample_files(self, data: Path) -> None:
-        """Add the size of the data directory. What remains of removed segments is permanent, and counted apart."""
+        """Add the size of the data directory, and of what remains of the removed segments in it."""
         removed = {archive.stem for archive in (data / "log").glob("*.archive")}
         sizes = {DISK: 0, REMAINDER: 0}
         for path in data.rglob("*"):
             with suppress(FileNotFoundError):  # retention or rotation has deleted it
-                sizes[REMAINDER if path.stem in removed else DISK] += path.stat().st_size if path.is_file() else 0
+                size = path.stat().st_size if path.is_file() else 0
+                sizes[DISK] += size
+                sizes[REMAINDER] += size if path.stem in removed else 0
         for measure, size in sizes.items():
             self.add(measure, "data", size / MIB)
 

@@ -100,15 +100,16 @@ def _is_damage(error: Exception) -> bool:
 def _find_next_block(disk: Disk, segment: Segment, offset: int, stop: int) -> int:
     """Return the log offset of the first intact block after `offset`, or `stop` if there is none."""
     file, in_file = SegmentBytes(disk, segment.path), SEGMENT_HEADER_SIZE - segment.base
-    # Windows are aligned with an archive's chunks, so an unreadable chunk hides nothing of the next one.
-    for start in range(offset - (in_file + offset) % _SEARCH_BYTES, stop, _SEARCH_BYTES):
+    start = offset
+    while start < stop:
         try:
             window = file.read(in_file + start, _SEARCH_BYTES + len(MAGIC) - 1)
         except _READ_ERRORS:
-            continue
+            window = b""
         for match in re.finditer(re.escape(MAGIC), window):
             candidate = start + match.start()
             with contextlib.suppress(*_READ_ERRORS):
                 if offset < candidate < stop and any(read_blocks(disk, segment, candidate, candidate + 1)):
                     return candidate
+        start = file.advance(in_file + start, _SEARCH_BYTES) - in_file
     return stop

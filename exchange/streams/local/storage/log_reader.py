@@ -5,10 +5,10 @@
 
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain, pairwise
+from itertools import chain, groupby, pairwise
 from pathlib import Path
 
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
@@ -19,6 +19,7 @@ from ordinal.exchange.streams.local.storage.damage import Damage, LoggedBlock, s
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN, LoggedPartition, LogTable, SegmentIndex
 from ordinal.exchange.streams.local.storage.segment import (
+    Range,
     Segment,
     damage_is_torn_tail,
     encode_index,
@@ -26,6 +27,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     is_preallocated,
     list_segments,
     load_index,
+    merge_ranges,
     read_blocks,
 )
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -246,19 +248,11 @@ class LogReader:
         while self.segments:
             last = self._last_written
             index = self._index(segment_idx)
-            grains: dict[int, tuple[int, int]] = {}
-            for offset, end in sorted(
-                {found for stream in streams for found in index.stream_offsets(partition, stream, 0)}
-            ):
-                grain = offset // INDEX_GRAIN
-                first_offset, last_end = grains.get(grain, (offset, end))
-                grains[grain] = first_offset, max(last_end, end)
+            ranges = (found for stream in streams for found in index.stream_offsets(partition, stream, 0))
             skipped: list[Damage] = []
             is_verified = False
             start = index.position_offset(partition, first) or 0
-            for offset, end in grains.values():
-                if end <= start:
-                    continue
+            for offset, end in _join_by_grain(ranges, start):
                 blocks = list(self._read_range(segment_idx, offset, end, skipped))
                 if skipped and not is_verified:
                     self._verify_streams(segment_idx, partition, streams)
@@ -441,6 +435,16 @@ class LogReader:
             if skipped is None:
                 raise LogError(str(found))
             skipped.append(found)
+
+
+def _join_by_grain(ranges: Iterable[Range], start: int) -> Iterator[Range]:
+    """Yield the union of the index ranges that end above `start`, in pieces of about one INDEX_GRAIN at most.
+
+    The bytes between the ranges are not included, because retention may have removed them.
+    """
+    wanted = sorted(found for found in ranges if found[1] > start)
+    for _, in_grain in groupby(wanted, key=lambda found: found[0] // INDEX_GRAIN):
+        yield from merge_ranges(in_grain)
 
 
 def contains_streams(block: bytes, streams: frozenset[int]) -> bool:

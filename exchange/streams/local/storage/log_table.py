@@ -248,6 +248,9 @@ class _SparseIndex:
         start = max(0, bisect_right(self.positions, position) - 1)
         return zip(self.offsets[start:], self.ends[start:], strict=True)
 
+    def collapse(self) -> None:
+        del self.positions[1:], self.offsets[1:], self.ends[:-1]
+
     def to_fields(self) -> tuple[bytes, bytes, bytes]:
         return self.positions.tobytes(), self.offsets.tobytes(), self.ends.tobytes()
 
@@ -287,6 +290,11 @@ class SegmentIndex:
         """
         positions = self._streams.get((partition, stream))
         return () if positions is None else positions.offsets_from(first)
+
+    def collapse_stream(self, partition: int, stream: int) -> None:
+        """Replace a removed stream's entries with one. Without any, a reader would skip the stream unnoticed."""
+        if (partition, stream) in self._streams:
+            self._streams[partition, stream].collapse()
 
     def to_fields(self) -> list[Any]:
         """Convert the index to arrays for msgpack."""

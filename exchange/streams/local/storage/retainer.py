@@ -1,8 +1,8 @@
 """Retention of sealed segments that recovery no longer needs.
 
 The free point is the log offset that every committer has synced and every named checkpoint has passed. A sealed segment
-that is entirely below it and old enough is archived, either in full or with most of its data removed. Offsets and
-indexes do not change. The default is to keep everything, because an audit needs the input.
+that is entirely below it and old enough is archived, either in full or with most of its data removed. Offsets do
+not change. The default is to keep everything, because an audit needs the input.
 """
 
 import asyncio
@@ -14,19 +14,20 @@ from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER
+from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import Disk, Worker
 from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
+from ordinal.exchange.streams.local.storage.log_table import LoggedStream
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
-    Range,
     Segment,
     SegmentBytes,
+    encode_index,
     load_index,
     write_archive,
 )
 from ordinal.exchange.streams.retention import (
-    ARCHIVE,
     KEEP,
     REMOVE,
     Retention,
@@ -86,38 +87,37 @@ def retain(disk: Disk, segment: Segment, retention: Retention, journals: Mapping
     `journals` is the result of `journal_tails`. Raises LogError or OSError.
     """
     file = SegmentBytes(disk, segment.path)
-    if not file.needs_archiving(retention.history == REMOVE):
+    removes = retention.history == REMOVE
+    if not file.needs_archiving(removes):
         return False
-    entire_file = [(0, file.size)]
-    kept = (
-        entire_file
-        if retention.history == ARCHIVE
-        else [(0, SEGMENT_HEADER_SIZE), *_permanent_ranges(disk, segment, retention, journals)]
-    )
-    write_archive(disk, file, segment.archive_path, kept)
-    disk.remove(segment.path)
-    disk.sync_directory(segment.path.parent)
-    return True
-
-
-def _permanent_ranges(
-    disk: Disk, segment: Segment, retention: Retention, journals: Mapping[int, int]
-) -> Iterator[Range]:
-    """Yield the byte ranges of a segment that must be kept, at the granularity of its index."""
     loaded = load_index(disk, segment)
     assert loaded is not None, "retention requires the segment's index"
     index, table = loaded
-    for partition in table.partitions.values():
-        for stream in partition.streams.values():
-            first = journals.get(stream.number, 0) if partition.name == SESSION else 0
-            is_permanent = (
-                partition.name == COMMAND or stream.number == BINDING_NUMBER or retention.is_permanent(stream.name)
-            )
-            if not is_permanent and (partition.name != SESSION or stream.end <= first):
-                continue
-            start = SEGMENT_HEADER_SIZE - segment.base
-            for offset, end in index.stream_offsets(partition.number, stream.number, first):
-                yield start + offset, start + end
+    kept = [(0, SEGMENT_HEADER_SIZE if removes else file.size)]
+    if removes:
+        in_file = SEGMENT_HEADER_SIZE - segment.base
+        for partition in table.partitions.values():
+            for stream in partition.streams.values():
+                first = _find_first_kept(partition.name, stream, retention, journals)
+                if first < stream.end:
+                    ranges = index.stream_offsets(partition.number, stream.number, first)
+                    kept += [(in_file + offset, in_file + end) for offset, end in ranges]
+                else:
+                    index.collapse_stream(partition.number, stream.number)
+    write_archive(disk, file, segment.archive_path, kept)
+    disk.remove(segment.path)
+    disk.sync_directory(segment.path.parent)
+    if removes:
+        write_file(disk, segment.index_path, encode_index(index, table))
+    return True
+
+
+def _find_first_kept(partition: str, stream: LoggedStream, retention: Retention, journals: Mapping[int, int]) -> int:
+    """Return the first position of a stream that removal must keep, or its end if there is none."""
+    if partition == SESSION:
+        return 0 if stream.number == BINDING_NUMBER else journals.get(stream.number, 0)
+    is_permanent = partition == COMMAND or stream.number == BINDING_NUMBER or retention.is_permanent(stream.name)
+    return 0 if is_permanent else stream.end
 
 
 class Retainer:

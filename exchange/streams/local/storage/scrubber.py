@@ -41,11 +41,16 @@ class Scrubber:
             await asyncio.sleep(_INTERVAL_S)
 
     async def _scrub_segment(self, reader: LogReader, segment: Segment, stop: int) -> None:
-        verified = 0
+        verified, offset = 0, segment.base
         for found in verify_segment(reader.disk, segment, segment.base, stop):
             if isinstance(found, Damage):
                 reader.report_damage(found)
-            verified += _STEP_BYTES if isinstance(found, Damage) else len(found[2])
+                verified, offset = verified + _STEP_BYTES, found.end
+            else:
+                block_offset, header, _ = found
+                removed = min(block_offset - offset, _STEP_BYTES)  # skipping those takes time too
+                verified += removed + header.size
+                offset = block_offset + header.size
             if verified >= _STEP_BYTES:
                 await asyncio.sleep(verified / self._bytes_per_s)
                 verified = 0

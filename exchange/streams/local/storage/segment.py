@@ -3,17 +3,18 @@
 A log offset counts the bytes of blocks from the start of the first segment, across files.
 
 An archive holds a segment in compressed chunks, for random access: the chunks, a table with one row per chunk, and a
-trailer. Unneeded chunks may be omitted. Offsets do not change, and reading an omitted chunk raises HistoryRemovedError.
+trailer. Unneeded bytes may be omitted. Offsets do not change, and reading omitted bytes raises HistoryRemovedError.
 """
 
 import contextlib
 import re
 import struct
 import zlib
-from collections.abc import Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple
 
 import msgpack
 import zstandard
@@ -41,14 +42,25 @@ _NAME = re.compile(r"segment-(\d{8})\.log")
 _INDEX_CRC = struct.Struct("<I")
 _CHUNK = 256 * 1024
 CHUNK_BYTES = 1024 * 1024
-ARCHIVE_VERSION = 1
+ARCHIVE_VERSION = 2
 _ARCHIVE_MAGIC = b"ORDARCHV"
-_ROW = struct.Struct("<QII")
+_ROW = struct.Struct("<QIQII")
 _TRAILER = struct.Struct("<QIII8s")
 _LEVEL = 3
 
 Range = tuple[int, int]
-"""A half-open range of file offsets."""
+"""A half-open range of offsets."""
+
+
+def merge_ranges(ranges: Iterable[Range]) -> list[Range]:
+    """Return the ranges in ascending order, with those that overlap or touch joined."""
+    merged: list[Range] = []
+    for start, end in sorted(ranges):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(merged[-1][1], end)
+        else:
+            merged.append((start, end))
+    return merged
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +105,7 @@ class SegmentBytes:
         return self._archive.size
 
     def needs_archiving(self, removal: bool) -> bool:
-        """Return whether the segment is not archived yet or, with `removal`, still has all its chunks."""
+        """Return whether the segment is not archived yet or, with `removal`, still has all its bytes."""
         return self.size > 0 and (self._archive is None or (removal and self._archive.complete))
 
     def read(self, offset: int, size: int) -> bytes:
@@ -104,6 +116,10 @@ class SegmentBytes:
             except FileNotFoundError:
                 self._archive = Archive(self._disk, archive_path(self._path))
         return self._archive.read(offset, size)
+
+    def advance(self, offset: int, step: int) -> int:
+        """Return where to read after trying `offset`: `step` bytes further, or at an archive's next chunk."""
+        return offset + step if self._archive is None else self._archive.advance(offset, step)
 
 
 def archive_path(path: Path) -> Path:
@@ -246,53 +262,50 @@ def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | 
     return SegmentIndex.from_fields(index), LogTable.from_fields(table)
 
 
-class ArchiveSource(Protocol):
-    """A file to archive."""
+class _Chunk(NamedTuple):
+    """A row of an archive's table: `size` bytes of the segment file from `start`, and where the archive has them."""
+
+    start: int
+    size: int
+    offset: int
+    compressed_size: int
+    crc: int
 
     @property
-    def size(self) -> int:
-        """The size in bytes."""
-
-    def read(self, offset: int, size: int) -> bytes:
-        """Read at most `size` bytes at `offset`."""
+    def end(self) -> int:
+        return self.start + self.size
 
 
-def write_archive(disk: Disk, source: ArchiveSource, target: Path, keep: Sequence[Range]) -> None:
-    """Archive the chunks of `source` that overlap `keep`. The archive is verified and durable on return.
+def write_archive(disk: Disk, source: SegmentBytes, target: Path, keep: Iterable[Range]) -> None:
+    """Archive the ranges `keep` of `source`. The archive is verified and durable on return.
 
     Raises LogError, without writing `target`, if verification fails.
     """
-    size = source.size
     temporary = target.with_suffix(".archiving")
     descriptor = disk.create(temporary)
-    rows = []
-    chunk_offset = 0
+    chunks = []
+    offset = 0
     try:
-        for start in range(0, size, CHUNK_BYTES):
-            if not any(first < start + CHUNK_BYTES and start < end for first, end in keep):
-                rows.append(_ROW.pack(chunk_offset, 0, 0))
-                continue
-            raw = source.read(start, CHUNK_BYTES)
-            data = zstandard.compress(raw, _LEVEL)
-            write_all(disk, descriptor, [data])
-            rows.append(_ROW.pack(chunk_offset, len(data), zlib.crc32(raw)))
-            chunk_offset += len(data)
-        table = b"".join(rows)
-        trailer = _TRAILER.pack(size, len(rows), zlib.crc32(table), ARCHIVE_VERSION, _ARCHIVE_MAGIC)
+        for first, end in merge_ranges(keep):
+            for start in range(first, min(end, source.size), CHUNK_BYTES):
+                raw = source.read(start, min(CHUNK_BYTES, end - start))
+                source.read(start + len(raw), min(1, end - start - len(raw)))  # raises if damage cut the read short
+                data = zstandard.compress(raw, _LEVEL)
+                write_all(disk, descriptor, [data])
+                chunks.append(_Chunk(start, len(raw), offset, len(data), zlib.crc32(raw)))
+                offset += len(data)
+        table = b"".join(_ROW.pack(*chunk) for chunk in chunks)
+        trailer = _TRAILER.pack(source.size, len(chunks), zlib.crc32(table), ARCHIVE_VERSION, _ARCHIVE_MAGIC)
         write_all(disk, descriptor, [table, trailer])
         disk.sync(descriptor)
     finally:
         disk.close(descriptor)
-    _verify(disk, source, temporary)
+    written = Archive(disk, temporary)
+    for chunk in chunks:
+        if written.read(chunk.start, chunk.size) != source.read(chunk.start, chunk.size):
+            raise LogError(f"{temporary}: differs from its source at byte {chunk.start}")
     disk.rename(temporary, target)
     disk.sync_directory(target.parent)
-
-
-def _verify(disk: Disk, source: ArchiveSource, archive: Path) -> None:
-    written = Archive(disk, archive)
-    for start in range(0, written.size, CHUNK_BYTES):
-        if written.has(start) and written.read(start, CHUNK_BYTES) != source.read(start, CHUNK_BYTES):
-            raise LogError(f"{archive}: differs from its source at byte {start}")
 
 
 class Archive:
@@ -309,55 +322,63 @@ class Archive:
         self.size, count, crc, version, magic = _TRAILER.unpack(disk.read(path, end, _TRAILER.size))
         if magic != _ARCHIVE_MAGIC or version != ARCHIVE_VERSION:
             raise LogError(f"{path}: not an archive of version {ARCHIVE_VERSION}")
-        table = disk.read(path, end - count * _ROW.size, count * _ROW.size)
-        if zlib.crc32(table) != crc:
+        self._table = disk.read(path, max(0, end - count * _ROW.size), min(end, count * _ROW.size))
+        if zlib.crc32(self._table) != crc or len(self._table) != count * _ROW.size:
             raise LogError(f"{path}: its table is damaged")
-        self._rows: list[tuple[int, int, int]] = list(_ROW.iter_unpack(table))
-        self._chunk = (-1, b"")
+        self._rows = range(count)
+        self._last_read: tuple[_Chunk, bytes] | None = None
 
     @property
     def complete(self) -> bool:
-        """Whether all chunks were kept."""
-        return all(size for _, size, _ in self._rows)
-
-    def has(self, offset: int) -> bool:
-        """Whether the chunk that holds the byte at `offset` was kept."""
-        return self._rows[offset // CHUNK_BYTES][1] > 0
+        """Whether all bytes were kept."""
+        return sum(self._unpack(row).size for row in self._rows) == self.size
 
     def read(self, offset: int, size: int) -> bytes:
-        """Read at most `size` bytes at `offset`, stopping before an omitted or damaged chunk.
+        """Read at most `size` bytes at `offset`, stopping before omitted bytes or a damaged chunk.
 
-        Raises HistoryRemovedError or LogError if `offset` itself is in such a chunk.
+        Raises HistoryRemovedError if `offset` itself was omitted, and LogError if its chunk is damaged.
         """
         end = min(offset + size, self.size)
         pieces: list[bytes] = []
         while offset < end:
-            number = offset // CHUNK_BYTES
             try:
-                chunk = self._read_chunk(number)
+                chunk = self._find_chunk(offset)
+                if chunk is None or chunk.start > offset:
+                    raise HistoryRemovedError(f"{self._path}: removed from byte {offset} on")
+                raw = self._read_chunk(chunk)
             except LogError:
                 if pieces:
                     break
                 raise
-            pieces.append(chunk[offset - number * CHUNK_BYTES : end - number * CHUNK_BYTES])
-            offset = (number + 1) * CHUNK_BYTES
+            pieces.append(raw[offset - chunk.start : end - chunk.start])
+            offset = chunk.end
         return b"".join(pieces)
 
-    def _read_chunk(self, number: int) -> bytes:
-        if self._chunk[0] != number:
-            chunk_offset, size, crc = self._rows[number]
-            if not size:
-                raise HistoryRemovedError(f"{self._path}: removed from byte {number * CHUNK_BYTES} on")
+    def advance(self, offset: int, step: int) -> int:
+        """Return the offset after omitted bytes. Within a chunk, advance by `step`, but not beyond its end."""
+        chunk = self._find_chunk(offset)
+        if chunk is None:
+            return max(self.size, offset + step)
+        return chunk.start if chunk.start > offset else min(offset + step, chunk.end)
+
+    def _find_chunk(self, offset: int) -> _Chunk | None:
+        """Return the first chunk that ends above `offset`."""
+        row = bisect_right(self._rows, offset, key=lambda row: self._unpack(row).end)
+        return self._unpack(row) if row in self._rows else None
+
+    def _unpack(self, row: int) -> _Chunk:
+        # Rows are unpacked on demand, because a start opens every archive only to read the segment's header.
+        return _Chunk(*_ROW.unpack_from(self._table, row * _ROW.size))
+
+    def _read_chunk(self, chunk: _Chunk) -> bytes:
+        if self._last_read is None or self._last_read[0] != chunk:
+            data = self._disk.read(self._path, chunk.offset, chunk.compressed_size)
             try:
                 # Streamed, because `decompress` allocates whatever size a damaged frame header states.
-                raw = (
-                    zstandard.ZstdDecompressor()
-                    .decompressobj()
-                    .decompress(self._disk.read(self._path, chunk_offset, size))
-                )
+                raw = zstandard.ZstdDecompressor().decompressobj().decompress(data)
             except zstandard.ZstdError:
                 raw = b""
-            if zlib.crc32(raw) != crc:
-                raise LogError(f"{self._path}: damaged at byte {chunk_offset}")
-            self._chunk = (number, raw)
-        return self._chunk[1]
+            if zlib.crc32(raw) != chunk.crc:
+                raise LogError(f"{self._path}: damaged at byte {chunk.offset}")
+            self._last_read = chunk, raw
+        return self._last_read[1]

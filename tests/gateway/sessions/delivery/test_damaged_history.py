@@ -139,25 +139,23 @@ async def test_the_scrub_finds_damage_and_clears_it_after_a_restore(
         assert summarize(await client.frames(5)) == ORDERS
 
 
-async def test_history_removed_by_retention_is_not_damage(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.segment.CHUNK_BYTES", 1_024)
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.damage._SEARCH_BYTES", 256)
+async def test_history_removed_by_retention_is_not_damage() -> None:
     async with sealed_reports() as (running, _):
         segment, following = running.sequencer.log.reader.segments[:2]
-        write_archive(DISK, SegmentBytes(DISK, segment.path), segment.archive_path, [(0, 1), (4_096, 6_000)])
+        blocks = list(read_blocks(DISK, segment, segment.base, following.base))
+        kept = [blocks[3], blocks[5], blocks[6], blocks[20]]
+        ranges = [(SEGMENT_HEADER_SIZE + offset, SEGMENT_HEADER_SIZE + offset + len(data)) for offset, _, data in kept]
+        write_archive(DISK, SegmentBytes(DISK, segment.path), segment.archive_path, [(0, SEGMENT_HEADER_SIZE), *ranges])
         segment.path.unlink()
-        found = list(verify_segment(DISK, segment, segment.base, following.base))
-        assert [each for each in found if isinstance(each, Damage)] == []
-        assert {(SEGMENT_HEADER_SIZE + offset) // 1_024 for offset, _, _ in found} == {0, 4, 5}
+        assert list(verify_segment(DISK, segment, segment.base, following.base)) == kept
 
 
-async def test_header_that_ends_in_removed_history_is_not_damage(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_header_that_ends_in_removed_history_is_not_damage() -> None:
     async with sealed_reports() as (running, _):
         segment, following = running.sequencer.log.reader.segments[:2]
         offset = list(read_blocks(DISK, segment, segment.base))[10][0]
         within_header = SEGMENT_HEADER_SIZE + offset - segment.base + 1
-        monkeypatch.setattr("ordinal.exchange.streams.local.storage.segment.CHUNK_BYTES", within_header)
-        write_archive(DISK, SegmentBytes(DISK, segment.path), segment.archive_path, [(0, 1)])
+        write_archive(DISK, SegmentBytes(DISK, segment.path), segment.archive_path, [(0, within_header)])
         segment.path.unlink()
         found = list(verify_segment(DISK, segment, segment.base, following.base))
         assert ([each for each in found if isinstance(each, Damage)], len(found)) == ([], 10)

@@ -21,7 +21,6 @@ async def enter(client: FixClient, cl_ord_id: str, terms: str) -> None:
 
 @pytest.mark.parametrize("batch_records", [1, 256])
 async def test_reports_are_loaded_from_after_a_gap(batch_records: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.segment.CHUNK_BYTES", 64)
     monkeypatch.setattr("ordinal.monitor.member_api.reports.BATCH_RECORDS", batch_records)
     async with venue(segment_blocks=100, recent_bytes=1) as running, asyncio.timeout(DEADLINE_S):
         acme, crux = await running.logged_on(), await running.logged_on("CRUX-1")

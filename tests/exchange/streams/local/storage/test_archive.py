@@ -30,14 +30,16 @@ def test_any_range_matches_the_source(source: Path, tmp_path: Path) -> None:
         assert archive.read(offset, size) == original[offset : offset + size]
 
 
-def test_omitted_chunks_raise_and_kept_chunks_keep_their_offsets(source: Path, tmp_path: Path) -> None:
-    write_archive(DISK, SegmentBytes(DISK, source), tmp_path / "archive", [(CHUNK_BYTES + 7, CHUNK_BYTES + 8)])
-    archive = Archive(DISK, tmp_path / "archive")
-    assert [archive.has(offset) for offset in (0, CHUNK_BYTES, 2 * CHUNK_BYTES)] == [False, True, False]
-    assert archive.read(CHUNK_BYTES + 7, 9) == source.read_bytes()[CHUNK_BYTES + 7 : CHUNK_BYTES + 16]
-    assert archive.read(CHUNK_BYTES + 7, SIZE) == source.read_bytes()[CHUNK_BYTES + 7 : 2 * CHUNK_BYTES]
-    with pytest.raises(HistoryRemovedError, match="removed from byte 0 on"):
-        archive.read(CHUNK_BYTES - 1, 2)
+def test_omitted_bytes_raise_and_kept_bytes_keep_their_offsets(source: Path, tmp_path: Path) -> None:
+    write_archive(DISK, SegmentBytes(DISK, source), tmp_path / "archive", [(900, 950), (105, 120), (100, 110)])
+    archive, original = Archive(DISK, tmp_path / "archive"), source.read_bytes()
+    assert (archive.size, archive.complete) == (SIZE, False)
+    assert archive.read(101, 9) == original[101:110]
+    assert archive.read(101, SIZE) == original[101:120]
+    assert archive.read(900, SIZE) == original[900:950]
+    for offset in (0, 99, 120, 899, 950):
+        with pytest.raises(HistoryRemovedError, match=f"removed from byte {offset} on"):
+            archive.read(offset, 2)
 
 
 @pytest.mark.parametrize("index", [0, -20, -1])

@@ -12,7 +12,7 @@ from ordinal.exchange.streams.api import COMMITTED_1, HistoryRemovedError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.retainer import Retainer
-from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, SegmentBytes, write_archive
+from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, SEGMENT_HEADER_SIZE, SegmentBytes, write_archive
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from ordinal.exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.storage.sealed_log import LIMITS, SEALED, files, read_all, retain, write
@@ -54,6 +54,21 @@ async def test_removal_keeps_permanent_streams_and_reports_the_rest_as_removed(t
         reader = Recorder(COMMITTED_1, Position(0), ("tape",))
         reader.subscribe(observer)
         assert await reader.until(len(wanted)) == wanted
+
+
+async def test_removal_leaves_little_more_than_the_permanent_records(tmp_path: Path) -> None:
+    await write(tmp_path)
+    await retain(tmp_path, REMOVE, SEALED)
+    sizes = {path.suffix: path.stat().st_size for path in (tmp_path / "log").glob("segment-00000002.*")}
+    assert sizes.keys() == {".archive", ".index"}
+    assert sizes[".archive"] < 90_000  # of 3 MiB: the block in which `tape` has its record, among 12 orders
+    assert sizes[".index"] < 1_500
+    log = open_log(tmp_path)
+    orders = log.partitions["sym-1"].stream("orders/A/1").number
+    with pytest.raises(HistoryRemovedError):
+        next(log.stream_records("sym-1", "orders/A/1", 700))
+    with pytest.raises(HistoryRemovedError):
+        next(log.blocks_of_streams(log.partitions["sym-1"].number, frozenset([orders]), Position(700)))
 
 
 async def test_replica_without_a_checkpoint_pins_its_partition(tmp_path: Path) -> None:
@@ -116,7 +131,7 @@ async def test_a_read_of_named_streams_does_not_touch_earlier_blocks_of_the_segm
             await tape.wait_settled()
     log = open_log(tmp_path)
     segment, partition = log.segments[0], log.partitions["sym-1"]
-    kept = [(0, 1), (2 * CHUNK_BYTES, 4 * CHUNK_BYTES)]
+    kept = [(0, SEGMENT_HEADER_SIZE), (2 * CHUNK_BYTES, 4 * CHUNK_BYTES)]
     write_archive(log.disk, SegmentBytes(log.disk, segment.path), segment.archive_path, kept)
     segment.path.unlink()
     streams = frozenset([partition.stream("tape").number])
