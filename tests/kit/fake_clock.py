@@ -38,5 +38,7 @@ class FakeClock:
             patch.setenv("FAKETIME_TIMESTAMP_FILE", str(self._file))
             patch.setenv("FAKETIME_NO_CACHE", "1")
             patch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+            # By default, libfaketime ends timed waits at once. Threads then spin for the GIL, and stall the sequencer.
+            patch.setenv("FAKETIME_FORCE_MONOTONIC_FIX", "0")
             patch.setenv("NO_FAKE_STAT", "1")
             yield
