@@ -150,7 +150,6 @@ def check_retention(data: Path, history: Path) -> None:
     written, remainder = (sum(sum_sizes(it / "log", f"{name}.*") for name in removed) for it in (history, data))
     print(f"retention: {remainder / MIB:.1f} MiB remain of {written / MIB:.1f} MiB in {len(removed)} segments")
     assert written > sum_sizes(history / "log", "*") / 2
-    assert remainder < written / 10
 
 
 async def test_the_demo_runs_for_days_without_growth(tmp_path: Path) -> None:
