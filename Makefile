@@ -1,6 +1,6 @@
 # The commands of this repository. `make run` and `make test` need a Debian 12 with git, make and python3-venv.
 
-# Prefer the system interpreter: Debian builds it with profile-guided optimisation, which makes it a third faster.
+# Prefer the system interpreter: Debian builds it with profile-guided optimisation (decision 9).
 PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 11); print(sys.executable)' \
 	2>/dev/null || echo python3)
 VENV := .venv
@@ -28,7 +28,7 @@ ifneq ($(call identify,$(PYTHON)),$(call identify,$(BIN)/python))
 endif
 endif
 
-.PHONY: run run-cluster test test-quick test-long test-jetstream test-containers soak soak-rest endurance lock golden docs oracle simulate fuzz check bench vendor clean bytecode
+.PHONY: run run-cluster test test-quick test-long test-jetstream test-containers soak soak-rest endurance lock golden docs oracle simulate fuzz check bench figures vendor clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
@@ -121,6 +121,7 @@ docs: $(INSTALLED)
 	$(BIN)/python -m docs.generators.records_page > docs/reference/records.md
 	$(BIN)/python -m docs.generators.rejects_page > docs/reference/rejects.md
 	$(BIN)/python -m docs.generators.decisions_page > docs/decisions/README.md
+	test ! -e docs/figures.json || $(BIN)/python -m docs.generators.performance_pages
 
 # Compare the matcher with the reference implementation: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)
@@ -135,11 +136,15 @@ simulate: $(INSTALLED_TEST)
 fuzz: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.fuzzing --frames $(or $(FRAMES),100000) --seed $(or $(SEED),0)
 
-# Run selected benchmarks: make bench ONLY=codec,book
-# Compare latency with another commit in alternating rounds (docs/performance.md): make bench ONLY=latency BASELINE=HEAD~1
-# Measure a slice of that: make bench ONLY=latency OPTIONS='--rates 2000 --sessions 8 --rounds 1 --targets current'
-bench: $(INSTALLED_BENCH) bytecode
-	$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE)) $(OPTIONS)
+# Measure every figure of docs/performance.md, or some: make bench ONLY=codec,book
+# Compare with another commit in alternating rounds: make bench ONLY=latency BASELINE=HEAD~1
+bench: $(INSTALLED_BENCH) postgresql bytecode
+	$(BIN)/python -m bench measure $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE)) $(OPTIONS)
+
+# Publish the results of a complete `make bench` in docs/figures.json, docs/performance.md and README.md.
+figures: $(INSTALLED_BENCH)
+	$(BIN)/python -m bench publish
+	$(MAKE) docs
 
 # Refresh the console's copy of the packages in package.json. Needs npm; running the console does not.
 vendor:
@@ -159,7 +164,7 @@ clean:
 define install
 	@test ! -e $(VENV)/.installing || $(PYTHON) -m venv --clear $(VENV)
 	@touch $(VENV)/.installing
-	@echo 'installing packages into $(VENV): this takes about 30 seconds and is repeated only when dependencies change'
+	@echo 'installing packages into $(VENV): this is repeated only when dependencies change'
 	$(BIN)/pip install --quiet --disable-pip-version-check --constraint constraints.txt --editable '$(1)'
 	@rm $(VENV)/.installing
 	@touch $@ $(INSTALLED)
@@ -200,11 +205,14 @@ disable_service = { systemctl disable --now $(1); update-rc.d $(1) disable; invo
 # The tests validate docker-compose.yml, which needs no container engine, and start their own PostgreSQL and Prometheus.
 # libfaketime gives a venue a wrong clock.
 .PHONY: system-packages
-system-packages:
+system-packages: postgresql
 	$(call system_package,command -v docker-compose,docker-compose)
-	$(call system_package,ls /usr/lib/postgresql/*/bin/initdb,postgresql)
 	$(call system_package,command -v prometheus,prometheus,$(call disable_service,prometheus))
 	$(call system_package,ls /usr/lib/*/faketime/libfaketimeMT.so.1,libfaketime)
+
+.PHONY: postgresql
+postgresql:
+	$(call system_package,ls /usr/lib/postgresql/*/bin/initdb,postgresql)
 
 # The console's tests drive a headless browser.
 .PHONY: chromium

@@ -1,22 +1,20 @@
-"""Part `book`: the order book compared with other engines on one seeded workload, and at several book sizes.
+"""Part `book`: the order book compared with other engines on one seeded workload.
 
-Each engine runs in a fresh process with garbage collection off, as matchers do. Times are CPU times. All engines that
-report fills must agree on them.
+Garbage collection is off, as in a matcher. Times are CPU times. All engines that report fills must agree on them.
 """
 
-import gc
 import heapq
 import random
 import time
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
-from multiprocessing import get_context
+from pathlib import Path
+from statistics import median
 from typing import Any, NamedTuple
 
-from rich.table import Table
-
-from bench.tables import table
+from bench.options import Options
+from bench.targets import paused_collector
+from docs.generators.figures import Table
 from ordinal.exchange.matching.order_book import Book, Order
 from ordinal.exchange.records.trading.order_entry import OrderAttributes
 
@@ -24,9 +22,6 @@ EVENTS = 500_000
 ADD_SHARE, CANCEL_SHARE = 0.6, 0.3
 SEED = 1
 MIDDLE, DEPTH = 10_000, 100
-SIZES = (1_000, 100_000, 1_000_000)
-SIZE_EVENTS = 100_000
-SIZE_DEPTH = 2_000
 BUY, SELL = 1, 2
 LIMIT, DAY = 2, 0
 
@@ -118,83 +113,18 @@ class _BookModel:
             self._indices[last] = index
 
 
-def measure() -> dict[str, Any]:
-    """Measure thousands of operations per second by engine, and microseconds per operation by book size."""
-    outcomes = {name: _in_fresh_process(name, EVENTS) for name in RUNNERS}
-    traded = {outcome.traded for outcome in outcomes.values() if outcome.traded is not None}
-    fills = {outcome.fills for outcome in outcomes.values() if outcome.fills is not None}
-    if len(traded) != 1 or len(fills) != 1:
-        raise ValueError(f"engines disagree: {outcomes}")
-    return {
-        "events": EVENTS,
-        "fills": fills.pop(),
-        "traded": traded.pop(),
-        "thousand_operations_per_second": {
-            name: round(EVENTS / outcome.seconds / 1000) for name, outcome in outcomes.items()
-        },
-        "us_per_operation_by_resting_orders": {str(size): _fresh_size_run(size) for size in SIZES},
-    }
-
-
-def _pool() -> ProcessPoolExecutor:
-    return ProcessPoolExecutor(max_workers=1, mp_context=get_context("spawn"))
-
-
-def _in_fresh_process(name: str, events: int) -> Outcome:
-    with _pool() as pool:
-        return pool.submit(run_engine, name, events).result()
-
-
-def _fresh_size_run(size: int) -> float:
-    with _pool() as pool:
-        return pool.submit(run_size, size).result()
-
-
-def run_engine(name: str, events: int) -> Outcome:
-    """Run the workload through one engine in this process."""
-    program = book_program(events)
-    run = RUNNERS[name]
-    gc.collect()
-    gc.freeze()
-    gc.disable()
-    return run(program)
-
-
-def run_size(size: int) -> float:
-    """Return our book's microseconds per operation (cancel, add, add, trade) with `size` resting orders."""
-    book = Book()
-    rng = random.Random(SEED)
-    resting = []
-    for number in range(size):
-        order = Order("", "", b"", number, "", _attributes(_resting_price(rng, number), 10))
-        (book.bids if number % 2 else book.asks).add(order)
-        resting.append(order)
-    indices = [rng.randrange(size) for _ in range(SIZE_EVENTS)]
-    entries = [_attributes(_resting_price(rng, index), 10) for index in indices]
-    gc.collect()
-    gc.freeze()
-    gc.disable()
-    start = time.process_time()
-    for index, attributes in zip(indices, entries, strict=True):
-        canceled = resting[index]
-        side = canceled.level.side
-        side.remove(canceled)
-        order = resting[index] = Order("", "", b"", index, "", attributes)
-        side.add(order)
-    for index, attributes in zip(indices, entries, strict=True):
-        side = book.bids if index % 2 else book.asks
-        side.add(Order("", "", b"", index, "", attributes))
-        side.match(None, 10)
-    return round((time.process_time() - start) / SIZE_EVENTS / 4 * 1e6, 3)
-
-
-def _attributes(price: int, quantity: int) -> OrderAttributes:
-    return OrderAttributes(None, "BNCH", BUY, LIMIT, DAY, quantity, price)
-
-
-def _resting_price(rng: random.Random, number: int) -> int:
-    """Draw a bid price for odd numbers and an ask price for even ones."""
-    return MIDDLE - (1 if number % 2 else -1) * rng.randint(1, SIZE_DEPTH)
+def measure(options: Options, scratch: Path) -> list[Table]:
+    """Return the median operations per second of each engine. Raise ValueError if their fills differ."""
+    program = book_program(options.resize(EVENTS))
+    outcomes: dict[str, list[Outcome]] = {name: [] for name in RUNNERS}
+    for _ in range(options.rounds):
+        for name, run in RUNNERS.items():
+            with paused_collector():
+                outcomes[name].append(run(program))
+    if len({(it.fills, it.traded) for rounds in outcomes.values() for it in rounds if it.fills is not None}) != 1:
+        raise ValueError(f"the engines disagree: {outcomes}")
+    rows = [[name, len(program) / median(it.seconds for it in rounds)] for name, rounds in outcomes.items()]
+    return [Table(f"{len(program):,} orders and cancels", ["Order book", "Operations per CPU second"], rows)]
 
 
 def run_ordinal(program: Program) -> Outcome:
@@ -301,21 +231,8 @@ def _fill_listener(liquibook: Any) -> Any:
 
 
 RUNNERS: dict[str, Callable[[Program], Outcome]] = {
-    "ordinal": run_ordinal,
-    "liquibook": run_liquibook,
-    "liquibook, fills reported": run_liquibook_listening,
+    "Ordinal": run_ordinal,
+    "liquibook (C++), fills not reported": run_liquibook,
+    "liquibook (C++), fills reported": run_liquibook_listening,
     "lightmatchingengine": run_lightmatchingengine,
 }
-
-
-def tables(result: dict[str, Any]) -> list[Table]:
-    """Tabulate speed by engine and cost by book size."""
-    speeds = result["thousand_operations_per_second"]
-    sizes = result["us_per_operation_by_resting_orders"]
-    title = f"Order book, {result['events']:,} events, {result['fills']:,} fills"
-    return [
-        table(title, ["engine", "thousand operations/s"], [[name, speed] for name, speed in speeds.items()]),
-        table(
-            "Our book by size", ["resting orders", "µs per operation"], [[f"{int(n):,}", us] for n, us in sizes.items()]
-        ),
-    ]

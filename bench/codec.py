@@ -1,16 +1,19 @@
 """Part `codec`: microseconds to parse an order and to encode an ExecutionReport, for each FIX engine."""
 
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from statistics import median
 from typing import Any
 
 import quickfix
 import simplefix
 from fixcore.message.message import Message as FixcoreMessage
-from rich.table import Table
 
 from bench import report_encoders
-from bench.tables import table
-from bench.timing import microseconds_per_call
+from bench.options import Options
+from bench.targets import paused_collector
+from docs.generators.figures import Table
 from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.framing import Framing
 from ordinal.gateway.fix.codec.layouts import Layout, Layouts
@@ -20,6 +23,7 @@ from tests.kit.load.fix_text import VENUE, frame, new_order_body
 
 ORDER_BYTES = 171
 MESSAGE_BYTES_LIMIT = 4096
+ROUND_US, PROBE_CALLS = 150_000, 200
 READ_TAGS = (1, 11, 38, 40, 44, 54, 55, 59)
 """The order fields that a venue needs. They are read from every parsed message."""
 
@@ -36,21 +40,29 @@ def order_message() -> bytes:
     raise ValueError(f"no ClOrdID makes the message {ORDER_BYTES} bytes long")
 
 
-def measure() -> dict[str, Any]:
-    """Measure parsing and encoding, and our speed relative to simplefix."""
-    parsing = microseconds_per_call(parsers(order_message()))
+def measure(options: Options, scratch: Path) -> list[Table]:
+    """Return the median CPU time of each engine."""
     encoders = report_encoders.encoders()
-    report = encoders["fixcore-engine"]()
-    encoding = microseconds_per_call(encoders)
-    encoding["ordinal"] = round(encoding["ordinal"] / report_encoders.REPORTS_AT_ONCE, 2)
-    return {
-        "order_bytes": ORDER_BYTES,
-        "report_bytes": len(report),
-        "parse_us": parsing,
-        "encode_us": encoding,
-        "parse_times_simplefix": round(parsing["simplefix"] / parsing["ordinal"], 1),
-        "encode_times_simplefix": round(encoding["simplefix"] / encoding["ordinal"], 1),
-    }
+    parsing, encoding = _time_in_turns(options, parsers(order_message())), _time_in_turns(options, encoders)
+    encoding["Ordinal"] /= report_encoders.REPORTS_AT_ONCE
+    report_bytes = len(encoders["fixcore-engine"]())
+    columns = ["Engine", f"Parse an order of {ORDER_BYTES} bytes, µs", f"Encode a report of {report_bytes} bytes, µs"]
+    return [Table("CPU time per message", columns, [[name, parsing[name], encoding[name]] for name in parsing])]
+
+
+def _time_in_turns(options: Options, calls: Mapping[str, Callable[[], object]]) -> dict[str, float]:
+    """Return each callable's median microseconds per call."""
+    counts = {name: options.resize(int(ROUND_US / _time_calls(call, PROBE_CALLS))) for name, call in calls.items()}
+    rounds = [{name: _time_calls(call, counts[name]) for name, call in calls.items()} for _ in range(options.rounds)]
+    return {name: median(each[name] for each in rounds) for name in calls}
+
+
+def _time_calls(call: Callable[[], object], count: int) -> float:
+    with paused_collector():
+        start = time.process_time_ns()
+        for _ in range(count):
+            call()
+        return (time.process_time_ns() - start) / count / 1000
 
 
 def parsers(message: bytes) -> dict[str, Callable[[], Any]]:
@@ -81,9 +93,9 @@ def parsers(message: bytes) -> dict[str, Callable[[], Any]]:
         return [parsed.get_field(tag) for tag in READ_TAGS]
 
     calls: dict[str, Callable[[], Any]] = {
-        "ordinal": ordinal,
+        "Ordinal": ordinal,
         "simplefix": with_simplefix,
-        "quickfix": with_quickfix,
+        "QuickFIX": with_quickfix,
         "fixcore-engine": with_fixcore,
     }
     expected = [dict(report_encoders.field_pairs(message))[tag] for tag in READ_TAGS]
@@ -106,11 +118,3 @@ def _learned_layouts(message: bytes) -> list[Layout]:
         assert not isinstance(fields, FieldViolation)
         layouts.observe(fields)
     return layouts.learned
-
-
-def tables(result: dict[str, Any]) -> list[Table]:
-    """Tabulate microseconds per message by engine."""
-    rows = [[name, result["parse_us"][name], result["encode_us"][name]] for name in result["parse_us"]]
-    title = f"FIX codec, µs per message (order {result['order_bytes']} B, report {result['report_bytes']} B)"
-    columns = ["engine", "parse and read an order", f"encode a report (ours {report_encoders.REPORTS_AT_ONCE} at once)"]
-    return [table(title, columns, rows)]

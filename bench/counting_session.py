@@ -1,4 +1,4 @@
-"""A session that only counts reports, for drop copies and members with a backlog."""
+"""A session that only counts reports, for drop copies."""
 
 import asyncio
 import socket
@@ -32,13 +32,6 @@ class CountingSession(LoadSession):
     def set_low_water_mark(self, size: int) -> None:
         """Read only once `size` bytes have arrived, which saves wake-ups."""
         self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
-
-    def set_reading(self, enabled: bool) -> None:
-        """Resume or pause reading."""
-        if enabled:
-            self._transport.resume_reading()
-        else:
-            self._transport.pause_reading()
 
 
 async def connect(session: _Session, host: str, port: int) -> _Session:

@@ -1,4 +1,4 @@
-"""Drop-copy ingestion on both databases: a long resend through `ordinal dropcopy run`, and query cost by history.
+"""Part `ingestion`: a long resend through `ordinal dropcopy run`, on both databases.
 
 The venue resends every fill after an outage. After a second outage, it repeats them all under new sequence numbers.
 Each pass is timed from the ResendRequest until the trade consumer commits the last message. Commits are synced to disk.
@@ -8,24 +8,19 @@ BASELINE repeats the resend at another commit, in alternating rounds.
 import re
 import socket
 import subprocess
-import tempfile
 import time
-from collections.abc import Callable
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
+from itertools import count, product
 from pathlib import Path
 from statistics import median
-from typing import Any, NamedTuple
 
-from rich.table import Table
 from sqlalchemy import func, select
 
-from bench.ingestion_queries import measure_queries
-from bench.latency.options import Options
-from bench.latency.targets import check_out
-from bench.tables import table
-from bench.venues import ordinal_command
-from ordinal.dropcopy.config import load_config
+from bench.machine import ROOT
+from bench.options import Options
+from bench.venues import check_out, ordinal_command
+from docs.generators.figures import Table
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import LogRow
@@ -35,8 +30,7 @@ from ordinal.gateway.fix.codec.fields import timestamp_text
 from tests.kit.load.fix_text import VENUE, frame, utc_timestamp
 from tests.kit.postgres import PostgresServer
 
-MESSAGES = 570_000
-HISTORY_ROWS = (10_000, 5_000_000)
+MESSAGES = 60_000
 DEADLINE_S = 600
 _STARTED = time.time_ns()
 _RESET = datetime.now(UTC) + timedelta(hours=12)
@@ -47,50 +41,25 @@ booking.default_account = "HOUSE"
 monitoring.http = "127.0.0.1:0"
 """
 _POSITIONS = select(net_positions.c["account", "symbol", "quantity", "cost", "realized_pnl"])
-_RATES = ("new messages/s", "duplicate messages/s")
 
 
-class _Run(NamedTuple):
-    file: Path
-    messages: int
-    history_rows: tuple[int, ...]
-    baseline: Path | None
-    rounds: int
-
-
-def measure(
-    options: Options, scratch: Path, messages: int = MESSAGES, history_rows: tuple[int, ...] = HISTORY_ROWS
-) -> dict[str, Any]:
-    """Return the results by database. A full run needs about 6 GB of disk space."""
-    scratch.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=scratch) as directory, tempfile.TemporaryDirectory(dir=scratch) as checkout:
-        file = Path(directory) / "dropcopy.toml"
-        file.write_text(_CONFIG)
-        baseline = check_out(options.baseline, Path(checkout)) if options.baseline else None
-        run = _Run(file, messages, history_rows, baseline, options.rounds if baseline else 1)
-        with tempfile.TemporaryDirectory(dir=scratch) as data:
-            sqlite = _measure_database(run, lambda name: f"sqlite:///{data}/{name}.db")
-        with PostgresServer(fsync=True) as server:
-            postgresql = _measure_database(run, lambda name: server.create_schema())
-    return {"SQLite": sqlite, "PostgreSQL": postgresql}
-
-
-def _measure_database(run: _Run, create_url: Callable[[str], str]) -> dict[str, Any]:
-    """Measure the median rates, and the worst of each other figure."""
-    current, earlier = [], []
-    for number in range(run.rounds):
-        current.append(_measure_resend(run, create_url(f"resend-{number}"), None))
-        if run.baseline:
-            earlier.append(_measure_resend(run, create_url(f"baseline-{number}"), run.baseline))
-    resend: dict[str, float] = {name: max(each[name] for each in current) for name in current[0]}
-    for name in _RATES:
-        resend[name] = round(median(each[name] for each in current))
-        if earlier:
-            ratios = [new[name] / old[name] for new, old in zip(current, earlier, strict=True)]
-            resend[f"{name}, current / baseline"] = round(median(ratios), 2)
-    resend["bare log inserts/s"] = _measure_inserts(create_url("inserts"), run.messages)
-    config = load_config(run.file, {"database": create_url("queries")})
-    return {"resend": resend, "queries": measure_queries(config, _encode_fill(0, 1, utc_timestamp()), run.history_rows)}
+def measure(options: Options, scratch: Path) -> list[Table]:
+    """Return the medians by database. Raise RuntimeError unless each fill is booked exactly once."""
+    file, messages = scratch / "dropcopy.toml", options.resize(MESSAGES)
+    file.write_text(_CONFIG)
+    trees = {"": ROOT}
+    if options.baseline:
+        trees[f" at {options.baseline}"] = check_out(options.baseline, scratch / "baseline")
+    columns: dict[str, list[dict[str, float]]] = {}
+    with PostgresServer(fsync=True) as server:
+        numbers = count()
+        databases = {"SQLite": lambda: f"sqlite:///{scratch}/{next(numbers)}.db", "PostgreSQL": server.create_schema}
+        for _, (name, create_url), (suffix, tree) in product(range(options.rounds), databases.items(), trees.items()):
+            figures = _measure_resend(file, messages, create_url(), tree)
+            figures["For comparison: bulk inserts without booking, rows/s"] = _measure_inserts(create_url(), messages)
+            columns.setdefault(name + suffix, []).append(figures)
+    rows = [[key, *(median(it[key] for it in rounds) for rounds in columns.values())] for key in columns["SQLite"][0]]
+    return [Table(f"A resend of {messages:,} fills, {options.rounds} rounds", ["Measure", *columns], rows)]
 
 
 def _encode_fill(number: int, seq_num: int, now: str) -> bytes:
@@ -105,9 +74,9 @@ def _encode_fill(number: int, seq_num: int, now: str) -> bytes:
     return frame("8", "XCHG", seq_num, now, body.replace("|", "\x01"))
 
 
-def _measure_resend(run: _Run, url: str, tree: Path | None) -> dict[str, int]:
+def _measure_resend(file: Path, messages: int, url: str, tree: Path) -> dict[str, float]:
     """Read only columns that the baseline's tables have too."""
-    file, messages, rates, positions = run.file, run.messages, [], []
+    rates, positions = [], []
     with socket.create_server(("127.0.0.1", 0)) as listener, closing(Database(url)) as database:
         listener.settimeout(60)
         command = [*ordinal_command(tree), "dropcopy", "run", file, "--db", url]
@@ -117,7 +86,7 @@ def _measure_resend(run: _Run, url: str, tree: Path | None) -> dict[str, int]:
             try:
                 for first in (1, messages + 2):
                     with listener.accept()[0] as peer:
-                        rates.append(round(messages / _time_resend(peer, database, first, messages)))
+                        rates.append(messages / _time_resend(peer, database, first, messages))
                     with database.read() as connection:
                         positions.append(sorted(connection.execute(_POSITIONS)))
                 peak_kib = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{process.pid}/status").read_text())[0])
@@ -130,14 +99,12 @@ def _measure_resend(run: _Run, url: str, tree: Path | None) -> dict[str, int]:
             booked = connection.scalar(select(func.count()).select_from(fill_journal))
             halves = select(fill_journal.c.exec_id, fill_journal.c.side).distinct().subquery()
             distinct = connection.scalar(select(func.count()).select_from(halves))
+    if not booked == distinct == messages or positions[0] != positions[1]:
+        raise RuntimeError(f"{messages:,} fills gave {booked:,} bookings of {distinct:,}, or a position changed")
     return {
-        "messages per pass": messages,
-        "fills missing": messages - distinct,
-        "fills booked twice": booked - distinct,
-        "net positions changed by duplicates": sum(one != other for one, other in zip(*positions, strict=True)),
-        "peak RSS, MB": round(peak_kib * 1024 / 1e6),
-        "new messages/s": rates[0],
-        "duplicate messages/s": rates[1],
+        "Recorded and booked, messages/s": rates[0],
+        "Recognized as duplicates, messages/s": rates[1],
+        "Peak memory, MiB": peak_kib / 1024,
     }
 
 
@@ -168,7 +135,7 @@ def _receive_until(peer: socket.socket, marker: bytes) -> None:
         received += data
 
 
-def _measure_inserts(url: str, messages: int) -> int:
+def _measure_inserts(url: str, messages: int) -> float:
     """Return the rows per second of bulk inserts into the log, with one commit per page and no FIX or booking."""
     raw, seconds = _encode_fill(messages, messages, utc_timestamp()), 0.0
     with closing(Database(url)) as database:
@@ -179,17 +146,4 @@ def _measure_inserts(url: str, messages: int) -> int:
             with database.write() as connection:
                 insert_rows(connection, dropcopy_log, rows)
             seconds += time.monotonic() - began
-    return round(messages / seconds)
-
-
-def tables(results: dict[str, Any]) -> list[Table]:
-    """Tabulate the results of `measure`."""
-    titles = {"resend": "Drop-copy resend, recorded and booked", "queries": "Drop-copy queries, median ms"}
-    return [
-        table(
-            title,
-            ["", *results],
-            [[name, *(each[part][name] for each in results.values())] for name in results["SQLite"][part]],
-        )
-        for part, title in titles.items()
-    ]
+    return messages / seconds

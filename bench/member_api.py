@@ -12,16 +12,14 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count
 from pathlib import Path
 from statistics import quantiles
-from tempfile import TemporaryDirectory
-from typing import Any
 
 import aiohttp
 import uvloop
-from rich.table import Table
 
-from bench.process_usage import cpu_microseconds, resident_bytes
-from bench.tables import table
-from bench.venues import scratch_venue
+from bench.machine import read_cpu_us, read_resident_mib
+from bench.options import Options
+from bench.targets import start_venue
+from docs.generators.figures import Cell, Table
 from ordinal.client.member_messages import STREAM_PATH
 from ordinal.gateway.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
@@ -33,45 +31,41 @@ MEMBERS, ORDERS, UNREAD_ORDERS = 500, 2_000, 20_000
 _TURN = 50
 """The orders of one protocol before the other's turn."""
 _PAUSE_S = 0.002
-_PHASES = 4
 _LIMITS = "\n[limits]\ntick_interval_ms = 1000\nrecords_per_s = 1_000_000\nmessages_per_s = 1_000_000\n"
 
 _ids: Iterator[int] = count()
 
 
-def measure(
-    scratch: Path, members: int = MEMBERS, orders: int = ORDERS, unread_orders: int = UNREAD_ORDERS
-) -> dict[str, Any]:
+def measure(options: Options, scratch: Path) -> list[Table]:
     """Return both sets of figures. Raise VenueError if an order is rejected."""
-    scratch.mkdir(parents=True, exist_ok=True)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    return uvloop.run(_measure(scratch, members, orders, unread_orders))
+    return uvloop.run(_measure(options, scratch))
 
 
-async def _measure(scratch: Path, members: int, orders: int, unread_orders: int) -> dict[str, Any]:
-    names = [f"M{number}" for number in range(members - 1)]
-    async with _open_venue(scratch, names) as (venue, http):
+async def _measure(options: Options, scratch: Path) -> list[Table]:
+    names = [f"M{number}" for number in range(options.resize(MEMBERS) - 1)]
+    async with AsyncExitStack() as stack:
+        venue = await start_venue(stack, _write_config(scratch, names))
+        await asyncio.to_thread(venue.wait_for_banner)
+        http = aiohttp.ClientSession(f"http://{venue.host}:{venue.http_port}", connector=aiohttp.TCPConnector(limit=0))
+        await stack.enter_async_context(http)
         monitor = venue.pids()[venue.find("monitor")]
-        latency = await _measure_latency(venue, http, monitor, orders)
-        return {"latency": latency, "memory_mib": await _measure_memory(venue, http, monitor, names, unread_orders)}
+        latency = await _measure_latency(venue, http, monitor, options.resize(ORDERS, _TURN))
+        memory = await _measure_memory(venue, http, monitor, names, options.resize(UNREAD_ORDERS))
+    return [
+        Table("One order at a time", ["Protocol", "p50, ms", "p99, ms", "The API's CPU time per order, µs"], latency),
+        Table("Memory of the process that serves the API", ["State", "MiB"], memory),
+    ]
 
 
-@asynccontextmanager
-async def _open_venue(scratch: Path, names: list[str]) -> AsyncIterator[tuple[RunningVenue, aiohttp.ClientSession]]:
-    """Start a venue in which each of `names` is a participant, and the secret of its token."""
-    with TemporaryDirectory(dir=scratch) as directory:
-        tables = "".join(f'\n[[participant]]\nname = "{name}"\n' for name in names) + _LIMITS
-        config = write_demo(
-            Path(directory), DISTANT_DAY_END, append=tables, clearing=True, market_data=True, layout="standard"
-        )
-        token = '\n[tokens.{0}]\nsha256 = "{1}"\nrole = "trader"\nparticipant = "{0}"\n'
-        add_credentials(Path(directory), "".join(token.format(name, hash_token(name)) for name in names))
-        with scratch_venue(scratch, config) as venue:
-            await asyncio.to_thread(venue.wait_for_banner)
-            connector = aiohttp.TCPConnector(limit=0)
-            async with aiohttp.ClientSession(f"http://{venue.host}:{venue.http_port}", connector=connector) as http:
-                yield venue, http
+def _write_config(directory: Path, names: list[str]) -> Path:
+    """Write a config in which each of `names` is a participant, and the secret of its token."""
+    tables = "".join(f'\n[[participant]]\nname = "{name}"\n' for name in names) + _LIMITS
+    config = write_demo(directory, DISTANT_DAY_END, append=tables, clearing=True, market_data=True, layout="standard")
+    token = '\n[tokens.{0}]\nsha256 = "{1}"\nrole = "trader"\nparticipant = "{0}"\n'
+    add_credentials(directory, "".join(token.format(name, hash_token(name)) for name in names))
+    return config
 
 
 @asynccontextmanager
@@ -119,7 +113,7 @@ async def _read_reports(client: FixClient, cl_ord_id: str) -> None:
 
 async def _measure_latency(
     venue: RunningVenue, http: aiohttp.ClientSession, monitor: int, orders: int
-) -> dict[str, Any]:
+) -> list[list[Cell]]:
     """Send one order at a time, and alternate the protocols. Every second order trades with the one before it."""
     fix = await venue.logged_on("CRUX-1")
     await fix.frames(1)
@@ -132,57 +126,35 @@ async def _measure_latency(
         cpu_us = dict.fromkeys(senders, 0)
         for turn in range(1 + orders // _TURN):
             for name, send in senders.items():
-                before = cpu_microseconds(monitor)
+                before = read_cpu_us({name: monitor})[name]
                 for number in range(_TURN):
                     await asyncio.sleep(_PAUSE_S)
                     times[name].append(await send("sell" if number % 2 else "buy"))
-                cpu_us[name] += cpu_microseconds(monitor) - before if turn else 0  # the first turn warms up
+                cpu_us[name] += read_cpu_us({name: monitor})[name] - before if turn else 0  # turn 0 warms up
     fix.close()
     cuts = {name: quantiles(values[_TURN:], n=100) for name, values in times.items()}
-    return {
-        name: {
-            "p50_us": round(cuts[name][49]),
-            "p99_us": round(cuts[name][98]),
-            "monitor_cpu_us": cpu_us[name] // orders,
-        }
-        for name in senders
-    }
+    return [[name, cuts[name][49] / 1000, cuts[name][98] / 1000, cpu_us[name] / orders] for name in senders]
 
 
 async def _measure_memory(
     venue: RunningVenue, http: aiohttp.ClientSession, monitor: int, names: list[str], unread_orders: int
-) -> dict[str, float]:
-    """Connect the members, and then give the one that never reads more and more events, by FIX."""
-    sizes = {"before": resident_bytes(monitor)}
+) -> list[list[Cell]]:
+    """Connect the members, and then give the one that never reads many events, by FIX."""
+    rows = [["No member is connected", read_resident_mib([monitor])]]
     async with AsyncExitStack() as stack:
         sockets = [await stack.enter_async_context(_connect(http, name)) for name in names]
         for number, socket in enumerate(sockets):
             await _enter_by_websocket(socket, "sell" if number % 2 else "buy")
         await stack.enter_async_context(_connect(http, "acme"))
-        sizes[f"{len(names) + 1} members connected, with an order each"] = resident_bytes(monitor)
+        rows.append([f"{len(names) + 1} members are connected, and have traded", read_resident_mib([monitor])])
         fix = await venue.logged_on("ACME-1")
-        for phase in range(1, _PHASES + 1):
-            for _ in range(unread_orders // _PHASES // _TURN):
-                orders = [f"u{next(_ids)}" for _ in range(_TURN)]
-                sides = ("sell 1 GAMA 10.00", "buy 1 GAMA 10.00")
-                await fix.send(b"".join(fix.order_frame(name, sides[n % 2]) for n, name in enumerate(orders)))
-                await _read_reports(fix, orders[-1])
-            for number, socket in enumerate(sockets):
-                await _enter_by_websocket(socket, "sell" if number % 2 else "buy")
-            sizes[f"after {2 * unread_orders * phase // _PHASES:,} unread events"] = resident_bytes(monitor)
+        for _ in range(unread_orders // _TURN):
+            orders = [f"u{next(_ids)}" for _ in range(_TURN)]
+            sides = ("sell 1 GAMA 10.00", "buy 1 GAMA 10.00")
+            await fix.send(b"".join(fix.order_frame(name, sides[n % 2]) for n, name in enumerate(orders)))
+            await _read_reports(fix, orders[-1])
+        for number, socket in enumerate(sockets):
+            await _enter_by_websocket(socket, "sell" if number % 2 else "buy")
+        rows.append([f"One of them has not read {2 * unread_orders:,} events", read_resident_mib([monitor])])
         fix.close()
-    return {name: round(size / 2**20, 1) for name, size in sizes.items()}
-
-
-def tables(result: dict[str, Any]) -> list[Table]:
-    """Tabulate the latency of each protocol, and the memory."""
-    fix = result["latency"]["FIX"]
-    rows = [
-        [name, it["p50_us"], it["p99_us"], f"{it['p50_us'] / fix['p50_us']:.2f}", it["monitor_cpu_us"]]
-        for name, it in result["latency"].items()
-    ]
-    columns = ["protocol", "p50, µs", "p99, µs", "p50 against FIX", "CPU of the monitor's process per order, µs"]
-    return [
-        table("One order at a time", columns, rows),
-        table("Memory of the monitor's process", ["state", "MiB"], result["memory_mib"].items()),
-    ]
+    return rows

@@ -49,11 +49,6 @@ class Session:
         await reader.read(1)
         self._reading = asyncio.create_task(self._read(reader))
 
-    def abort(self) -> None:
-        """Close the connection without a Logout."""
-        self._reading.cancel()
-        self._writer.transport.abort()
-
     async def _read(self, reader: asyncio.StreamReader) -> None:
         while data := await reader.read(2**20):
             rejects.update(code.decode() for code in _REJECT_CODE.findall(data))
@@ -109,23 +104,12 @@ def order(symbol: str, side: int, quantity: int, price: int, others: str = "") -
     return "D", f"11={next(_ids)}|38={quantity}|40=2|44={price}|54={side}|55={symbol}|60=NOW|{others}"
 
 
-def mass_cancel(others: str = "") -> Message:
-    """Build a mass cancel for all instruments."""
-    return "q", f"11={next(_ids)}|530=7|60=NOW|{others}"
-
-
 async def _wait(member: Member) -> None:
     await asyncio.Event().wait()
 
 
 async def _list_orders(member: Member) -> None:
     await member.flood(lambda _: [("AF", "584=M|585=7|")], [member.order_entry[0], member.drop_copy])
-
-
-async def _list_in_bursts(member: Member) -> None:
-    while True:
-        await member.order_entry[0].send([("AF", "584=M|585=7|")] * 5)
-        await asyncio.sleep(1)
 
 
 async def _trade_with_itself(member: Member) -> None:
@@ -139,16 +123,6 @@ async def _cancel_unknown_orders(member: Member) -> None:
 async def _send_invalid_messages(member: Member) -> None:
     sessions = [*member.order_entry, member.drop_copy, member.market_data]
     await member.flood(lambda _: [("D", "11=1|"), ("1", "112=T|")], sessions)
-
-
-async def _cancel_nothing(member: Member) -> None:
-    await member.flood(lambda _: [mass_cancel("54=1|")])
-
-
-async def _cancel_in_bursts(member: Member) -> None:
-    while True:
-        await member.order_entry[0].send([mass_cancel()])
-        await member.order_entry[0].send(order(symbol, 2, 1, 101) for _ in range(OPEN_ORDERS) for symbol in SYMBOLS)
 
 
 async def _sweep_own_orders(member: Member) -> None:
@@ -187,38 +161,24 @@ async def _request_resends(session: Session) -> None:
         await asyncio.sleep(1)
 
 
-async def _log_on_repeatedly(member: Member) -> None:
-    async def repeat(session: Session) -> None:
-        while True:
-            session.abort()
-            await asyncio.sleep(0.005)  # or the venue would see a second connection to the session
-            await session.log_on()
-
-    await asyncio.gather(*map(repeat, member.order_entry))
-
-
 async def _combine(member: Member) -> None:
     lists = member.flood(lambda _: [("AF", "584=M|585=7|")], [member.drop_copy])
-    cancels = member.flood(lambda _: [mass_cancel("54=1|")], member.order_entry[1:2])
+    cancels = member.flood(lambda _: [("q", f"11={next(_ids)}|530=7|60=NOW|54=1|")], member.order_entry[1:2])
     snapshots = member.flood(lambda symbol: [_request_snapshot(symbol)], [member.market_data])
     await asyncio.gather(_sweep_own_orders(member), lists, cancels, snapshots)
 
 
 BEHAVIOURS: dict[str, tuple[bool, Callable[[Member], Awaitable[None]]]] = {
-    "nothing": (False, _wait),
-    "mass status flood": (True, _list_orders),
-    "mass status bursts": (True, _list_in_bursts),
-    "self-trade flood": (False, _trade_with_itself),
-    "cancel reject flood": (False, _cancel_unknown_orders),
-    "invalid message flood": (False, _send_invalid_messages),
-    "empty mass cancels": (True, _cancel_nothing),
-    "rest and mass cancel": (True, _cancel_in_bursts),
-    "rest and sweep": (True, _sweep_own_orders),
-    "iceberg refills": (False, _refill_icebergs),
-    "fill-or-kill searches": (True, _search_the_book),
-    "resends and snapshots": (True, _request_history),
-    "repeated Logons": (False, _log_on_repeatedly),
-    "sweeps, lists and snapshots": (True, _combine),
+    "Does nothing": (False, _wait),
+    "Floods mass status requests for its maximum of open orders": (True, _list_orders),
+    "Floods orders that trade with each other": (False, _trade_with_itself),
+    "Floods cancels of unknown orders": (False, _cancel_unknown_orders),
+    "Floods invalid messages on all ports": (False, _send_invalid_messages),
+    "Rests its maximum and buys all of it with one order, repeatedly": (True, _sweep_own_orders),
+    "Trades against its own icebergs": (False, _refill_icebergs),
+    "Floods fill-or-kill orders that search the book": (True, _search_the_book),
+    "Floods requests for resends, replays and snapshots": (True, _request_history),
+    "Starts sweeps, mass requests and snapshots at the same moment": (True, _combine),
 }
 """By name: whether the member first rests its maximum of open orders, and what it then does without end."""
 

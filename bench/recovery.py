@@ -1,154 +1,140 @@
-"""Part `recovery`: the interruption that members see when a process is killed under load.
+"""Part `recovery`: what a killed process costs the members, and the time to start, as the log grows.
 
-Orders are sent at a fixed rate throughout, and each must be answered exactly once.
+Orders are sent at a fixed rate throughout the kills, and each must be answered exactly once.
 """
 
 import asyncio
 import os
 import signal
 import time
-from dataclasses import dataclass
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from statistics import median
 
 import uvloop
-from rich.table import Table
 
-from bench.measured_run import run_rate, run_window
-from bench.tables import table
-from bench.venues import scratch_venue
+from bench.machine import ROOT, read_resident_mib
+from bench.options import STANDARD, Options
+from bench.targets import DEADLINE_S, log_on, paused_collector, start_venue
+from bench.venues import plan_members, read_limits, write_config
+from docs.generators.figures import Table
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.hosting.process_config import CLOCK
 from tests.kit.load.client import LoadClient
-from tests.kit.load.config import COMP_IDS, WINDOW
+from tests.kit.load.config import WINDOW
 from tests.kit.load.order_program import seeded_program
-from tests.kit.load.report_check import RunReports
+from tests.kit.load.report_check import check_run
 from tests.kit.running_venue import RunningVenue, VenueError
 
-RATE = 2_000.0
-SPACING_S = 3.0
-SEQUENCER_KILLS = ("sequencer",) * 3
-DECODER_KILLS = ("matcher-a", "matcher-b", "partitioner-a", "partitioner-b", "clock-a")
-RESTARTED = ("matcher-a", "partitioner-a")
-HISTORY_ORDERS = 50_000
-RESTART_DEADLINE_S = 60.0
-BEFORE_S = 1.0
-"""Length of the baseline interval before each kill. The venue has recovered from the previous kill by then."""
+HISTORY_SIZES = (100_000, 1_000_000)
+BATCH_ORDERS, LAST_ORDERS = 50_000, 5_000
+RATE, SPACING_S = 2_000, 3
+MOST_REPEATS = 3
+"""The supervisor doubles its delay with each crash of a process, and gives up after five in a minute."""
+REPLAY_FRACTION = 0.9
+"""The part of the checkpoint interval that the killed matcher must replay."""
+SEQUENCER, MATCHER = "sequencer", "matcher-a"
+_MEMBERS = replace(plan_members(8), drop_copy_count=0)
 
 
-@dataclass(frozen=True, slots=True)
-class Kill:
-    """Which process was killed, and when."""
-
-    name: str
-    at: int
+def measure(options: Options, scratch: Path) -> list[Table]:
+    """Return the figures of one venue at each of HISTORY_SIZES."""
+    return uvloop.run(_measure(options, write_config(scratch / "venue", _MEMBERS, STANDARD, read_limits(ROOT))))
 
 
-def measure(scratch: Path) -> dict[str, Any]:
-    """Measure the time until trading resumes, the longest pauses, and decoder restart times."""
-    with scratch_venue(scratch) as venue:
-        return uvloop.run(_measure(venue))
+async def _measure(options: Options, config: Path) -> list[Table]:
+    repeats, entered, columns = min(options.rounds, MOST_REPEATS), 0, {}
+    for size in map(options.resize, HISTORY_SIZES):
+        async with AsyncExitStack() as stack:
+            venue = await start_venue(stack, config)
+            client, _ = await log_on(stack, _MEMBERS, venue.order_entry_port, venue.drop_copy_port)
+            while entered < size:
+                entered += await _enter(client, min(BATCH_ORDERS, size - entered), entered)
+            replayed = options.resize(int(REPLAY_FRACTION * CheckpointLimits().checkpoint_records))
+            while await _count_records_to_replay(venue) < replayed:
+                entered += await _enter(client, options.resize(LAST_ORDERS), entered)
+            memory_mib = read_resident_mib((await venue.processes()).values())
+            catch_up_s = await _time_catch_up(venue)
+            victims = (MATCHER, SEQUENCER) * repeats
+            impacts = await _kill_under_load(client, venue, victims, f"k{entered}.")
+        columns[f"After {entered:,} orders"] = {
+            "A matcher is killed: longest time without a report, ms": median(it for _, it in impacts[::2]),
+            "The sequencer is killed: first report of a later order, ms": median(it for it, _ in impacts[1::2]),
+            "A matcher is killed just before its checkpoint: caught up, s": catch_up_s,
+            "The stopped venue is started: open, s": median([await _time_start(config) for _ in range(repeats)]),
+            "Memory of all processes before the kills, MiB": memory_mib,
+        }
+        entered += RATE * SPACING_S * (len(victims) + 1)
+    rows = [[key, *(column[key] for column in columns.values())] for key in next(iter(columns.values()))]
+    return [Table(f"Layout `{STANDARD}`, with {RATE:,} orders/s during the kills", ["Event", *columns], rows)]
 
 
-async def _measure(venue: RunningVenue) -> dict[str, Any]:
-    await venue.wait_until_open()
-    client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
-    try:
-        sequencer = await kill_under_load(client, venue, SEQUENCER_KILLS, "q")
-        decoders = await kill_under_load(client, venue, DECODER_KILLS, "d")
-        history = seeded_program(HISTORY_ORDERS, len(COMP_IDS), prefix="h")
-        await run_window(client, history, WINDOW, {})
-        restarts = {name: await restart_seconds(venue, name) for name in RESTARTED}
-    finally:
-        await client.close()
-    return {
-        "rate": RATE,
-        "sequencer_kills": sequencer,
-        "decoder_kills": decoders,
-        "restart_s": restarts,
-        "restart_after_orders": HISTORY_ORDERS
-        + int(RATE * SPACING_S * (len(SEQUENCER_KILLS) + len(DECODER_KILLS) + 2)),
-    }
+async def _enter(client: LoadClient, orders: int, entered: int) -> int:
+    """Send orders, wait for the responses without checking them, and return the count."""
+    client.load(seeded_program(orders, len(client.sessions), seed=entered, prefix=f"{entered}."), WINDOW)
+    await client.run_window(DEADLINE_S)
+    return orders
 
 
-async def kill_under_load(
-    client: LoadClient, venue: RunningVenue, victims: tuple[str, ...], prefix: str
-) -> list[dict[str, Any]]:
-    """Kill each of `victims` in turn while orders arrive at RATE. Return each kill's impact on members."""
-    seconds = SPACING_S * (len(victims) + 1)
-    program = seeded_program(int(RATE * seconds), len(COMP_IDS), prefix=prefix)
-    kills: list[Kill] = []
-    killing = asyncio.create_task(_kill_in_turn(venue, victims, kills))
-    try:
-        run = await run_rate(client, program, RATE, {})
-        await killing
-    finally:
-        killing.cancel()
-    await venue.wait_until_open()
-    return [_impact(kill, run.reports) for kill in kills]
+async def _count_records_to_replay(venue: RunningVenue) -> int:
+    """Return the largest number of records that a replica would replay if it restarted now."""
+    replicas = [replica for replica in (await venue.status(MATCHER)).decoders if replica.kind != CLOCK]
+    return max(replica.position - (replica.checkpoint.end if replica.checkpoint else 0) for replica in replicas)
 
 
-async def _kill_in_turn(venue: RunningVenue, victims: tuple[str, ...], kills: list[Kill]) -> None:
-    start = time.monotonic()
-    for number, name in enumerate(victims, 1):
-        await asyncio.sleep(start + SPACING_S * number - time.monotonic())
-        pid = (await venue.processes())[name]
-        kills.append(Kill(name, time.perf_counter_ns()))
-        os.kill(pid, signal.SIGKILL)
-
-
-def _impact(kill: Kill, reports: RunReports) -> dict[str, Any]:
-    """Return the impact on members between this kill and the next."""
-    until = kill.at + int(SPACING_S * 1e9)
-    after = [answered for sent, answered in reports.answers if sent >= kill.at]
-    return {
-        "killed": kill.name,
-        "first_report_of_a_later_order_ms": round((min(after) - kill.at) / 1e6, 1),
-        "longest_pause_ms": _longest_pause_ms(reports, kill.at, until),
-        "longest_pause_before_ms": _longest_pause_ms(reports, kill.at - int(BEFORE_S * 1e9), kill.at),
-    }
-
-
-def _longest_pause_ms(reports: RunReports, begin: int, end: int) -> float:
-    """Return the longest time without a report in the interval."""
-    inside = [arrived for arrived in sorted(reports.arrivals) if begin < arrived < end]
-    return round(max(later - earlier for earlier, later in pairwise([begin, *inside, end])) / 1e6, 1)
-
-
-async def restart_seconds(venue: RunningVenue, name: str) -> float:
-    """Kill an idle decoder and return the seconds until it has caught up, including the supervisor's delay."""
-    killed = (await venue.processes())[name]
+async def _time_catch_up(venue: RunningVenue) -> float:
+    """Kill the idle matcher and return the seconds until it has caught up, including the supervisor's delay."""
+    killed = (await venue.processes())[MATCHER]
     os.kill(killed, signal.SIGKILL)
     start = time.monotonic()
-    while time.monotonic() - start < RESTART_DEADLINE_S:
+    while time.monotonic() - start < DEADLINE_S:
         await asyncio.sleep(0.01)
         try:
-            edges = {part.name: part.levels["sequenced"] for part in (await venue.status("sequencer")).partitions}
-            status = await venue.status(name)
-        except (OSError, TimeoutError, ValueError):
+            edges = {part.name: part.levels["sequenced"] for part in (await venue.status(SEQUENCER)).partitions}
+            status = await venue.status(MATCHER)
+        except (OSError, ValueError):
             continue
         replicas = [replica for replica in status.decoders if replica.kind != CLOCK]
-        if status.pid != killed and all(replica.position >= edges[replica.partition] for replica in replicas):
-            return round(time.monotonic() - start, 3)
-    raise VenueError(f"{name} is still behind {RESTART_DEADLINE_S:.0f} s after its kill:\n{venue.log_tail()}")
+        if status.pid != killed and replicas and all(it.position >= edges[it.partition] for it in replicas):
+            return time.monotonic() - start
+    raise VenueError(f"{MATCHER} is still behind {DEADLINE_S:.0f} s after its kill:\n{venue.log_tail()}")
 
 
-def tables(result: dict[str, Any]) -> list[Table]:
-    """Tabulate the impact of each kill and the restart times."""
-    kills = [
-        [
-            kill["killed"],
-            kill["first_report_of_a_later_order_ms"],
-            kill["longest_pause_ms"],
-            kill["longest_pause_before_ms"],
-        ]
-        for kill in result["sequencer_kills"] + result["decoder_kills"]
-    ]
-    title = f"kill -9 at {result['rate']:.0f} orders/s, ms"
-    restarts = [[name, seconds] for name, seconds in result["restart_s"].items()]
-    return [
-        table(title, ["killed", "first report of a later order", "longest pause", "longest pause before"], kills),
-        table(
-            f"Restart after {result['restart_after_orders']:,} orders, s", ["process", "killed to caught up"], restarts
-        ),
-    ]
+async def _kill_under_load(
+    client: LoadClient, venue: RunningVenue, victims: Sequence[str], prefix: str
+) -> list[tuple[float, float]]:
+    """Return for each kill the milliseconds until a later order is reported, and the longest time without a report."""
+    program = seeded_program(RATE * SPACING_S * (len(victims) + 1), len(client.sessions), prefix=prefix)
+    client.load(program, 0)
+    with paused_collector():
+        kills, _ = await asyncio.gather(_kill_in_turn(venue, victims), client.run_rate(program.turns, RATE, DEADLINE_S))
+    reports = await asyncio.to_thread(check_run, client, program)
+    await venue.wait_until_open()
+    impacts = []
+    for start, end in pairwise([*kills, reports.last_report]):
+        resumed = min(answered for due, answered in reports.answers if due >= start)
+        arrivals = sorted([start, *(arrived for arrived in reports.arrivals if start < arrived < end), end])
+        impacts.append(((resumed - start) / 1e6, max(later - earlier for earlier, later in pairwise(arrivals)) / 1e6))
+    return impacts
+
+
+async def _kill_in_turn(venue: RunningVenue, victims: Sequence[str]) -> list[int]:
+    """Return the time of each kill."""
+    start, kills = time.monotonic(), []
+    for number, name in enumerate(victims, 1):
+        await asyncio.sleep(start + SPACING_S * number - time.monotonic())
+        await venue.wait_until_open()
+        pid = (await venue.processes())[name]
+        kills.append(time.perf_counter_ns())
+        os.kill(pid, signal.SIGKILL)
+    return kills
+
+
+async def _time_start(config: Path) -> float:
+    async with AsyncExitStack() as stack:
+        start = time.monotonic()
+        await asyncio.to_thread((await start_venue(stack, config)).wait_for_banner)
+        return time.monotonic() - start

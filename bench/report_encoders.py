@@ -64,7 +64,7 @@ def peers(pairs: Pairs) -> dict[str, Callable[[], bytes | str]]:
                 message.set_field(tag, value)
         return message.encode()
 
-    return {"simplefix": with_simplefix, "quickfix": with_quickfix, "fixcore-engine": with_fixcore}
+    return {"simplefix": with_simplefix, "QuickFIX": with_quickfix, "fixcore-engine": with_fixcore}
 
 
 def ordinal() -> Callable[[], bytes]:
@@ -86,7 +86,7 @@ def ordinal() -> Callable[[], bytes]:
 def encoders() -> dict[str, Callable[[], bytes | str]]:
     """Return all encoders. The other engines encode the fields of one of our fill reports."""
     ours = ordinal()
-    return {"ordinal": ours, **peers(field_pairs(_last_frame(ours())))}
+    return {"Ordinal": ours, **peers(field_pairs(_last_frame(ours())))}
 
 
 def _last_frame(frames: bytes) -> bytes:

@@ -1,13 +1,16 @@
-"""FIX market data subscribers in a subprocess. They parse nothing until a round has ended, so they use little CPU."""
+"""Market data subscribers in a subprocess. They parse nothing until a round has ended, so they use little CPU."""
 
 import asyncio
 import calendar
+import json
 import re
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
+from datetime import datetime
 
+import aiohttp
 import msgspec
 import uvloop
 
@@ -30,11 +33,10 @@ Books = tuple[tuple[Levels, Levels], ...]
 
 
 class RoundReport(msgspec.Struct):
-    """The subscribers' distinct books with their counts, the messages received, and the delay of each trade."""
+    """The subscribers' distinct books with their counts, and the delay of each trade by protocol."""
 
     books: list[tuple[Books, int]]
-    messages: int
-    delays_ns: list[int]
+    delays_ns: dict[str, list[int]]
 
 
 class Subscriber(LoadSession):
@@ -75,11 +77,9 @@ class Subscriber(LoadSession):
                 elif msg_type not in b"01":
                     raise LoadError(f"{self.comp_id}: unexpected MsgType {msg_type.decode()}: {body!r}")
 
-    def apply_messages(self) -> int:
-        """Update the books and return the number of messages. Raise LoadError if one leaves an invalid book."""
-        count = 0
+    def apply_messages(self) -> None:
+        """Update the books. Raise LoadError if a message leaves an invalid book."""
         for _, body in self.read_messages():
-            count += 1
             symbol = _SYMBOL.search(body)[1]
             for side, price, quantity, orders in _LEVEL.findall(body):
                 if quantity:
@@ -89,7 +89,6 @@ class Subscriber(LoadSession):
             bids, asks = self._levels[symbol, BID], self._levels[symbol, OFFER]
             if max(len(bids), len(asks)) > DEPTH or (bids and asks and max(bids) >= min(asks)):
                 raise LoadError(f"{self.comp_id}: the book of {symbol.decode()} is crossed or too deep")
-        return count
 
     @property
     def books(self) -> Books:
@@ -111,6 +110,18 @@ def _measure_delays(probe: Subscriber) -> list[int]:
     ]
 
 
+async def _follow_websocket(host: str, port: int, delays: list[int]) -> None:
+    """Append the same delays for the WebSocket, until cancelled."""
+    async with aiohttp.ClientSession() as http, http.ws_connect(f"http://{host}:{port}/api/v1/stream") as stream:
+        for symbol in SYMBOLS:
+            await stream.send_json({"type": "subscribe", "symbol": symbol, "depth": DEPTH})
+        async for frame in stream:
+            arrival_ns, message = time.time_ns(), json.loads(frame.data)
+            if message["type"] == "update":
+                times = (datetime.fromisoformat(trade["time"]).timestamp() for trade in message["trades"])
+                delays += [arrival_ns - int(seconds * 1e9) for seconds in times]
+
+
 async def _wait_until_quiet(sessions: list[Subscriber]) -> None:
     """Return once no session has received anything for _QUIET_S."""
     while True:
@@ -120,9 +131,10 @@ async def _wait_until_quiet(sessions: list[Subscriber]) -> None:
             return
 
 
-async def _main(host: str, port: int, comp_ids: list[str]) -> None:
+async def _main(host: str, port: int, http_port: int, comp_ids: list[str]) -> None:
     """Subscribe the last session to trades and the others to books. Print a RoundReport for each line of input."""
-    sessions = []
+    sessions, websocket_delays = [], []
+    following = asyncio.create_task(_follow_websocket(host, http_port, websocket_delays))
     for comp_id in comp_ids:
         sessions.append(session := await connect(Subscriber(comp_id), host, port))
         await session.logged_on
@@ -134,12 +146,14 @@ async def _main(host: str, port: int, comp_ids: list[str]) -> None:
             if session.failure is not None:
                 raise LoadError(session.failure)
             session.send_heartbeat()  # between rounds, so that no heartbeat is due during one
-        messages = sum(subscriber.apply_messages() for subscriber in subscribers)
+        for subscriber in subscribers:
+            subscriber.apply_messages()
         books = Counter(subscriber.books for subscriber in subscribers)
-        print(
-            msgspec.json.encode(RoundReport(list(books.items()), messages, _measure_delays(probe))).decode(), flush=True
-        )
+        report = RoundReport(list(books.items()), {"FIX": _measure_delays(probe), "WebSocket": websocket_delays})
+        print(msgspec.json.encode(report).decode(), flush=True)
+        websocket_delays.clear()
+    following.cancel()
 
 
 if __name__ == "__main__":
-    uvloop.run(_main(sys.argv[1], int(sys.argv[2]), sys.argv[3:]))
+    uvloop.run(_main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), sys.argv[4:]))

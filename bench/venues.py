@@ -1,41 +1,80 @@
-"""Starts a venue for a benchmark, by default that of `bench/bench.toml`, from this or another source tree."""
+"""Writes the benchmarks' configs, for this source tree or for that of another commit."""
 
+import compileall
+import json
+import re
+import subprocess
 import sys
 import tomllib
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Mapping
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
-from tests.kit.load.config import CONFIG
+from bench.machine import ROOT
+from bench.options import FULL, STANDARD
+from ordinal.config.layouts import add_layout
+from ordinal.errors import ConfigErrors
+from tests.kit.load.config import read_clearing_section
 from tests.kit.load.layout import VenueLayout
-from tests.kit.program import ORDINAL
-from tests.kit.running_venue import RunningVenue
 
 
-def ordinal_command(tree: Path | None, site: Path | None = None) -> list[str]:
-    """Return the `ordinal` command of a source tree, or the installed one. `site` is added to the tree's PYTHONPATH."""
-    if tree is None:
-        return [ORDINAL]
+def check_out(commit: str, directory: Path) -> Path:
+    """Unpack and precompile a commit in a new directory, and return that."""
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
+    if archive.returncode:
+        raise SystemExit(f"BASELINE={commit} cannot be checked out; name a commit of this repository")
+    directory.mkdir()
+    subprocess.run(["tar", "-x", "--exclude=tests", "-C", directory], input=archive.stdout, check=True)
+    compileall.compile_dir(directory, quiet=1)
+    return directory
+
+
+def ordinal_command(tree: Path) -> list[str]:
+    """Return the `ordinal` command of a source tree."""
     module, main = tomllib.loads((tree / "pyproject.toml").read_text())["project"]["scripts"]["ordinal"].split(":")
-    python_path = f"PYTHONPATH={tree}:{site}" if site else f"PYTHONPATH={tree}"
-    return ["env", python_path, sys.executable, "-P", "-c", f"import {module}; {module}.{main}()"]
+    return ["env", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", f"import {module}; {module}.{main}()"]
 
 
-@contextmanager
-def scratch_venue(scratch: Path, config: Path = CONFIG) -> Iterator[RunningVenue]:
-    """Start a venue with its data below `scratch`; it is stopped and its data removed on leaving."""
-    scratch.mkdir(parents=True, exist_ok=True)
-    with (
-        TemporaryDirectory(prefix="venue-", dir=scratch, ignore_cleanup_errors=True) as root,
-        RunningVenue(Path(root) / "data", config, detached=True) as venue,
-    ):
-        yield venue
+def plan_members(sessions: int, subscribers: int = 0) -> VenueLayout:
+    """Return the demo's partitions, with participants that each have two order-entry sessions and a drop copy."""
+    members = sessions // 2
+    return VenueLayout(
+        2, participants=members, gateways=1, drop_copy_count=members, drop_copy_gateways=0,
+        market_data_count=subscribers,
+    )  # fmt: skip
 
 
-@asynccontextmanager
-async def generated_venue(scratch: Path, layout: VenueLayout) -> AsyncIterator[RunningVenue]:
-    """Start a venue with the given layout and wait until it is open."""
-    with TemporaryDirectory(dir=scratch) as directory, scratch_venue(scratch, layout.write(Path(directory))) as venue:
-        await venue.wait_until_open()
-        yield venue
+def read_limits(tree: Path) -> dict[str, int]:
+    """Return a source tree's limits for benchmarks. They differ by commit, but a `cpus_awake_ms` of 1 is always off."""
+    return tomllib.loads((tree / "bench" / "bench.toml").read_text())["limits"] | {"cpus_awake_ms": 1}
+
+
+def write_config(
+    directory: Path, members: VenueLayout, kind: str, limits: Mapping[str, int], tree: Path = ROOT
+) -> Path:
+    """Write the config of a venue to a new directory. `kind` is a layout, or FULL."""
+    directory.mkdir()
+    config = members.write(directory)
+    tables = config.read_text().partition("[limits]")[0] + (read_clearing_section() if kind == FULL else "")
+    if (tree / "ordinal" / "config" / "layouts.py").exists():  # older commits need a process for each kind of role
+        tables = _place_roles(tables, kind)
+    config.write_text(f"{tables}[limits]\n" + "".join(f"{key} = {value}\n" for key, value in limits.items()))
+    return config
+
+
+def _place_roles(config: str, kind: str) -> str:
+    """Return a config with the processes of a layout. Only FULL keeps the roles of market data."""
+    rest = re.sub(r"\[(process|partition)\.[^]]+\]\n(.+\n)*", "", config)
+    chosen = rest.replace("[venue]\n", f'[venue]\nlayout = "{STANDARD if kind == FULL else kind}"\n')
+    if kind == FULL:
+        return chosen
+    placed = add_layout(tomllib.loads(chosen), ConfigErrors(Path()))
+    for process in placed["process"].values():
+        process.pop("market_data_port", None)
+        unused = ("marketdata",) if "order_entry_port" in process else ("marketdata", "gateway")
+        process["runs"] = [role for role in process["runs"] if not role.startswith(unused)]
+    tables = {f"partition.{name}": keys for name, keys in placed["partition"].items()}
+    tables |= {f"process.{name}": keys for name, keys in placed["process"].items() if keys["runs"]}
+    return rest + "".join(
+        f"[{name}]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
+        for name, keys in tables.items()
+    )

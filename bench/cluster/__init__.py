@@ -1,1 +1,1 @@
-"""Part `cluster`: the JetStream engine on three nodes, compared with the local engine."""
+"""The JetStream engine on three nodes."""

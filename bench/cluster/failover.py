@@ -1,4 +1,4 @@
-"""Measures the time from a kill -9 until the cluster accepts a new order, with the default limits."""
+"""Part `failover`: the time from a kill -9 until the cluster accepts a new order, with the default limits."""
 
 import asyncio
 import os
@@ -6,34 +6,43 @@ import signal
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+
+import uvloop
 
 from bench.cluster.process import GATEWAY_OFFSETS, ClusterLayout, ClusterProcess, running_cluster
+from bench.options import Options
+from docs.generators.figures import Cell, Table
 from ordinal.exchange.matching.limits import MatcherLimits
 from tests.kit.load.client import LoadClient, LoadError
 from tests.kit.load.order_program import BUY, DAY, MIDDLE_TICKS, SYMBOLS, OrderProgram
 
-SERVER, NODE = "leader", "node"
-KILLS = (SERVER, NODE, SERVER, SERVER, NODE, SERVER)
+SERVER = "The server that leads the symbol's partition"
+NODE = "The session's node, with its server. The client logs on to the other gateway"
 ORDER_INTERVAL_S, LOGON_RETRY_S, DEADLINE_S = 0.02, 0.1, 60
 _LAYOUT = ClusterLayout(2, participants=2, limits={"stall_timeout_ms": MatcherLimits().stall_timeout_ms})
 _SYMBOL, _SESSION = SYMBOLS[0], _LAYOUT.order_entry[0]
 
 
-async def measure_failovers(directory: Path) -> list[dict[str, Any]]:
-    """Perform KILLS in turn, each after the cluster has recovered from the previous one."""
-    kills, gateways = [], list(GATEWAY_OFFSETS)
+def measure(options: Options, scratch: Path) -> list[Table]:
+    """Kill a server and a node in turn, one in each round, after the cluster has recovered from the previous kill."""
+    rows = uvloop.run(_measure(options.rounds, scratch / "cluster"))
+    columns = ["Killed", "Partitions that it led", "Seconds"]
+    return [Table("From `kill -9` until a later order is accepted", columns, sorted(rows))]
+
+
+async def _measure(rounds: int, directory: Path) -> list[list[Cell]]:
+    rows, gateways = [], list(GATEWAY_OFFSETS)
     async with running_cluster(_LAYOUT, directory) as cluster:
-        for number, kind in enumerate(KILLS):
+        for number in range(rounds):
+            kind = NODE if number % 2 else SERVER
             await cluster.wait_until_open()
-            kills.append(await _kill(cluster, kind, gateways, f"k{number}"))
-            print(f"kill {number + 1} of {len(KILLS)}: {kills[-1]['seconds']} s", flush=True)
+            rows.append(await _kill(cluster, kind, gateways, f"k{number}"))
             if kind == NODE:
                 gateways.reverse()
-    return kills
+    return rows
 
 
-async def _kill(cluster: ClusterProcess, kind: str, gateways: list[str], prefix: str) -> dict[str, Any]:
+async def _kill(cluster: ClusterProcess, kind: str, gateways: list[str], prefix: str) -> list[Cell]:
     """Kill the server that leads the symbol's partition, or the session's node with its server and all processes."""
     client = await _log_on(cluster, gateways[0])
     await _send_until_accepted(client, f"{prefix}a")
@@ -50,7 +59,7 @@ async def _kill(cluster: ClusterProcess, kind: str, gateways: list[str], prefix:
     accepted_at = await _send_until_accepted(client, f"{prefix}b")
     await client.close()
     led = sorted(partition for partition, leader in leaders.items() if leader == node)
-    return {"killed": kind, "node": node, "led": led, "seconds": round((accepted_at - killed_at) / 1e9, 1)}
+    return [kind, ", ".join(led) or "none", (accepted_at - killed_at) / 1e9]
 
 
 async def _log_on(cluster: ClusterProcess, node: str) -> LoadClient:

@@ -76,6 +76,10 @@ class ClusterProcess(RunningVenue):
         status = await fetch_status(self.data / "n1" / "run" / "indexer-n1.sock")
         return status.services["indexer"].replication
 
+    async def count_log_bytes(self) -> int:
+        """Return the size of one replica of all partitions."""
+        return sum(partition.bytes for partition in (await self.fetch_replication()).values())
+
     async def wait_until_open(self, without: str = "") -> None:
         """Wait until every node is open, and every partition has a leader and two current followers."""
         with suppress(TimeoutError):

@@ -1,14 +1,13 @@
 """Starts `config/ledger.toml`, and loads it over HTTP with the public client."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
-from bench.venues import scratch_venue
+from bench.targets import start_venue
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
@@ -91,16 +90,13 @@ class LedgerVenue:
         return {account: queries.balances(account)[ASSET].total for account in accounts}
 
 
-@asynccontextmanager
-async def funded_ledger(scratch: Path, accounts: Sequence[str], settings: str = "") -> AsyncIterator[LedgerVenue]:
-    """Start a ledger with `settings` appended to its config, and open and fund the accounts."""
-    with TemporaryDirectory(dir=scratch) as directory:
-        config = extend_config(SHIPPED_CONFIGS / "ledger.toml", Path(directory), settings)
-        with scratch_venue(scratch, config) as process:
-            await process.wait_until_open()
-            async with connect(process.ledger_url, "demo") as client:
-                for first in range(0, len(accounts), BATCH):
-                    names = accounts[first : first + BATCH]
-                    deposits = (Deposit(name, str(OPENING_CENTS // 100), ASSET) for name in names)
-                    await client.submit_batch([*map(OpenAccount, names), *deposits])
-                yield LedgerVenue(process, client)
+async def start_ledger(stack: AsyncExitStack, directory: Path, accounts: Sequence[str]) -> LedgerVenue:
+    """Start a ledger in a new directory, and open and fund the accounts."""
+    directory.mkdir()
+    process = await start_venue(stack, extend_config(SHIPPED_CONFIGS / "ledger.toml", directory, ""))
+    client = await stack.enter_async_context(connect(process.ledger_url, "demo"))
+    for first in range(0, len(accounts), BATCH):
+        names = accounts[first : first + BATCH]
+        deposits = (Deposit(name, str(OPENING_CENTS // 100), ASSET) for name in names)
+        await client.submit_batch([*map(OpenAccount, names), *deposits])
+    return LedgerVenue(process, client)

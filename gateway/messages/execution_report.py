@@ -120,7 +120,7 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
     has no message of its own.
     """
     msg_type = EXECUTION_REPORT
-    # Acknowledgements and fills are formatted inline, with their IDs: `_format_order` would make them a third slower.
+    # Acknowledgements and fills are formatted inline, with their IDs: `_format_order` would make them slower.
     if type(report) is OrderAccepted:
         order, texts = report.attributes, UNIT_TEXTS[report.units]
         shared = order.account, order.symbol, order.side, order.order_type, order.time_in_force, order.options

@@ -1,18 +1,22 @@
-"""A small run of the cluster benchmark, which raises if a report is missing or trading does not resume."""
+"""Small runs of the cluster's benchmarks, which raise if a report is missing or trading does not resume."""
 
 from pathlib import Path
 
 import pytest
 
 from bench.cluster import comparison, failover
+from bench.options import Options
+
+SMALL = Options(rounds=1, scale=0.02)
 
 
 @pytest.mark.long
-def test_small_run_compares_the_engines_and_kills_a_leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(comparison, "ORDERS", dict.fromkeys(comparison.ORDERS, 100))
-    monkeypatch.setattr(comparison, "WARM_UP_ORDERS", 100)
-    monkeypatch.setattr(comparison, "IDLE_S", 0.1)
-    monkeypatch.setattr(failover, "KILLS", (failover.SERVER,))
-    result = comparison.measure(1, tmp_path)
-    assert [table.row_count for table in comparison.tables(result)] == [22, 1, 18]
-    assert "sym-1" in result["failovers"][0]["led"]
+def test_small_run_compares_the_engines(tmp_path: Path) -> None:
+    assert [len(table.rows) for table in comparison.measure(SMALL, tmp_path)] == [11, 6]
+
+
+@pytest.mark.long
+def test_trading_resumes_after_a_leader_is_killed(tmp_path: Path) -> None:
+    (table,) = failover.measure(SMALL, tmp_path)
+    ((_, led, _),) = table.rows
+    assert "sym-1" in led

@@ -5,11 +5,12 @@ from pathlib import Path
 import pytest
 
 from bench import fairness
+from bench.options import Options
 
 
 @pytest.mark.long
 def test_only_the_offender_is_rejected(tmp_path: Path) -> None:
-    result = fairness.measure(tmp_path, ["mass status flood"], seconds=3)
-    assert result["mass status flood"]["rejected"] == 0
-    assert list(result["mass status flood"]["offender_rejects"]) == ["THROTTLED"]
-    assert [table.row_count for table in fairness.tables(result)] == [1]
+    behaviour = "Floods mass status requests for its maximum of open orders"
+    (table,) = fairness.measure(Options(scale=0.3), tmp_path, [behaviour])
+    figures = dict(zip(table.columns, *table.rows, strict=True))
+    assert (figures["Others' rejects"], figures["Its main reject"]) == ("0", "THROTTLED")

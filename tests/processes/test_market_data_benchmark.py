@@ -5,9 +5,10 @@ from pathlib import Path
 import pytest
 
 from bench import market_data
+from bench.options import Options
 
 
 @pytest.mark.long
 def test_subscribers_have_correct_books_under_load(tmp_path: Path) -> None:
-    result = market_data.measure(tmp_path, rounds=1, subscribers=5)
-    assert [table.row_count for table in market_data.tables(result)] == [3, 2, 16, 3]
+    (table,) = market_data.measure(Options(rounds=1, scale=0.1), tmp_path)
+    assert [row[0] for row in table.rows[2:]] == ["Trade to subscriber, FIX", "Trade to subscriber, WebSocket"]

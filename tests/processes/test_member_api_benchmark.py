@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from bench import member_api
+from bench.options import Options
 
 
 @pytest.mark.long
 def test_members_trade_beside_one_that_never_reads(tmp_path: Path) -> None:
-    result = member_api.measure(tmp_path, members=11, orders=50, unread_orders=2_000)
-    assert [table.row_count for table in member_api.tables(result)] == [2, 6]
+    assert [len(table.rows) for table in member_api.measure(Options(scale=0.05), tmp_path)] == [2, 3]

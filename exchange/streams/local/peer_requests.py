@@ -44,7 +44,7 @@ _MAX_SUBSCRIPTION = 2**32 - 1
 """Subscription numbers are encoded in four bytes."""
 _READ_BYTES = 64 * 1024
 _READ_SCAN_BYTES = 4 * _READ_BYTES
-"""Bytes that one READ may scan, about 1 ms of work. A member that is catching up causes hundreds per second."""
+"""Bytes that one READ may scan. Orders wait meanwhile, and a member that is catching up causes many READs."""
 _READ_SCAN_BLOCKS = 100
 """Blocks that one READ may return. Small, scattered blocks each need their own disk read."""
 log = logger()

@@ -382,7 +382,7 @@ def render_reports(
             is_response = request_sequence_index is not None and not recipient.is_requeued(feed.name, position)
             if is_response:
                 recipient.session.on_response()
-            # The exact types come first, because a test for a base class of a schema is three times slower.
+            # The exact types come first, because a test for a base class of a schema is slower.
             if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
                 if isinstance(record, ControlReport):
                     if name in batches:  # the session's earlier reports must be sent first

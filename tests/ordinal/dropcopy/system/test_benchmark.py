@@ -1,17 +1,14 @@
-"""A small run of the ingestion benchmark."""
+"""A small run of the ingestion benchmark, which raises unless each fill is booked exactly once."""
 
 import pytest
 
 from bench import ingestion
-from bench.latency.options import Options
+from bench.options import Options
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("postgres")
 def test_resend_books_each_fill_once(tmp_path):
-    results = ingestion.measure(Options("", [], [], [], 1), tmp_path, messages=5000, history_rows=(2000,))
-    for result in results.values():
-        faults = ("fills missing", "fills booked twice", "net positions changed by duplicates")
-        assert [result["resend"][name] for name in faults] == [0, 0, 0]
-        assert result["resend"]["peak RSS, MB"] < 200
-    assert [table.row_count for table in ingestion.tables(results)] == [8, 4]
+    (table,) = ingestion.measure(Options(rounds=1, scale=0.08), tmp_path)
+    assert table.columns == ["Measure", "SQLite", "PostgreSQL"]
+    assert max(next(row[1:] for row in table.rows if row[0] == "Peak memory, MiB")) < 190

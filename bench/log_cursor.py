@@ -1,4 +1,4 @@
-"""Counts the blocks that a running venue adds to its log. File sizes would not give the number of blocks."""
+"""Counts the bytes in the log of a running venue. File sizes would include preallocated space."""
 
 import os
 from pathlib import Path
@@ -15,10 +15,10 @@ class LogCursor:
         self._directory = log_directory(data)
         self._number, self._offset = 1, SEGMENT_HEADER_SIZE
         self._file = segment_path(self._directory, 1).open("rb")
+        self._bytes = 0
 
-    def advance(self) -> dict[str, int]:
-        """Return the number of blocks, and their bytes, since the last call."""
-        blocks = size = 0
+    async def count_bytes(self) -> int:
+        """Return the size of all blocks so far."""
         while True:
             following = segment_path(self._directory, self._number + 1)
             sealed = _has_blocks(following)
@@ -26,9 +26,10 @@ class LogCursor:
                 if len(header) < HEADER_SIZE:
                     break
                 block_size = parse_header(header).size
-                blocks, size, self._offset = blocks + 1, size + block_size, self._offset + block_size
+                self._bytes += block_size
+                self._offset += block_size
             if not sealed:
-                return {"blocks": blocks, "bytes": size}
+                return self._bytes
             self.close()
             self._number, self._offset, self._file = self._number + 1, SEGMENT_HEADER_SIZE, following.open("rb")
 

@@ -1,6 +1,6 @@
 """A QuickFIX acceptor (C++ engine, Python callback) that answers each order with one report, for comparison.
 
-Usage: `python -m bench.latency.quickfix_acceptor PORT DIRECTORY COMP_ID...`. It sends each report to the participant's
+Usage: `python -m bench.quickfix_acceptor PORT DIRECTORY COMP_ID...`. It sends each report to the participant's
 drop copy too, and keeps both in its file store, which it never syncs. It has no dictionary, log or matching. It prints
 `ready` once it listens, and exits when standard input closes.
 """

@@ -1,0 +1,106 @@
+"""Runs each benchmark in a process of its own, and stores its results in a file of its own."""
+
+import os
+import pkgutil
+import signal
+import time
+from multiprocessing import get_context
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+import rich.table
+from rich.console import Console
+
+from bench.machine import git, read_steal_ticks
+from bench.options import Options
+from docs.generators.figures import Part, Run, Table, format_cell
+
+PARTS = {
+    "latency": "bench.latency:measure",
+    "sessions": "bench.latency:measure_many_sessions",
+    "recovery": "bench.recovery:measure",
+    "fairness": "bench.fairness:measure",
+    "market_data": "bench.market_data:measure",
+    "member_api": "bench.member_api:measure",
+    "cluster": "bench.cluster.comparison:measure",
+    "failover": "bench.cluster.failover:measure",
+    "ledger": "bench.ledger.throughput:measure",
+    "ingestion": "bench.ingestion:measure",
+    "sandbox": "bench.sandbox:measure",
+    "codec": "bench.codec:measure",
+    "book": "bench.book:measure",
+}
+"""Each function takes the options and a scratch directory, and returns tables. It raises if a result is wrong."""
+BASELINE_PARTS = ("latency", "sessions", "ingestion")
+DEADLINE_S = 900
+"""For a part with the default number and size of rounds."""
+_PRODUCT = ("exchange", "gateway", "ordinal", "config", "constraints.txt")
+
+
+class PublicationError(Exception):
+    """The stored results are not those of one complete run."""
+
+
+def run_part(name: str, options: Options, run: Run, out: Path) -> bool:
+    """Measure a part, print its tables and write `out/NAME.json`. Return whether it succeeded."""
+    print(f"measuring {name} ...", flush=True)
+    file = out / f"{name}.json"
+    file.unlink(missing_ok=True)
+    process = get_context("spawn").Process(target=_measure, args=(name, options, run, file))
+    process.start()
+    try:
+        process.join(DEADLINE_S * max(1, options.rounds / Options().rounds) * max(1, options.scale))
+    finally:
+        if process.is_alive():
+            print(f"stopping {name}, which has not finished", flush=True)
+            process.terminate()
+        process.join()
+    return file.exists()
+
+
+def _measure(name: str, options: Options, run: Run, file: Path) -> None:
+    os.setpgrp()  # after Ctrl-C, a second signal would interrupt the stopping of the venues
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    start, before = time.monotonic(), read_steal_ticks()
+    with TemporaryDirectory(dir=file.parent, ignore_cleanup_errors=True) as scratch:
+        tables = pkgutil.resolve_name(PARTS[name])(options, Path(scratch))
+    stolen, total = (now - then for now, then in zip(read_steal_ticks(), before, strict=True))
+    part = Part(run, round(time.monotonic() - start), round(100 * stolen / total, 1), tables)
+    file.write_bytes(msgspec.json.encode(part))
+    for table in tables:
+        _print_table(table)
+    print(f"{name} took {part.seconds} s, with {part.steal_percent} % steal", flush=True)
+
+
+def _print_table(table: Table) -> None:
+    columns = (rich.table.Column(name, justify="right") for name in table.columns[1:])
+    printed = rich.table.Table(table.columns[0], *columns, title=table.title, title_justify="left")
+    for row in table.rows:
+        printed.add_row(*map(format_cell, row))
+    Console(width=max(130, Console().width)).print(printed)
+
+
+def collect_results(out: Path) -> dict[str, Part]:
+    """Return the results of all parts. A part may have been repeated, on the same machine and product code."""
+    files = {name: out / f"{name}.json" for name in PARTS}
+    if missing := [name for name, file in files.items() if not file.exists()]:
+        raise PublicationError(f"results are missing; run: make bench ONLY={','.join(missing)}")
+    parts = {name: msgspec.json.decode(file.read_bytes(), type=Part) for name, file in files.items()}
+    newest = max((part.run for part in parts.values()), key=lambda run: run.date)
+    for name, part in parts.items():
+        if fault := _find_fault(part.run, newest):
+            raise PublicationError(f"{name} was measured {fault}; run: make bench ONLY={name}")
+    return parts
+
+
+def _find_fault(run: Run, newest: Run) -> str:
+    if run.dirty:
+        return "with uncommitted changes"
+    if not run.default_options:
+        return "with BASELINE or OPTIONS"
+    if run.machine != newest.machine:
+        return "on another machine than the newest part"
+    if run.commit != newest.commit and git("diff", "--quiet", run.commit, newest.commit, "--", *_PRODUCT) is None:
+        return f"at {run.commit}, whose product code differs from that of {newest.commit}"
+    return ""

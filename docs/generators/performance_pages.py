@@ -1,0 +1,79 @@
+"""Write the figures of docs/figures.json into README.md and docs/performance.md, and draw the latency plot.
+
+The text between `<!-- figures: NAME -->` and `<!-- end -->` is replaced. NAME is a part of `make bench`, `conditions`,
+or `summary` for the conditions and the first table of part `latency`.
+"""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from docs.generators.figures import PUBLISHED, Part, Run, Table, format_cell
+from docs.generators.latency_plot import draw_latency
+
+_DOCS = PUBLISHED.parent
+_PLOT = "images/latency.svg"
+_BLOCK = re.compile(r"<!-- figures: (\w+) -->\n.*?<!-- end -->", re.DOTALL)
+
+
+def performance_pages() -> dict[Path, str]:
+    """Return the text of each file that has figures."""
+    parts = msgspec.json.decode(PUBLISHED.read_bytes(), type=dict[str, Part])
+    points = [point for table in parts["latency"].tables for point in table.points]
+    pages = (_DOCS.parent / "README.md", _DOCS / "performance.md")
+    return {page: insert_figures(page.read_text(), parts) for page in pages} | {_DOCS / _PLOT: draw_latency(points)}
+
+
+def insert_figures(page: str, parts: Mapping[str, Part]) -> str:
+    """Return the page with new text between its markers."""
+    return _BLOCK.sub(lambda it: f"<!-- figures: {it[1]} -->\n{_format_block(it[1], parts)}\n<!-- end -->", page)
+
+
+def describe_run(run: Run) -> str:
+    """Return a sentence with the commit, the date and the machine."""
+    machine = run.machine
+    return (
+        f"Commit {run.commit}{' with uncommitted changes' if run.dirty else ''}, measured on {run.date[:10]}: "
+        f"{machine.cores} cores of {machine.cpu}, {machine.memory_gib} GiB, Python {machine.python}, "
+        f"disk sync p50 {run.sync_p50_us:,} µs and p99 {run.sync_p99_us:,} µs."
+    )
+
+
+def _format_block(name: str, parts: Mapping[str, Part]) -> str:
+    if name == "summary":
+        return f"{_format_table(parts['latency'].tables[0])}\n\n{describe_run(parts['latency'].run)}"
+    if name == "conditions":
+        return _format_conditions(parts)
+    return "\n\n".join(
+        f"{f'![Latency by order rate]({_PLOT})' if table.points else ''}\n\n{table.title}:\n\n".lstrip()
+        + _format_table(table)
+        for table in parts[name].tables
+    )
+
+
+def _format_conditions(parts: Mapping[str, Part]) -> str:
+    """Describe each run. There are several if a part was repeated."""
+    runs = dict.fromkeys(part.run for part in parts.values())
+    paragraphs = []
+    for run in runs:
+        own = {name: part for name, part in parts.items() if part.run == run}
+        names = f"Parts {', '.join(f'`{name}`' for name in own)}. " if len(runs) > 1 else ""
+        paragraphs.append(
+            f"{names}{describe_run(run)} The load average at the start was {run.load_average:.2f}, and the hypervisor "
+            f"withheld at most {max(part.steal_percent for part in own.values()):.1f} % of a part's CPU time."
+        )
+    minutes = sum(part.seconds for part in parts.values()) / 60
+    return "\n\n".join([*paragraphs, f"The [results]({PUBLISHED.name}) took {minutes:.0f} minutes to measure."])
+
+
+def _format_table(table: Table) -> str:
+    rule = ["---", *["---:"] * (len(table.columns) - 1)]
+    rows = [table.columns, rule, *([format_cell(cell) for cell in row] for row in table.rows)]
+    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
+
+
+if __name__ == "__main__":
+    for path, text in performance_pages().items():
+        path.write_text(text)

@@ -1,0 +1,71 @@
+"""The published figures come from one complete run, and the pages show them."""
+
+from pathlib import Path
+from xml.etree import ElementTree
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from bench.parts import PARTS, PublicationError, collect_results
+from docs.generators.figures import PUBLISHED, Machine, Part, Point, Run, Table
+from docs.generators.latency_plot import draw_latency
+from docs.generators.performance_pages import insert_figures, performance_pages
+
+RUN = Run("0123abcd", False, "2026-01-02T03:04:05Z", Machine("Z80", 2, 8, "3.11.2"), 0.1, 250, 1_900, True)
+TABLE = Table("Title", ["Measure", "a", "b"], [["Rate", 12_791.4, None], ["Time", 1.234, "4.00 (overloaded)"]])
+PART = Part(RUN, 60, 0.0, [TABLE])
+
+
+@pytest.mark.skipif(not PUBLISHED.exists(), reason="no figures are published yet; run: make bench figures")
+def test_the_published_figures_are_up_to_date() -> None:
+    assert [path for path, text in performance_pages().items() if path.read_text() != text] == [], "run: make docs"
+
+
+def test_the_page_has_a_place_for_every_part() -> None:
+    page = PUBLISHED.with_name("performance.md").read_text()
+    assert [name for name in PARTS if f"<!-- figures: {name} -->" not in page or f"`{name}`" not in page] == []
+
+
+def test_only_the_text_between_markers_is_replaced() -> None:
+    page = "Before\n<!-- figures: summary -->\nold\n<!-- end -->\nAfter"
+    assert insert_figures(page, {"latency": PART}).splitlines() == [
+        "Before",
+        "<!-- figures: summary -->",
+        "| Measure | a | b |",
+        "| --- | ---: | ---: |",
+        "| Rate | 12,800 |  |",
+        "| Time | 1.23 | 4.00 (overloaded) |",
+        "",
+        "Commit 0123abcd, measured on 2026-01-02: 2 cores of Z80, 8 GiB, Python 3.11.2,"
+        " disk sync p50 250 µs and p99 1,900 µs.",
+        "<!-- end -->",
+        "After",
+    ]
+
+
+def test_the_plot_has_logarithmic_axes_and_marks_overload() -> None:
+    plot = ElementTree.fromstring(draw_latency([Point("a", 100, 1, 10, False), Point("a", 1_000, 10, 100, True)]))
+    circles = [(it.get("cy"), it.get("fill")) for it in plot.findall("{*}circle")]
+    assert circles == [("345", "#2f81f7"), ("253", "none"), ("253", "#2f81f7"), ("162", "none")]
+
+
+@pytest.mark.parametrize(
+    ("run", "fault"),
+    [
+        (None, "results are missing"),
+        (replace(RUN, dirty=True), "with uncommitted changes"),
+        (replace(RUN, default_options=False), "with BASELINE or OPTIONS"),
+        (replace(RUN, machine=replace(RUN.machine, cores=4)), "on another machine"),
+        (replace(RUN, commit="4567cdef"), "whose product code differs"),
+    ],
+)
+def test_a_part_that_does_not_belong_to_the_run_is_refused(tmp_path: Path, run: Run | None, fault: str) -> None:
+    for name in PARTS:
+        (tmp_path / f"{name}.json").write_bytes(msgspec.json.encode(PART))
+    assert collect_results(tmp_path) == dict.fromkeys(PARTS, PART)
+    (tmp_path / "book.json").unlink()
+    if run:
+        (tmp_path / "book.json").write_bytes(msgspec.json.encode(replace(PART, run=run)))
+    with pytest.raises(PublicationError, match=f"{fault}.*; run: make bench ONLY=book$"):
+        collect_results(tmp_path)
