@@ -31,7 +31,7 @@ from tests.kit.running_venue import RunningVenue, VenueError
 
 HISTORY_SIZES = (100_000, 1_000_000)
 BATCH_ORDERS, LAST_ORDERS = 50_000, 5_000
-RATE, SPACING_S = 2_000, 3
+RATE, SPACING_S = 2_000, 4
 MOST_REPEATS = 3
 """The supervisor doubles its delay with each crash of a process, and gives up after five in a minute."""
 REPLAY_FRACTION = 0.9

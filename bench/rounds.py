@@ -100,8 +100,11 @@ async def warm_up(options: Options, target: Target) -> None:
     await target.run(program, window=SATURATED_IN_FLIGHT // sessions)
 
 
-async def alternate(options: Options, targets: list[Target], loads: Sequence[Load]) -> dict[str, dict[Load, Rounds]]:
+async def alternate(
+    options: Options, targets: list[Target], loads: Sequence[Load], low_rate_round_s: float = LOW_RATE_ROUND_S
+) -> dict[str, dict[Load, Rounds]]:
     """Warm up the targets, and return their rounds by name and load."""
+    sessions = len(targets[0].client.sessions)
     results = {target.name: {load: Rounds() for load in loads} for target in targets}
     for target in targets:
         await warm_up(options, target)
@@ -109,20 +112,22 @@ async def alternate(options: Options, targets: list[Target], loads: Sequence[Loa
         print(f"round {number + 1} of {options.rounds}", flush=True)
         for index, load in enumerate(loads):
             seed, first = number * len(loads) + index, (number + index) % len(targets)
-            program, rate, window = _build_round(options, load, len(targets[0].client.sessions), seed)
+            program, rate, window = _build_round(options, load, sessions, seed, low_rate_round_s)
             for target in targets[first:] + targets[:first]:
                 results[target.name][load].add(*await target.run(program, rate, window), open_loop=rate > 0)
     return results
 
 
-def _build_round(options: Options, load: Load, sessions: int, seed: int) -> tuple[OrderProgram, int, int]:
+def _build_round(
+    options: Options, load: Load, sessions: int, seed: int, low_rate_round_s: float
+) -> tuple[OrderProgram, int, int]:
     """Return a round's program, and its rate or window."""
     if load == LONE:
         return alternating_program(options.resize(LONE_ORDERS), 0, sessions, f"{seed}-"), 0, 1
     if load == SATURATED:
         program = seeded_program(options.resize(SATURATED_ORDERS), sessions, seed, f"{seed}-")
         return program, 0, SATURATED_IN_FLIGHT // sessions
-    orders = int(load * (LOW_RATE_ROUND_S if load <= LOW_RATE else ROUND_S))
+    orders = int(load * (low_rate_round_s if load <= LOW_RATE else ROUND_S))
     return seeded_program(options.resize(orders, _LEAST_ORDERS), sessions, seed, f"{seed}-"), load, 0
 
 

@@ -17,7 +17,7 @@ from bench.venues import plan_members, read_limits
 from docs.generators.figures import Cell, Table
 
 LOCAL, CLUSTER = "Local", "Cluster"
-SESSIONS, RATE = 8, 500
+SESSIONS, RATE, ROUND_S = 8, 500, 3
 INDEXING_S = 0.6
 """The indexers poll the logs, so their work for a round can follow its last report."""
 _PROCESS_KINDS = {
@@ -39,7 +39,7 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
     async with AsyncExitStack() as stack:
         local = await start_ordinal(stack, LOCAL, STANDARD, plan_members(SESSIONS), scratch)
         targets = [local, await _start_cluster(stack, scratch / CLUSTER)]
-        results = await alternate(options, targets, (LONE, RATE, SATURATED))
+        results = await alternate(options, targets, (LONE, RATE, SATURATED), ROUND_S)
         idle = await measure_idle(options, targets)
     columns = {name: _list_measures(loads, idle[name]) for name, loads in results.items()}
     rows = [[key, value, columns[CLUSTER][key]] for key, value in columns[LOCAL].items()]

@@ -19,10 +19,8 @@ class VenueLayout:
     """The size of a venue, with one to four symbol partitions. Sessions are named `P001-1`, drop copies `P001-C`.
 
     `drop_copy_count` participants have a drop copy. These use `drop_copy_gateways` dedicated gateways or, if that is 0,
-    the order-entry gateways, as in the demo. `hash_memory` is argon2's memory cost in KiB: a password check takes tens
-    of milliseconds at argon2's default and almost no time at 8. `disconnect_grace_s`, if set, enables cancel on
-    disconnect for each participant's last session. `market_data_count` sessions, if any, get the demo's market data
-    processes.
+    the order-entry gateways, as in the demo. `disconnect_grace_s`, if set, enables cancel on disconnect for each
+    participant's last session. `market_data_count` sessions, if any, get the demo's market data processes.
     """
 
     symbol_partitions: int = 4
@@ -33,7 +31,6 @@ class VenueLayout:
     drop_copy_count: int = 0
     drop_copy_gateways: int = 2
     market_data_count: int = 0
-    hash_memory: int = 8
     disconnect_grace_s: int | None = None
     limits: Mapping[str, int] = field(default_factory=dict)
 
@@ -70,7 +67,7 @@ class VenueLayout:
 
     def write(self, directory: Path) -> Path:
         """Write the config and credentials to `directory` and return the config's path."""
-        hashed = PasswordHasher(time_cost=2, memory_cost=self.hash_memory, parallelism=1).hash(PASSWORD)
+        hashed = PasswordHasher(time_cost=2, memory_cost=8, parallelism=1).hash(PASSWORD)  # cheap to verify
         passwords = "".join(f'{name} = "{hashed}"\n' for name in self._sessions)
         (directory / "credentials.toml").write_text(f"[passwords]\n{passwords}")
         file = directory / "venue.toml"

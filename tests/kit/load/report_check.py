@@ -48,11 +48,6 @@ class RunReports:
     """(session, ClOrdID, symbol, side, leaves) of each order still open."""
 
     @property
-    def new_orders(self) -> int:
-        """How many of the requests were orders, not cancels."""
-        return len(self.answer_delays)
-
-    @property
     def seconds(self) -> float:
         """Time from the first request to the last report."""
         return (self.last_report - self.first_send) / 1e9
