@@ -22,7 +22,7 @@ from docs.generators.figures import Cell, Table, format_cell
 from tests.kit.postgres import PostgresServer
 from tests.kit.running_venue import VenueError
 
-ROUND_PAYMENTS = 40_000
+ROUND_BATCHES = 40
 IN_FLIGHT = 4
 NATIVE, PIPELINED, WASM = "Ordinal", f"Ordinal, {IN_FLIGHT} batches in flight", "Ordinal, as a WebAssembly function"
 
@@ -56,7 +56,7 @@ def measure(options: Options, scratch: Path) -> list[Table]:
 
 async def _measure(options: Options, scratch: Path) -> list[Table]:
     workload = Workload(options.resize(ACCOUNTS))
-    accounts, payments, systems = workload.accounts, options.resize(ROUND_PAYMENTS, BATCH), {}
+    accounts, payments, systems = workload.accounts, options.resize(ROUND_BATCHES) * BATCH, {}
     async with AsyncExitStack() as stack:
         databases = _start_databases(stack, scratch, accounts)
         for name, keywords in {NATIVE: {}, PIPELINED: {"in_flight": IN_FLIGHT}, WASM: {"build": build_call}}.items():

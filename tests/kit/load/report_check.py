@@ -44,8 +44,6 @@ class RunReports:
     answers: list[tuple[int, int]] = field(default_factory=list)
     """(sent or due, answered) of every request, in no order."""
     arrivals: list[int] = field(default_factory=list)
-    live: list[tuple[int, str, str, int, int]] = field(default_factory=list)
-    """(session, ClOrdID, symbol, side, leaves) of each order still open."""
 
     @property
     def seconds(self) -> float:
@@ -95,11 +93,6 @@ def check_run(client: LoadClient, program: OrderProgram, trades: bool = True) ->
     result.last_report = max(result.arrivals)
     if trades:
         ledger.check()
-        result.live = [
-            (number, order_id.decode(), state.symbol.decode(), int(state.side), state.leaves)
-            for order_id, (number, state) in orders.items()
-            if state.leaves
-        ]
     return result
 
 
