@@ -13,7 +13,7 @@ from bench.targets import Target, start_ordinal, start_quickfix
 from bench.venues import check_out, plan_members
 from docs.generators.figures import Cell, Point, Table
 
-SESSIONS, RATES, SUMMARY_RATE = 8, (200, 2_000, 5_000, 10_000), 2_000
+SESSIONS, RATES, SUMMARY_RATE = 8, (200, 1_000, 2_000, 5_000, 10_000), 2_000
 MANY_SESSIONS, MANY_SESSIONS_RATES = 100, (2_000, 5_000)
 
 _Column = dict[str, Cell]

@@ -10,8 +10,8 @@ from docs.generators.figures import Point
 _COLORS = ("#2f81f7", "#d9730d", "#a371f7", "#cf4a6a", "#2da44e", "#1b9aaa", "#8b6f47")
 _INK = "#7d8590"
 """Readable on both white and black."""
-_WIDTH, _HEIGHT, _PANEL_WIDTH = 860, 400, 350
-_LEFTS = {"p50": 70, "p99": 490}
+_WIDTH, _HEIGHT, _PANEL_WIDTH = 880, 400, 330
+_LEFTS = {"p50": 85, "p99": 525}
 _TOP, _BOTTOM = 70, 345
 
 

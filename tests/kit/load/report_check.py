@@ -13,21 +13,11 @@ from tests.kit.load.order_program import OrderProgram
 
 Fields = dict[bytes, bytes]
 NEW, REJECTED, CANCELED, TRADED = b"0", b"8", b"4", b"F"
-_CHECKED_FIELD = re.compile(rb"\x01(11|14|31|32|35|41|54|55|150|151|527)=([^\x01]*)")
+_CHECKED_FIELD = re.compile(rb"\x01(11|14|31|32|35|41|54|55|150|527)=([^\x01]*)")
 
 
 class ReportError(AssertionError):
     """The reports are incomplete or inconsistent."""
-
-
-@dataclass(slots=True)
-class TrackedOrder:
-    """An order's state according to its reports."""
-
-    symbol: bytes
-    side: bytes
-    filled: int = 0
-    leaves: int = 0
 
 
 @dataclass(slots=True)
@@ -79,20 +69,16 @@ class _Ledger:
                 raise ReportError(f"trade {trade.decode()}: sides {sides}")
 
 
-def check_run(client: LoadClient, program: OrderProgram, trades: bool = True) -> RunReports:
-    """Verify the last run. Raise ReportError unless each request has one response and the fills balance.
-
-    Pass `trades=False` to skip the balance check, for example if the counterparty only acknowledges.
-    """
+def check_run(client: LoadClient, program: OrderProgram) -> RunReports:
+    """Verify the last run. Raise ReportError unless each request has one response and the fills balance."""
     result = RunReports(requests=len(program))
     ledger = _Ledger()
-    orders: dict[bytes, tuple[int, TrackedOrder]] = {}
+    filled: dict[bytes, int] = {}
     for number, session in enumerate(client.sessions):
-        _read_session(number, session, program, result, orders, ledger)
+        _read_session(number, session, program, result, filled, ledger)
     result.first_send = min(session.sends[0][0] for session in client.sessions if session.sends)
     result.last_report = max(result.arrivals)
-    if trades:
-        ledger.check()
+    ledger.check()
     return result
 
 
@@ -101,7 +87,7 @@ def _read_session(
     session: LoadSession,
     program: OrderProgram,
     result: RunReports,
-    orders: dict[bytes, tuple[int, TrackedOrder]],
+    filled: dict[bytes, int],
     ledger: _Ledger,
 ) -> None:
     kinds = program.kinds[number]
@@ -121,32 +107,24 @@ def _read_session(
         if exec_type == REJECTED:
             result.rejected += 1
         elif exec_type == NEW:
-            state = TrackedOrder(fields.get(b"55", b""), fields[b"54"], leaves=int(fields[b"151"]))
-            orders[fields[b"11"]] = (number, state)
-        elif exec_type:
-            _follow_order(fields, orders, ledger, result)
+            filled[fields[b"11"]] = 0
+        elif exec_type == TRADED:
+            _add_fill(fields, filled, ledger, result)
     result.arrivals += [arrived for arrived, _ in session.arrivals]
     wrong = [index for index, times in enumerate(answered) if times != 1]
     if wrong:
         raise ReportError(f"{session.comp_id}: {len(wrong)} requests not answered exactly once, first {wrong[0]}")
 
 
-def _follow_order(
-    fields: Fields, orders: dict[bytes, tuple[int, TrackedOrder]], ledger: _Ledger, result: RunReports
-) -> None:
-    traded = fields[b"150"] == TRADED
-    if traded:
-        result.trades += fields[b"54"] == b"1"
-        ledger.add(fields)
+def _add_fill(fields: Fields, filled: dict[bytes, int], ledger: _Ledger, result: RunReports) -> None:
+    result.trades += fields[b"54"] == b"1"
+    ledger.add(fields)
     order_id = fields.get(b"41", fields[b"11"])
-    if order_id not in orders:
+    if order_id not in filled:
         return  # entered in an earlier run of the same sessions
-    state = orders[order_id][1]
-    if traded:
-        state.filled += int(fields[b"32"])
-        if state.filled != int(fields[b"14"]):
-            raise ReportError(f"order {order_id.decode()}: CumQty {int(fields[b'14'])}, fills sum to {state.filled}")
-    state.leaves = int(fields[b"151"])
+    filled[order_id] += int(fields[b"32"])
+    if filled[order_id] != int(fields[b"14"]):
+        raise ReportError(f"order {order_id.decode()}: CumQty {int(fields[b'14'])}, fills sum to {filled[order_id]}")
 
 
 def _reports(session: LoadSession) -> Iterator[tuple[int, Fields]]:
