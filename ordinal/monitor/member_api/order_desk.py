@@ -85,7 +85,7 @@ class OrderDesk:
         _check_prices(order)
         cl_ord_id = order.client_order_id
         partition, outcome = await self._execute_once(
-            cl_ord_id, _list_terms(order), lambda: requests.encode_order(order, time.time_ns())
+            cl_ord_id, order.symbol, _list_terms(order), lambda: requests.encode_order(order, time.time_ns())
         )
         if type(outcome) is tape.OrderReplaced or not isinstance(outcome, OrderState):
             raise _build_conflict(cl_ord_id)
@@ -108,6 +108,7 @@ class OrderDesk:
         attributes = _require_attributes(await self.find(order_id))
         partition, outcome = await self._execute_once(
             cl_ord_id,
+            attributes.symbol,
             (order_id, amounts),
             lambda: requests.encode_replace(cl_ord_id, order_id, attributes, new, time.time_ns()),
         )
@@ -158,12 +159,13 @@ class OrderDesk:
                 raise ApiError("unknown_order", f"no order {order_id}; GET /api/v1/orders lists the open ones")
         return found
 
-    def find_by_client_order_id(self, cl_ord_id: str) -> FoundOrder | None:
-        """Return the order that has, or recently had, a ClOrdID. Call `complete_list` first."""
-        partition, outcome = self.reports.find_outcome(cl_ord_id) or ("", None)
-        if not isinstance(outcome, OrderState):
-            return None
-        return FoundOrder(partition, self.reports.streams[partition].find_order(outcome.order_position) or outcome)
+    def list_by_client_order_id(self, cl_ord_id: str) -> list[FoundOrder]:
+        """Return the order of each partition that has, or recently had, a ClOrdID. Call `complete_list` first."""
+        return [
+            FoundOrder(partition, stream.find_order(outcome.order_position) or outcome)
+            for partition, stream in self.reports.streams.items()
+            if isinstance(outcome := stream.find_outcome(cl_ord_id), OrderState)
+        ]
 
     async def complete_list(self) -> None:
         """Make sure that `reports` has every open order."""
@@ -191,16 +193,16 @@ class OrderDesk:
         return await asyncio.shield(responses)
 
     async def _execute_once(
-        self, cl_ord_id: str, terms: object, encode: Callable[[], Message]
+        self, cl_ord_id: str, symbol: str, terms: object, encode: Callable[[], Message]
     ) -> tuple[str, tape.Report]:
         """Return the first outcome of a ClOrdID with its symbol partition, and send the request if there is none."""
         attempts, remedy = self._attempts, f"repeat the request, or GET /api/v1/orders?client_order_id={cl_ord_id}"
-        outcome: tuple[str, tape.Report] | None = self.reports.find_outcome(cl_ord_id)
+        outcome: tuple[str, tape.Report] | None = self.reports.find_outcome(cl_ord_id, symbol)
         while outcome is None:
             if cl_ord_id in attempts:
                 self._change_in_doubt = _ChangeInDoubt(remedy)
             await self._session.wait_until_ready()
-            if (outcome := self.reports.find_outcome(cl_ord_id)) is not None:
+            if (outcome := self.reports.find_outcome(cl_ord_id, symbol)) is not None:
                 break
             attempt = attempts.get(cl_ord_id)
             if attempt is not None and attempt.terms != terms:
@@ -210,17 +212,17 @@ class OrderDesk:
                 if len(attempts) > MEMBER_HISTORY:
                     del attempts[next(iter(attempts))]
             self._change_in_doubt = _ChangeInDoubt(remedy)
-            for response in await asyncio.shield(attempt.responses):
-                await self._wait_if_parked(cl_ord_id, response[1])
-                outcome = self.reports.find_outcome(cl_ord_id) or response
+            for partition, response in await asyncio.shield(attempt.responses):
+                find_first = partial(self.reports.streams[partition].find_outcome, cl_ord_id)
+                await self._wait_if_parked(response, find_first)
+                outcome = partition, find_first() or response
         attempts.pop(cl_ord_id, None)
         if getattr(outcome[1], "reject_reason", None) is RejectReason.DUPLICATE_CL_ORD_ID:
             raise _build_conflict(cl_ord_id)
         return outcome
 
-    async def _wait_if_parked(self, cl_ord_id: str, response: tape.Report) -> None:
+    async def _wait_if_parked(self, response: tape.Report, is_known: Callable[[], object]) -> None:
         """Wait for the first outcome, if the response to a retry means that the request may be parked."""
-        is_known = partial(self.reports.find_outcome, cl_ord_id)
         if is_pending(response):
             await self.reports.wait_until(is_known)
         elif type(response) is tape.ReplaceRejected and response.reject_reason is RejectReason.DUPLICATE_CL_ORD_ID:

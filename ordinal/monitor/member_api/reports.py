@@ -123,6 +123,12 @@ def is_pending(record: tape.Report) -> bool:
     return isinstance(record, tape.StatusReport) and record.ord_status is OrdStatus.PENDING_NEW
 
 
+def _get_symbol(record: Outcome) -> str | None:
+    if isinstance(record, tape.OrderReport):
+        return record.attributes.symbol
+    return record.symbol if isinstance(record, tape.OrderRejected) else None
+
+
 def _remember(records: OrderedDict[_Key, bytes], key: _Key, payload: bytes) -> None:
     records[key] = payload
     if len(records) > MEMBER_HISTORY:
@@ -161,12 +167,18 @@ class MemberReports:
         record = self.streams[partition].find_order(position) if partition in self.streams else None
         return None if record is None else FoundOrder(partition, record)
 
-    def find_outcome(self, cl_ord_id: str) -> tuple[str, Outcome] | None:
-        """Return the symbol partition and the record that has used up a ClOrdID, if that is known."""
+    def find_outcome(self, cl_ord_id: str, symbol: str) -> tuple[str, Outcome] | None:
+        """Return the symbol partition and the record that has used up a ClOrdID, if that is known.
+
+        Each partition can have one, because the matchers check IDs separately. The one about `symbol` is preferred.
+        """
+        other = None
         for partition, stream in self.streams.items():
             if (record := stream.find_outcome(cl_ord_id)) is not None:
-                return partition, record
-        return None
+                if _get_symbol(record) == symbol:
+                    return partition, record
+                other = partition, record
+        return other
 
     def extend(self, stream: ReportStream, first: int, payloads: list[bytes]) -> None:
         """Apply those of the records from position `first` that follow the stream's end without a gap."""

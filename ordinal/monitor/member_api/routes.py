@@ -90,7 +90,7 @@ async def list_own_orders(context: Context, parameters: _OrdersQuery) -> Orders:
     desk, found = context.desk, list[FoundOrder]()
     await desk.complete_list()
     if parameters.client_order_id is not None:
-        found += filter(None, [desk.find_by_client_order_id(parameters.client_order_id)])
+        found += desk.list_by_client_order_id(parameters.client_order_id)
     else:
         for partition, stream in desk.reports.streams.items():
             ended = stream.list_ended() if parameters.status == "all" else ()

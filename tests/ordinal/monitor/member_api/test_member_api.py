@@ -110,6 +110,17 @@ async def test_an_id_with_other_terms_is_a_conflict(acme: MemberClient, change: 
     assert await acme.fail("PATCH", f"orders/{entered['order_id']}", amendment) == (409, "conflict")
 
 
+async def test_an_id_with_an_order_in_each_partition_finds_both(venue: RunningVenue, acme: MemberClient) -> None:
+    fix = await venue.logged_on("ACME-2")
+    for symbol in ("ALFA", "GAMA"):  # as two nodes would, which have not seen each other's order
+        await fix.order("twice", f"buy 10 {symbol} 10.00")
+    orders = (await poll(acme, "orders", lambda it: len(it["orders"]) == 2))["orders"]
+    fix.close()
+    retries = [build_order(client_order_id="twice", symbol=symbol, time_in_force="gtc") for symbol in ("ALFA", "GAMA")]
+    assert [await acme.call("POST", "orders", retry) for retry in retries] == [(200, order) for order in orders]
+    assert (await acme.expect("GET", "orders", client_order_id="twice"))["orders"] == orders
+
+
 async def test_bad_input_enters_no_order(acme: MemberClient) -> None:
     changes: list[Json] = [
         {"client_order_id": "a\x0138=999"}, {"client_order_id": "é"}, {"client_order_id": "a\n"}, {"account": "\x01"},
