@@ -1,6 +1,7 @@
 """Audits partitions in parallel, each in a forked worker process (decision 66)."""
 
 import multiprocessing
+import os
 import pickle
 import signal
 from collections import deque
@@ -10,6 +11,7 @@ from multiprocessing.connection import Connection, wait
 from typing import Any, TypeVar
 
 from ordinal.errors import CheckFailedError, CommandError
+from ordinal.exchange.operating_system import die_with_parent
 from ordinal.exchange.streams.api import LogError
 
 Progress = Callable[[str, int, int], None]
@@ -63,7 +65,7 @@ class _Worker:
     def __init__(self, task: Callable[[str, Progress], object], partition: str) -> None:
         self.partition = partition
         self.connection, self._sender = _CONTEXT.Pipe(duplex=False)
-        self._process = _CONTEXT.Process(target=self._run, args=(task,))
+        self._process = _CONTEXT.Process(target=self._run, args=(task, os.getpid()))
         with self._sender:
             self._process.start()
 
@@ -74,7 +76,9 @@ class _Worker:
         except (EOFError, OSError):
             self._process.join()
             reason = f"{self.partition}: the audit's worker process exited with code {self._process.exitcode}"
-            return _RAISED, CheckFailedError(f"{reason}; if it ran out of memory, reduce --jobs")
+            is_killed = self._process.exitcode == -signal.SIGKILL
+            remedy = "if it ran out of memory, reduce --jobs" if is_killed else "repeat the audit"
+            return _RAISED, CheckFailedError(f"{reason}; {remedy}")
         return kind, value
 
     def stop(self) -> None:
@@ -83,9 +87,9 @@ class _Worker:
         self._process.join()
         self.connection.close()
 
-    def _run(self, task: Callable[[str, Progress], object]) -> None:
+    def _run(self, task: Callable[[str, Progress], object], parent: int) -> None:
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles Ctrl-C
-        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # if the parent is killed, the next message ends this process
+        die_with_parent(parent)  # SIGPIPE must stay ignored, because a NATS server can close its connection
         self.connection.close()
         try:
             self._send(_RETURNED, task(self.partition, lambda *report: self._send(_PROGRESS, report)))
