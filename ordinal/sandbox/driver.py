@@ -5,6 +5,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from ordinal.exchange.matching.order_types import ACCEPTED
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.positions import End, Position, StreamEnd
@@ -19,7 +20,7 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     decode_order_stream,
 )
-from ordinal.exchange.records.trading.scripts import ReleaseRequest, ScriptStep, decode_script_step
+from ordinal.exchange.records.trading.scripts import FillOrder, ReleaseRequest, ScriptStep, decode_script_step
 from ordinal.exchange.records.trading.trade_tape import (
     CommandRejected,
     ConnectionStateReported,
@@ -150,6 +151,7 @@ class RuleDriver:
         """Read the log of an earlier run. Its unanswered requests then get the rules again."""
         await self._writer.wait_open()
         await self._read_to_end()
+        self._last_reports.clear()  # no fault must wait for a report that the earlier run has sent
 
     async def wait_until_idle(self) -> None:
         """Wait until the requests that are sequenced now have had their steps without a delay."""
@@ -236,6 +238,10 @@ class RuleDriver:
             await self._sessions.inject(session, step, self._last_reports.pop(session, None))
             return
         for record in script.plan(step):
+            if isinstance(record, FillOrder):
+                assert script.order is not None
+                if (phase := self.orders.get_phase(script.order)) not in ACCEPTED:
+                    raise StepError(f"the instrument is {phase.name.lower()}; it can be filled only while it trades")
             if isinstance(answer := await self.publish(record), CommandRejected):
                 raise StepError(format_request_reject(answer.reject_reason, answer.detail))
 

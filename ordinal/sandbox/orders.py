@@ -19,8 +19,15 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     unwrap,
 )
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.scripts import ReleaseRequest
-from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, OrderReport, StatusReport, TapeRecord
+from ordinal.exchange.records.trading.trade_tape import (
+    ConnectionStateReported,
+    InstrumentStateChanged,
+    OrderReport,
+    StatusReport,
+    TapeRecord,
+)
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
 
 _ENDED_ORDERS = 10_000
@@ -96,6 +103,7 @@ class ClientOrders:
         self._capacity = 2 * _ENDED_ORDERS
         self._canceled_for: dict[str, int] = {}
         """By session, the fencing token of its last cancel on disconnect."""
+        self._phases: dict[str, TradingPhase] = {}
 
     def on_held(self, position: int, stream: str, held: HeldRequest) -> Request:
         """Add a request of an order stream, and find the order that it is about."""
@@ -130,7 +138,9 @@ class ClientOrders:
             order.changes.remove(request)
 
     def on_tape_record(self, record: TapeRecord) -> None:
-        """Update the orders that a record reports."""
+        """Update the orders that a record reports, or the phase of their instrument."""
+        if isinstance(record, InstrumentStateChanged):
+            self._phases[record.symbol] = record.phase
         for report in split_tape_record(record):
             if not isinstance(report, OrderReport) or isinstance(report, StatusReport):
                 continue
@@ -141,6 +151,10 @@ class ClientOrders:
                 order.fills.append(report)
             elif isinstance(report, FillAmended):
                 order.fills = [report if identify_trade(it) == identify_trade(report) else it for it in order.fills]
+
+    def get_phase(self, order: ClientOrder) -> TradingPhase:
+        """Return the trading phase of an order's instrument."""
+        return self._phases.get(order.attributes.symbol, TradingPhase.CONTINUOUS)
 
     def list_held_for_mass_cancel(self, request: Request) -> list[Request]:
         """If a request is a mass cancel, return the earlier orders that it selects and the matcher does not have."""

@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 
@@ -59,6 +59,8 @@ class Proxy:
         self.find_gateway = find_gateway
         self.relays: dict[str, _Relay] = {}
         """By session, the connection that is logged on."""
+        self.recent_reports: dict[str, deque[Field]] = defaultdict(lambda: deque(maxlen=_RECENT_REPORTS))
+        """By session, a field of each of the latest reports, on whichever connection they have come from the venue."""
         self._faults: dict[str, FaultScript] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -134,7 +136,6 @@ class _Relay:
         self._to_venue: dict[Field, bytes] = {}
         self._to_client: dict[Field, bytes] = {}
         self._queue: asyncio.Queue[tuple[float, bytes] | None] = asyncio.Queue(_QUEUED_MESSAGES)
-        self._recent_reports: deque[Field] = deque(maxlen=_RECENT_REPORTS)
         self._has_report = asyncio.Event()
         self._is_disconnected = False
 
@@ -235,7 +236,10 @@ class _Relay:
         """Queue the venue's messages, and then None when the connection ends."""
         async for data in self._read_frames(self._venue):
             frame = parse_frame(data)
-            if frame is None or self._is_disconnected:
+            if frame is None:
+                continue
+            self._note_report(frame)
+            if self._is_disconnected:
                 continue
             if frame.msg_type == LOGON:
                 self._proxy.relays[self._session] = self
@@ -250,11 +254,14 @@ class _Relay:
                 await self._queue.put((self._loop.time() + delay_s, each))
             if "disconnect" in faults:
                 self.disconnect()
-            if frame.msg_type not in ADMIN_MSG_TYPES:
-                tag = Tag.EXEC_ID if frame.find(Tag.EXEC_ID) else Tag.CL_ORD_ID
-                self._recent_reports.append((tag, frame.find(tag)))
-                self._has_report.set()
         await self._queue.put(None)
+
+    def _note_report(self, frame: Frame) -> None:
+        tag = Tag.EXEC_ID if frame.find(Tag.EXEC_ID) else Tag.CL_ORD_ID
+        field, recent = (tag, frame.find(tag)), self._proxy.recent_reports[self._session]
+        if frame.msg_type not in ADMIN_MSG_TYPES and field not in recent:  # all status reports have the same ExecID
+            recent.append(field)
+            self._has_report.set()
 
     async def _deliver(self) -> None:
         with suppress(OSError):
@@ -269,7 +276,7 @@ class _Relay:
         """Wait until the report with a field has come from the venue, or the connection has ended."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_REPORT_WAIT_S):
-                while field not in self._recent_reports and not self._is_disconnected:
+                while field not in self._proxy.recent_reports[self._session] and not self._is_disconnected:
                     self._has_report.clear()
                     await self._has_report.wait()
 

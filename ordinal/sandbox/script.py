@@ -10,6 +10,7 @@ from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
+    InvalidOrder,
     MemberRequest,
     NewOrder,
     OrdStatus,
@@ -30,7 +31,7 @@ from ordinal.exchange.records.trading.scripts import (
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.sandbox.orders import ClientOrder, Request, identify_trade
 from ordinal.sandbox.rules import ACCEPT, Settings, Step
-from ordinal.sandbox.wire import encode_all, encode_echo, find_stand_ins
+from ordinal.sandbox.wire import append_echo, encode_all, encode_echo, find_stand_ins
 
 Records = Iterator[ScriptStep]
 """The records of one step. The consumer must have the outcome of each applied to the order before it takes the next."""
@@ -60,7 +61,7 @@ class Script:
 
     def __init__(self, request: Request | None, order: ClientOrder | None, settings: Settings) -> None:
         self.request = request
-        self._order = order
+        self.order = order
         self._settings = settings
         self._ended_as: OrdStatus | None = None
         """The status with which this script has ended the order. Only then may a fill follow the order's end."""
@@ -93,6 +94,9 @@ class Script:
             options = order.attributes.options if order is not None else None
             echo = encode_echo(request.message, self._settings.omit_tags, options.echo if options else b"")
             subject = set_options(subject, echo=echo)
+        elif isinstance(subject, InvalidOrder):
+            echo = encode_echo(request.message, self._settings.omit_tags)
+            subject = replace(subject, amounts=append_echo(subject.amounts, echo))
         if isinstance(subject, NewOrder) and not is_rejected:
             subject = set_options(subject, is_scripted=step.do != "match", overrides=overrides, status=status)
         elif isinstance(subject, CancelOrder | ReplaceOrder) and is_rejected and position is not None:
@@ -151,7 +155,7 @@ class Script:
     # --- changes of the order
 
     def _change(self, step: Step) -> Records:
-        order = self._order
+        order = self.order
         if (
             step.do == "fill"
             and self._ended_as is not None
@@ -201,7 +205,7 @@ class Script:
         )
 
     def _amend(self, step: Step) -> AmendFill:
-        order = self._order
+        order = self.order
         fills = [] if order is None else order.fills
         standing = [fill for fill in fills if getattr(fill, "quantity", None) != 0]
         if order is None or not standing or (step.fill or 0) > len(fills):
@@ -213,9 +217,9 @@ class Script:
         return AmendFill(order.entry.participant, order.position, b"", order.find_status(), amendment)
 
     def _find_open_order(self) -> ClientOrder:
-        if self._order is None or not self._order.is_open:
+        if self.order is None or not self.order.is_open:
             raise OrderEndedError("the order is not open")
-        return self._order
+        return self.order
 
     def _count_ticks(self, order: ClientOrder, text: str) -> int:
         """Convert a step's price. The limit of an order without one is its stop price or the market price."""

@@ -216,6 +216,12 @@ def encode_echo(message: bytes, omitted: Iterable[int], previous: bytes = b"") -
     return encode_all([*echoed, *(field for field in split_message(previous) if field[0] not in replaced)])
 
 
+def append_echo(fields: bytes, echo: bytes) -> bytes:
+    """Return encoded fields, followed by those of `echo` whose tags they lack."""
+    present = dict(split_message(fields))
+    return fields + encode_all(field for field in split_message(echo) if field[0] not in present)
+
+
 def _add_members(tags: Collection[bytes]) -> set[bytes]:
     """Return the tags, with the members of each repeating group that one of them counts."""
     return set(tags).union(*(_add_members(GROUPS[tag].tags) for tag in tags if tag in GROUPS))

@@ -167,6 +167,14 @@ async def test_fault_steps_affect_the_reports_that_follow_them(sandbox: RunningS
         await client.read(2)
 
 
+@pytest.mark.parametrize("version", VERSIONS)
+async def test_order_that_the_gateway_rejects_keeps_its_tags(sandbox: RunningSandbox, version: str) -> None:
+    client = await sandbox.start(version=version)
+    await client.order(terms="38=1|40=2|44=0.0000000001|2362=7|9001=VWAP|15=USD")
+    (reject,) = await client.fix.frames(1)
+    assert [values([reject], tag) for tag in (150, 38, 2362, 9001, 15)] == [["8"], ["1"], ["7"], ["VWAP"], ["USD"]]
+
+
 async def test_rejected_logon_is_explained_in_the_message_log(sandbox: RunningSandbox) -> None:
     await sandbox.log_on()
     second = await FixClient.connect(sandbox.venue.order_entry_port, "OMS")

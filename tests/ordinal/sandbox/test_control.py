@@ -4,7 +4,8 @@ import asyncio
 import json
 import re
 import subprocess
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
@@ -43,6 +44,19 @@ async def test_commands_list_fill_reject_and_cancel_orders(sandbox: RunningSandb
     assert control(sandbox, "fill", "A/1", "--quantity", "71") == (1, "fill A/1: quantity 71: only 70 is left\n")
     assert "out ExecutionReport(8) " in (shown := control(sandbox, "messages", "OMS")[1])
     assert 'ClOrdID(11)=B Symbol(55)="VOD LN" Side(54)=1(BUY)' in shown
+
+
+async def test_halt_prevents_a_fill_and_the_kill_switch_cancels(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"accept"'))
+    await client.order()
+    await client.read(1)
+    sandbox.venue.run_command("admin", "instrument", "halt", "XYZ")
+    with pytest.raises(ApiError, match="the instrument is halted; it can be filled only while it trades"):
+        sandbox.step("fill")
+    sandbox.venue.run_command("admin", "instrument", "resume", "XYZ")
+    sandbox.step("fill", quantity=1)
+    sandbox.venue.run_command("admin", "kill", "venue")
+    assert await client.read(2, 150, 14) == ["F 1", "4 1"]
 
 
 async def test_invalid_rules_leave_the_old_ones(sandbox: RunningSandbox, tmp_path: Path) -> None:
@@ -97,8 +111,10 @@ async def test_reset_forgets_everything_and_leaks_nothing(sandbox: RunningSandbo
 
 
 @contextmanager
-def run_sandbox(*options: str) -> Iterator[tuple[RunningSandbox, subprocess.Popen[str]]]:
-    command = [ORDINAL, "sandbox", "--port-base", "0", *options]
+def run_sandbox(
+    *options: str, program: Sequence[str | Path] = (ORDINAL,)
+) -> Iterator[tuple[RunningSandbox, subprocess.Popen[str]]]:
+    command = [*program, "sandbox", "--port-base", "0", *options]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as process:
         try:
             assert process.stdout is not None
@@ -125,6 +141,23 @@ async def test_killed_sandbox_continues_from_its_data(tmp_path: Path) -> None:
         process.terminate()
         assert process.wait() == 0
     assert ordinal("audit", str(tmp_path / "sandbox.toml")).returncode == 0
+
+
+async def test_fault_does_not_wait_for_a_report_that_has_passed() -> None:
+    """All sessions wait with a fault. Here the wait has no timeout, so a needless one fails the test."""
+    code = "from ordinal.sandbox import proxy; proxy._REPORT_WAIT_S = None; import ordinal.cli.console_script as it"
+    with run_sandbox(program=(sys.executable, "-c", f"{code}; it.main()")) as (sandbox, _):
+        client = await sandbox.start(rule('"accept"', more="nth = 1") + rule('"duplicate", "accept"'))
+        await client.order()
+        await client.read(1)
+        await client.fix.log_off()
+        client = Trader(await sandbox.log_on(number=client.fix.number))
+        await client.order("after-logon")
+        assert await client.read(2, 11, 43) == ["after-logon -", "after-logon Y"]
+        await client.fix.send(b"".join(client.fix.frame("H", "11=X|55=XYZ|54=1|") for _ in range(300)))
+        await client.read(300)
+        await client.order("after-status")
+        assert await client.read(2, 11, 43) == ["after-status -", "after-status Y"]
 
 
 def test_no_config_lets_a_process_write_a_script() -> None:
