@@ -7,7 +7,7 @@ import pytest
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
-from tests.kit.fix_client import numbers, utc_now, values
+from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
 
@@ -189,6 +189,17 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
         await until(lambda: not running.connection().is_paused and running.is_live())
 
 
+async def cancel_all_on_a_held_disk(running: Venue, client: FixClient, open_orders: int) -> None:
+    """Send a mass cancel, and block the disk once its tape is settled, but before the gateway has a report."""
+    await running.stop_client("partitioner")
+    orders = running.sequencer.appenders["sym-1"]
+    end = orders.end + open_orders + 2  # with the request and the response
+    await client.send(client.frame("q", f"11=M1|530=1|55=ALFA|60={utc_now()}|"))
+    await until(lambda: orders.settled >= end)
+    running.disk.hold()
+    running.start_partitioner()
+
+
 @pytest.mark.parametrize(("is_live", "run_records"), [(False, 4_096), (True, 4_096), (True, 500)])
 async def test_mass_cancel_reports_respect_unsettled_seq_nums(
     is_live: bool, run_records: int, monkeypatch: pytest.MonkeyPatch
@@ -205,10 +216,7 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums(
         owned = running.session().owned
         assert owned is not None
         await until(lambda: owned.store.count_unsettled() == 0 and running.is_live())
-        journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
-        end = journal.end
-        running.disk.hold(lambda: journal.end > end and orders.settled == orders.end)  # orders must settle first
-        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        await cancel_all_on_a_held_disk(running, client, 9_000)
         canceled = await client.frames(4_000)
         await until(lambda: running.sequencer.appenders["user-1"].end > 18_000 and not owned.live)
         assert owned.store.count_unsettled() <= 8_200
@@ -230,10 +238,7 @@ async def test_live_reports_respect_a_small_unsettled_seq_nums(
         owned = running.session().owned
         assert owned is not None
         await until(lambda: owned.store.count_unsettled() == 0 and running.is_live())
-        journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
-        end = journal.end
-        running.disk.hold(lambda: journal.end > end and orders.settled == orders.end)  # orders must settle first
-        await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        await cancel_all_on_a_held_disk(running, client, 90)
         canceled = await client.frames(20)
         unsettled = owned.store.count_unsettled()
         running.disk.release()
