@@ -71,7 +71,6 @@ from ordinal.gateway.http.tokens import DEMO, generate_token, hash_token
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
 
 _Table = TypeVar("_Table", bound=Table)
-_LISTED_POSITIONS = 8
 _MAX_PASSWORD_LENGTH = 1024
 
 
@@ -107,16 +106,14 @@ async def _claim_log(context: Context, peer: OperatorPeer) -> VenueState:
 
 
 async def _publish(context: Context, peer: OperatorPeer, records: Sequence[RefdataRecord]) -> str:
-    """Commit and publish records, wait until the gateways have applied them, and return their positions as text."""
+    """Commit and publish records, wait until the gateways have applied them, and name each partition's last one."""
     await context.writer.commit(peer, records)
     try:
         published = await context.writer.reconcile(peer)
     except (CommandError, ConnectionError, TimeoutError) as error:
         message = f"recorded, but not yet in effect everywhere: {reason_of(error)}. {WILL_COMPLETE}"
         raise CheckFailedError(message) from error
-    places = [f"{name} position {position}" for name, each in sorted(published.positions.items()) for position in each]
-    more = len(places) - _LISTED_POSITIONS
-    location = ", ".join(places[:_LISTED_POSITIONS]) + (f" and {more} more" if more > 0 else "")
+    location = ", ".join(f"{name} position {each[-1]}" for name, each in sorted(published.positions.items()) if each)
     ends = {name: fold.end for name, fold in context.writer.folds.items()}
     sessions = [record.session for record in records if isinstance(record, SessionSet)]
     if ends:

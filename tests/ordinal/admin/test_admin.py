@@ -211,8 +211,7 @@ async def test_apply_publishes_additions_and_rejects_changes(tmp_path: Path) -> 
         )
         assert apply(venue, "--why", "new member") == (
             0,
-            "instrument[EPSI] added\nparticipant[DUNE] added\n"
-            "published: sym-1 position N, sym-2 position N, sym-2 position N\n",
+            "instrument[EPSI] added\nparticipant[DUNE] added\npublished: sym-1 position N, sym-2 position N\n",
         )
         assert apply(venue) == (0, "nothing to change: the venue already matches\n")
         acme = await venue.logged_on("ACME-1")

@@ -61,7 +61,7 @@ async def test_tick_size_changes_only_during_a_halt(venue: RunningVenue) -> None
     assert apply(venue, "--dry-run") == (0, f"{plan}dry run: nothing was changed\n")
     assert records(venue, "sym-1", "refdata") == before
     plan = plan.replace("1 resting order", "its resting orders")
-    assert apply(venue, "--why", "wider") == (0, f"{plan}published: sym-1 position N, sym-1 position N\n")
+    assert apply(venue, "--why", "wider") == (0, f"{plan}published: sym-1 position N\n")
     assert [(kind, fields["who"], fields["why"]) for _, kind, fields in records(venue, "sym-1", "refdata")[-2:]] == [
         ("instrument_set", USER, "wider"), ("session_set", USER, "wider"),
     ]  # fmt: skip
