@@ -66,7 +66,8 @@ class Instrument(Response, frozen=True):
     """An instrument with its best prices. `statistics` is null before the first trade of the day.
 
     `close` is the closing price of the current trading day, and null until the instrument has closed. `previous_close`
-    is the closing price of the last earlier day that has a trade.
+    is the closing price of the last earlier day that has a trade. `settlement_price` is null unless the instrument is a
+    contract that has been settled.
     """
 
     symbol: str
@@ -86,6 +87,7 @@ class Instrument(Response, frozen=True):
     close: Decimal | None
     previous_close: Decimal | None
     indication: Indication | None
+    settlement_price: Decimal | None
 
 
 class Instruments(Response, frozen=True):

@@ -14,6 +14,7 @@ from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.public_api import messages
 from ordinal.times import SECOND_NS
@@ -30,11 +31,15 @@ _ACTIONS: Mapping[UpdateAction, messages.Action] = {
 
 
 class MarketPresenter(NamedTuple):
-    """The feed's state at one moment: instruments by symbol, and partitions by name."""
+    """The feed's state at one moment: instruments by symbol, and partitions by name.
+
+    `delisted` is reference data by symbol, which has the settlement prices.
+    """
 
     instruments: Mapping[str, InstrumentState]
     partitions: Mapping[str, MarketState]
     stale_partitions: Collection[str]
+    delisted: Mapping[str, InstrumentDelisted] = {}
 
     def get_presenter(self, symbol: str) -> "InstrumentPresenter":
         """Return the presenter of an instrument. Raise ApiError if there is no such symbol."""
@@ -61,7 +66,7 @@ class InstrumentPresenter:
         self._units = instrument.definition.units
         self._status = present_phase(instrument.phase)
 
-    def present_instrument(self) -> messages.Instrument:
+    def present_instrument(self, delisting: InstrumentDelisted | None = None) -> messages.Instrument:
         """Return the definition, the best prices and the statistics."""
         instrument = self._instrument
         minimum = instrument.definition.min_notional
@@ -83,6 +88,7 @@ class InstrumentPresenter:
             close=_format_price(self._summary.close),
             previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
+            settlement_price=None if delisting is None else delisting.settlement_price,
         )
 
     def present_book(self, depth: int) -> messages.Book:

@@ -67,7 +67,8 @@ def list_instruments(market: MarketPresenter, parameters: _InstrumentsQuery) -> 
     if parameters.sort == "trades":
         states.sort(key=lambda state: -state.summary.statistics.trades if state.summary.statistics else 0)
     page, total = parameters.select((state.definition for state in states), lambda it: (it.symbol, it.name or ""))
-    return messages.Instruments([market.get_presenter(it.symbol).present_instrument() for it in page], total)
+    instruments = [market.get_presenter(it.symbol).present_instrument(market.delisted.get(it.symbol)) for it in page]
+    return messages.Instruments(instruments, total)
 
 
 def get_book(market: MarketPresenter, parameters: _BookQuery) -> messages.Book:

@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.feed import Listener, MarketDataFeed, MarketDataLimits
 from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
@@ -28,7 +29,10 @@ class MarketDataSource:
     new snapshot, because updates may have been missed.
     """
 
-    def __init__(self, config: ProcessConfig, connect: Callable[[], dict[str, StreamClient]]) -> None:
+    def __init__(
+        self, config: ProcessConfig, connect: Callable[[], dict[str, StreamClient]], get_state: Callable[[], VenueState]
+    ) -> None:
+        self._get_state = get_state
         self._connect = connect
         self._config = config
         self._feed: MarketDataFeed | None = None
@@ -45,7 +49,7 @@ class MarketDataSource:
         if self._feed is None:
             raise ApiError("not_ready", self._reason)
         stale = self._feed.stale_partitions(time.time_ns(), MonotonicNs(time.monotonic_ns()))
-        return MarketPresenter(self._feed.instruments, self._feed.markets, stale)
+        return MarketPresenter(self._feed.instruments, self._feed.markets, stale, self._get_state().delisted)
 
     async def run(self) -> None:
         """Follow the market until cancelled."""

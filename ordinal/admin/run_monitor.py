@@ -58,7 +58,7 @@ async def run_monitor(config: ProcessConfig, service: Service, extension: Extens
 
 async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor, extension: Extension | None) -> int:
     assert config.monitor is not None
-    source = MarketDataSource(config, service.connect)
+    source = MarketDataSource(config, service.connect, lambda: monitor.entities)
     await monitor.poll_once()
     http = config.limits.select(HttpLimits)
     limits = ListenerLimits(http.http_connections, http.http_client_timeout_ms, _HEADER_BYTES)

@@ -31,8 +31,7 @@ def check_access(entry: MonitorEntry, tokens: Tokens | None, path: str, headers:
     # Browsers send no Origin with the request for an image or a script.
     if headers.get("Sec-Fetch-Site") in ("cross-site", "same-site") and not _is_cross_origin(headers):
         raise ApiError("forbidden_origin", "another site may not request operator data; open the console itself")
-    is_demo = hash_token(DEMO) in (tokens or ())  # everyone knows that token, so asking for it protects nothing
-    if "Authorization" in headers or not (is_demo and _is_local(entry, headers, peer)):
+    if "Authorization" in headers or not _is_local_demo(entry, tokens, headers, peer):
         _check_token(tokens, headers)
 
 
@@ -50,7 +49,7 @@ def _is_cross_origin(headers: Mapping[str, str]) -> bool:
 
 def may_read_session_metrics(entry: MonitorEntry, tokens: Tokens | None, headers: Mapping[str, str], peer: str) -> bool:
     """Return whether a scrape gets the series that name sessions. Raise ApiError if its token is invalid."""
-    if _is_local(entry, headers, peer):
+    if _is_local_demo(entry, tokens, headers, peer):
         return True
     if "Authorization" not in headers:
         return False
@@ -58,7 +57,10 @@ def may_read_session_metrics(entry: MonitorEntry, tokens: Tokens | None, headers
     return True
 
 
-def _is_local(entry: MonitorEntry, headers: Mapping[str, str], peer: str) -> bool:
+def _is_local_demo(entry: MonitorEntry, tokens: Tokens | None, headers: Mapping[str, str], peer: str) -> bool:
+    """Return whether private data needs no token. Everyone knows the demo's, so asking for it protects nothing."""
+    if hash_token(DEMO) not in (tokens or ()):  # loopback alone proves nothing: members may come through a tunnel
+        return False
     if _is_cross_origin(headers):  # a browser on this machine can show the page of any allowed origin
         return False
     # Behind a reverse proxy on the same machine, every peer is a loopback address.

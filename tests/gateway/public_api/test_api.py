@@ -16,7 +16,7 @@ from openapi_spec_validator import validate
 from tests.gateway.public_api.api_client import DOCUMENT, ApiClient, Json, RebuiltBook, Stream, open_api
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient
-from tests.kit.operations import admin
+from tests.kit.operations import admin, administer
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
@@ -107,7 +107,7 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
         "symbol": symbol, "partition": "sym-1", "status": "continuous", "stale": False, "tick": "0.5", "lot": "0.001",
         "base": "BTC", "quote": "USD", "bid": bids[0], "ask": asks[0], "statistics": totals | {"last": "101.0"},
         "close": None, "previous_close": None, "indication": None, "min_notional": "0.05",
-        "name": "Bitcoin", "identifiers": {"ric": "BTC="},
+        "name": "Bitcoin", "identifiers": {"ric": "BTC="}, "settlement_price": None,
     } in (await api.get("instruments"))[1]["instruments"]  # fmt: skip
 
 
@@ -138,8 +138,9 @@ async def test_foreign_host_and_origin_are_rejected(api: ApiClient) -> None:
         await api.connect(origin="http://evil.test")
 
 
-async def test_public_metrics_name_no_participant(api: ApiClient) -> None:
-    for headers, has_names in (({}, True), ({"X-Forwarded-For": "10.0.0.7"}, False)):
+async def test_public_metrics_name_no_participant(venue: RunningVenue, api: ApiClient) -> None:
+    secret = administer(venue, "token", "add", "scraper").split()[-1]
+    for headers, has_names in (({}, False), ({"Authorization": f"Bearer {secret}"}, True)):
         async with api.session.get("/metrics", headers=headers) as response:
             text = await response.text()
         assert ("ordinal_position{" in text, "ACME" in text) == (True, has_names)

@@ -99,3 +99,13 @@ def test_session_metrics_need_any_valid_token_off_loopback() -> None:
         may_read_session_metrics(PUBLIC, TOKENS, {"Host": "monitor", "Authorization": "Bearer X"}, "10.0.0.7")
     with pytest.raises(ApiError, match="only these accounts"):
         may_read_session_metrics(PUBLIC, TOKENS, {"Host": "monitor", "Authorization": "Bearer M"}, "10.0.0.7")
+
+
+def test_without_the_demo_token_loopback_gets_no_private_data() -> None:
+    """Through an SSH tunnel, or a proxy that adds no header, every member is a loopback client."""
+    tokens, headers = {hash_token("V"): TOKENS[hash_token("V")]}, {"Host": "127.0.0.1:9080"}
+    with pytest.raises(ApiError) as caught:
+        check_access(LOOPBACK, tokens, PRIVATE, headers, "127.0.0.1")
+    assert caught.value.code == "unauthorized"
+    assert not may_read_session_metrics(LOOPBACK, tokens, headers, "127.0.0.1")
+    assert may_read_session_metrics(LOOPBACK, tokens, headers | {"Authorization": "Bearer V"}, "127.0.0.1")

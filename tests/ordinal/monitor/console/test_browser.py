@@ -373,8 +373,14 @@ async def test_operator_adds_a_member_and_a_contract(page: Page, traded: TradedV
     await enter_terms(page, "1", "2.00")
     await page.keyboard.press("Enter")
     await expect(page.locator(".report")).to_have_text("Accepted: Buy 1 X/USD at 2.00.")
+    assert page.context.browser is not None
+    watching = await page.context.browser.new_page()
+    await watching.goto(page.url)
+    await expect(watching.locator(".quote")).to_contain_text("Bid")
     await page.get_by_role("link", name="Operator").click()
     assert (await confirm(page, "Settle X/USD", **{"Settlement price": "3"})).startswith("X/USD settled at 3")
+    await expect(watching.locator(".quote")).to_contain_text(re.compile(r"Settlement price\s*3"))
+    await watching.close()
 
 
 async def test_long_lists_are_paged(page: Page, traded: TradedVenue) -> None:

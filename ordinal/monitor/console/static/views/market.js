@@ -155,7 +155,16 @@ class MarketScreen {
     const { instruments, total } = await get("instruments", { ...page, sort: this.#parts.sort.value }, signal);
     this.#page = instruments;
     if (chosenSymbol === null) await this.#lookForActivity(signal);
+    if (this.#current.status === "delisted" && this.#instrument.settlement_price === null) await this.#reload(signal);
     return { total, content: this.#listRows() };
+  }
+
+  /** The feed does not carry the settlement price. */
+  async #reload(signal) {
+    const found = await findInstrument(this.#instrument.symbol, signal);
+    if (found?.symbol !== this.#instrument.symbol) return;
+    this.#instrument = found;
+    this.#render();
   }
 
   /** In a venue that has just started, move to the first instrument that has orders. */
@@ -297,16 +306,18 @@ function instrumentRow(instrument, isSelected, isTabStop) {
 }
 
 function quote(instrument) {
-  const level = (best) => best && [grouped(best.price), el("span.muted", ` × ${grouped(best.quantity)}`)];
+  const level = (side) => side && [grouped(side.price), el("span.muted", ` × ${grouped(side.quantity)}`)];
+  const { bid, ask, settlement_price } = instrument;
+  const best = [
+    ["Bid", level(bid)],
+    ["Ask", level(ask)],
+  ];
   return [
     el("div.name", el("h1", instrument.symbol), tradingStatus(instrument)),
     el("div.price", el("span.last", grouped(instrument.statistics?.last) ?? "–"), change(instrument, true)),
     instrument.indication
       ? el("div.indication", indicationFacts(instrument.indication))
-      : facts([
-          ["Bid", level(instrument.bid)],
-          ["Ask", level(instrument.ask)],
-        ]),
+      : facts(settlement_price === null ? best : [["Settlement price", grouped(settlement_price)]]),
   ];
 }
 
