@@ -1,4 +1,4 @@
-"""The risk decoder, which relays the ledger's grants and recalls of budgets to the matchers (docs/internals/credit.md).
+"""The risk decoder, which relays the ledger's instructions about budgets to the matchers (docs/internals/credit.md).
 
 The transactor decides them, but cannot send them itself: it reads unsettled input, and a matcher must never spend funds
 that a crash can still take back (architecture, rule 3).
@@ -34,7 +34,7 @@ class RiskDecoder:
     def apply(
         self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
-        """Return the grants and recalls of a transaction. Ignore a malformed record."""
+        """Return the budget instructions of a transaction. Ignore a malformed record."""
         if _OWN_SOURCE not in payload:
             return ()
         try:

@@ -35,6 +35,7 @@ from ordinal.exchange.records.trading.credit import (
     GrantBudget,
     ParticipantChanged,
     RecallBudget,
+    RevokeBudget,
 )
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.times import SECOND_NS, UtcNs
@@ -223,7 +224,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 self.remainders[effect.account, effect.asset] = effect.amount
             case Remainder():
                 del self.remainders[effect.account, effect.asset]
-            case GrantBudget() | RecallBudget():
+            case GrantBudget() | RevokeBudget() | RecallBudget():
                 pass
             case TransactionReversed():
                 self.reversals.add(effect.transaction, transaction_id)

@@ -10,7 +10,7 @@ from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.amounts import pack_amount, to_exact
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Outputs, Record
-from ordinal.exchange.records.trading.credit import GrantBudget
+from ordinal.exchange.records.trading.credit import GrantBudget, RevokeBudget
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import (
@@ -249,6 +249,10 @@ class CreditPartition(SymbolPartition):
         request = self.next_position - 1 if request is None else request
         grant = GrantBudget("DUNE", asset, "sym-1", request, exact(amount, asset), SCALES[asset], **flags)
         return self.put("credit", grant)
+
+    def revoke(self, amount: int) -> list[Any]:
+        """Take cents from DUNE's budget."""
+        return self.put("credit", RevokeBudget("DUNE", "USD", "sym-1", self.next_position - 1, exact(amount, "USD")))
 
     def refuse(self, asset: str = "USD") -> list[Any]:
         """Respond that DUNE has no further funds."""

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 
 from ordinal.exchange.records.ledger.operations import Withdrawal
 from ordinal.exchange.records.ledger.trades import ConvertPositions, Remainder, SettleContract
-from ordinal.exchange.records.ledger.transactions import Status
+from ordinal.exchange.records.ledger.transactions import FreezeChanged, Status
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.exchange.records.trading.credit import GrantBudget
+from ordinal.exchange.records.trading.credit import RevokeBudget
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.simulation.checkers.credit_lines import list_checked_fills
@@ -60,6 +60,7 @@ def _name_checked_fills(evidence: Evidence) -> Iterator[str]:
 def _name_ledger_events(evidence: Evidence) -> Iterator[str]:
     restarts = [record.sequencing_time for record in evidence.stream(CLEARING, epochs.STREAM)]
     settled_at = converted_at = 0
+    frozen: set[str] = set()
     for transaction in evidence.transactions:
         operation = transaction.operation
         if isinstance(operation, SettleContract):
@@ -76,7 +77,9 @@ def _name_ledger_events(evidence: Evidence) -> Iterator[str]:
         for effect in transaction.details.effects:
             if isinstance(effect, Remainder):
                 yield "fraction of a minor unit"
-            elif isinstance(effect, GrantBudget) and int(effect.amount) < 0:
-                yield "revocation for a freeze" if effect.is_frozen else "revocation of lost funds"
+            elif isinstance(effect, RevokeBudget):
+                yield "revocation for a freeze" if effect.account in frozen else "revocation of lost funds"
+            elif isinstance(effect, FreezeChanged):
+                frozen ^= {effect.account}
     if any(settled_at < time <= converted_at for time in restarts):
         yield "crash during a settlement"

@@ -6,7 +6,13 @@ unused budgets of the other partitions are recalled. It is then served with all 
 
 from collections.abc import Callable, Iterable
 
-from ordinal.exchange.ledger.transactor.budgets import choose_grant, find_budget, find_spare, grant_budget
+from ordinal.exchange.ledger.transactor.budgets import (
+    choose_grant,
+    find_budget,
+    find_spare,
+    grant_budget,
+    revoke_budget,
+)
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger
 from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
@@ -89,7 +95,7 @@ class Allocator:
                 deficit = -find_spare(builder, account, asset)
                 for budget in budgets:
                     if (revoked := min(deficit, int(budget.amount))) > 0:
-                        grant_budget(builder, budget, budget.request, -revoked, is_short=False)
+                        revoke_budget(builder, budget, revoked)
                         deficit -= revoked
                 if builder.effects:
                     self._emit(builder, AdjustBudgets(account, asset))

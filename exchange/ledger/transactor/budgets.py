@@ -7,7 +7,13 @@ from msgspec.structs import replace
 
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.records.amounts import pack_amount, to_exact
-from ordinal.exchange.records.trading.credit import BudgetChanged, BudgetRequested, BudgetReturned, GrantBudget
+from ordinal.exchange.records.trading.credit import (
+    BudgetChanged,
+    BudgetRequested,
+    BudgetReturned,
+    GrantBudget,
+    RevokeBudget,
+)
 
 
 def book_request(builder: TransactionBuilder, partition: str, request: BudgetRequested) -> None:
@@ -47,6 +53,14 @@ def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: in
             account in state.frozen,
         ),
     )  # fmt: skip
+
+
+def revoke_budget(builder: TransactionBuilder, budget: BudgetChanged, amount: int) -> None:
+    """Take an exact amount from a budget, and instruct its matcher to do the same."""
+    builder.effects += (
+        replace(budget, amount=pack_amount(int(budget.amount) - amount)),
+        RevokeBudget(budget.account, budget.asset, budget.partition, budget.request, pack_amount(amount)),
+    )
 
 
 def find_spare(builder: TransactionBuilder, account: str, asset: str) -> int:

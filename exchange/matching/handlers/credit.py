@@ -3,7 +3,9 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from operator import attrgetter
+from typing import Final
 
 from ordinal.exchange.matching.budgets import Budget, Credit, ParkedRequest, find_spent_asset
 from ordinal.exchange.matching.executor import Executor
@@ -37,8 +39,16 @@ MAX_WAIT_NS = 5 * SECOND_NS
 MAX_PARKED = 2_000
 """The most requests of one participant that may be parked."""
 
-MUST_WAIT = Reject(RejectReason.CREDIT_UNAVAILABLE, f"{MAX_PARKED} requests are waiting for funds already")
-"""The result of `check` for a request that the caller must park. It is a reject only if there is no room."""
+_TOO_MANY_PARKED = Reject(RejectReason.CREDIT_UNAVAILABLE, f"{MAX_PARKED} requests are waiting for funds already")
+
+
+class Wait(Enum):
+    """The outcome for a valid request that the caller must park."""
+
+    FOR_FUNDS = auto()
+
+
+MUST_WAIT: Final = Wait.FOR_FUNDS
 
 
 class CreditHandler:
@@ -52,7 +62,7 @@ class CreditHandler:
 
     def check(
         self, participant: str, attributes: OrderAttributes, position: int, replaced: Order | None = None
-    ) -> Reject | None:
+    ) -> Reject | Wait | None:
         """Return None if a checked participant's otherwise valid request can execute, MUST_WAIT, or the reject.
 
         `position` is that of the request, and `replaced` the live order that would get these attributes.
@@ -87,15 +97,15 @@ class CreditHandler:
         cost = funds.find_cost(participant, attributes, price or 0, lots)
         return cost, cost
 
-    def park(self, participant: str, parked: ParkedRequest, order: Order | None = None) -> bool:
-        """Park a request, with the order of a new one. Return False if too many are parked."""
+    def park(self, participant: str, parked: ParkedRequest, order: Order | None = None) -> Reject | None:
+        """Park a request, with the order of a new one. Return a reject instead if too many are parked."""
         credit = self._funds.credit[participant]
         if len(credit.parked) >= MAX_PARKED:
-            return False
+            return _TOO_MANY_PARKED
         credit.park(parked)
         if order is not None:
             self._executor.park(order)
-        return True
+        return None
 
     def check_wait(self, since: UtcNs) -> Reject | None:
         """Return the reject for a wait that has lasted too long, or that began before venue time was set back."""
@@ -135,9 +145,9 @@ class CreditHandler:
             self._request_deficit(participant, asset)
 
     def on_instruction(self, payload: bytes) -> str | None:
-        """Apply a grant or respond to a recall. Return the participant if its parked requests may now proceed."""
+        """Apply a grant, revocation or recall. Return the participant if its parked requests may now proceed."""
         record = try_decode(decode_budget_instruction, payload)
-        if record is None:
+        if record is None or (not isinstance(record, RecallBudget) and int(record.amount) < 0):
             self._tape.write_input_rejected(CREDIT)
             return None
         credit = self._funds.credit.get(record.account)
@@ -146,7 +156,12 @@ class CreditHandler:
             self._return_unused(record, budget or Budget())
         # The ledger has already dropped a grant for a request from before the check was last turned off.
         elif credit is not None and record.request >= credit.since:
-            self._apply_grant(record, credit.open_budget(record.asset))
+            budget = credit.open_budget(record.asset)
+            if isinstance(record, GrantBudget):
+                self._apply_grant(record, budget)
+            else:
+                budget.amount -= int(record.amount)
+                self._request_deficit(record.account, record.asset)
             return record.account
         return None
 
@@ -186,9 +201,7 @@ class CreditHandler:
 
     def _apply_grant(self, grant: GrantBudget, budget: Budget) -> None:
         budget.amount += int(grant.amount)
-        budget.scale, budget.is_frozen = grant.scale, grant.is_frozen
-        if int(grant.amount) >= 0:
-            budget.requested_at = 0
+        budget.scale, budget.is_frozen, budget.requested_at = grant.scale, grant.is_frozen, 0
         if not grant.is_short:
             self._request_deficit(grant.account, grant.asset)
             return

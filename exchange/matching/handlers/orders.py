@@ -10,7 +10,7 @@ from msgspec import structs
 from ordinal.exchange.matching.budgets import Credit, ParkedRequest
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, resolve_order
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.credit import MUST_WAIT, CreditHandler
+from ordinal.exchange.matching.handlers.credit import MUST_WAIT, CreditHandler, Wait
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
@@ -113,17 +113,17 @@ class OrderHandler:
         reject = None if parked else self._validate_request(source, request.cl_ord_id, delay_ns, stale)
         reject = reject or self._validate_order(source, request, attributes, instrument, is_plain, parked is None)
         position = self._tape.cause if parked is None else parked.position
+        obstacle: Reject | Wait | None = reject
         if reject is None and source.participant in self._market.credit:
-            reject = self._credit.check(source.participant, attributes, position)
-        if reject is not None and reject is not MUST_WAIT:
-            self._reject_order(source, request, reject, parked)
+            obstacle = self._credit.check(source.participant, attributes, position)
+        if obstacle is not None and obstacle is not MUST_WAIT:
+            self._reject_order(source, request, obstacle, parked)
             return
         assert instrument is not None
         order = Order(source.participant, source.session, request.route, position, request.cl_ord_id, attributes)
-        if reject is MUST_WAIT:
-            if not self._credit.park(
-                source.participant, parked or self._build_parked(source, request, position), order
-            ):
+        if obstacle is MUST_WAIT:
+            parked = parked or self._build_parked(source, request, position)
+            if reject := self._credit.park(source.participant, parked, order):
                 self._reject_order(source, request, reject)
             return
         if is_plain:
@@ -160,18 +160,18 @@ class OrderHandler:
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
         if parked is not None and target is not None and target.order.position != parked.order_position:
             target = None  # its order is forgotten, and a later one has the same ClOrdID
-        reject = self._validate_request(source, request.cl_ord_id, delay_ns, stale, is_charged=parked is not None)
-        if reject is None and parked is None and source.participant in self._market.credit:
-            reject = MUST_WAIT if target is not None and self._has_parked_request(target.order) else None
-        reject = reject or self._try_replace(source, request, target, parked.position if parked else self._tape.cause)
-        if reject is MUST_WAIT:
+        obstacle: Reject | Wait | None
+        obstacle = self._validate_request(source, request.cl_ord_id, delay_ns, stale, is_charged=parked is not None)
+        if obstacle is None and parked is None and source.participant in self._market.credit:
+            obstacle = MUST_WAIT if target is not None and self._has_parked_request(target.order) else None
+        if obstacle is None:
+            obstacle = self._try_replace(source, request, target, parked.position if parked else self._tape.cause)
+        if obstacle is MUST_WAIT:
             assert target is not None
-            if self._credit.park(
-                source.participant, parked or self._build_parked(source, request, target.order.position)
-            ):
-                return
-        if reject is not None:
-            self._reject_change(source, request, target, reject)
+            parked = parked or self._build_parked(source, request, target.order.position)
+            obstacle = self._credit.park(source.participant, parked)
+        if obstacle is not None:
+            self._reject_change(source, request, target, obstacle)
 
     def release(self, participant: str, credit: Credit) -> None:
         """Handle a participant's parked requests again, oldest first, until one still has to wait."""
@@ -255,7 +255,7 @@ class OrderHandler:
 
     def _try_replace(
         self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder | None, position: int
-    ) -> Reject | None:
+    ) -> Reject | Wait | None:
         """Execute a replace that was sequenced at `position`, or return why not."""
         if target is not None:
             request = _drop_repeats(request, target.order.attributes)
@@ -265,14 +265,14 @@ class OrderHandler:
         order, instrument = target.order, self._market.instruments[request.symbol]
         attributes = _merge_attributes(order, request)
         is_plain = _is_plain(attributes, instrument)
-        reject = self._validate_change(order, attributes, request, instrument, is_plain)
-        if reject is None and order.participant in self._market.credit:
-            reject = self._credit.check(order.participant, attributes, position, order)
-        if reject is None:
+        obstacle: Reject | Wait | None = self._validate_change(order, attributes, request, instrument, is_plain)
+        if obstacle is None and order.participant in self._market.credit:
+            obstacle = self._credit.check(order.participant, attributes, position, order)
+        if obstacle is None:
             self._executor.replace(order, attributes, _accept_change(source, request, order), is_plain)
             if instrument.has_stops:
                 self._executor.run_stops(instrument)
-        return reject
+        return obstacle
 
     def _build_parked(
         self, source: OrderSource, request: NewOrder | ReplaceOrder, order_position: int

@@ -54,8 +54,8 @@ class BudgetsClosed(Payload, frozen=True, tag=Kind.BUDGETS_CLOSED.value):
 class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
     """An effect: adds `amount` to the budget in `partition`, in response to the BudgetRequested `request`.
 
-    `is_short` means that the account has no more free funds anywhere. A negative amount is not a response: it takes
-    back funds that the account no longer has. `scale` is that of the asset, for the text of a reject.
+    `is_short` means that the account has no more free funds anywhere. `scale` is that of the asset, for the text of a
+    reject. The amount is never negative.
     """
 
     partition: _Name
@@ -66,6 +66,17 @@ class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
     is_frozen: bool = False
 
 
+class RevokeBudget(CreditRecord, frozen=True, tag=Kind.REVOKE_BUDGET.value):
+    """An effect: takes `amount`, which the account no longer has, from the budget in `partition`.
+
+    It needs no response. `request` is the budget's latest BudgetRequested, and the amount is never negative.
+    """
+
+    partition: _Name
+    request: int
+    amount: WideAmount
+
+
 class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
     """An effect: asks the matcher of `partition` for its unused budget. `recall` is the id of this transaction."""
 
@@ -74,7 +85,7 @@ class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
 
 
 class AdjustBudgets(CreditRecord, frozen=True, tag=Kind.ADJUST_BUDGETS.value):
-    """The operation of a transaction in which the transactor grants or recalls budgets."""
+    """The operation of a transaction in which the transactor grants, revokes or recalls budgets."""
 
 
 class BudgetChanged(CreditRecord, frozen=True, tag=Kind.BUDGET_CHANGED.value):
@@ -96,7 +107,7 @@ class ParticipantChanged(Payload, frozen=True, tag=Kind.PARTICIPANT_CHANGED.valu
     credit_lines: dict[str, Amount] = {}
 
 
-BudgetInstruction = GrantBudget | RecallBudget
+BudgetInstruction = GrantBudget | RevokeBudget | RecallBudget
 BudgetReport = BudgetRequested | BudgetReturned | BudgetsClosed
 
 decode_budget_instruction: Callable[[bytes], BudgetInstruction] = msgspec.msgpack.Decoder(BudgetInstruction).decode

@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.credit import BudgetInstruction, RecallBudget
+from ordinal.exchange.records.trading.credit import BudgetInstruction, RecallBudget, RevokeBudget
 from ordinal.exchange.records.trading.entities import Participant, parse_decimal
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
@@ -462,6 +462,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if isinstance(instruction, RecallBudget):
             self.on_recall(instruction.account, instruction.asset)
         elif instruction.account in self.checked and instruction.request >= self.checked[instruction.account].since:
+            if isinstance(instruction, RevokeBudget):
+                self.on_revocation(instruction)
+                return self.release(instruction.account)
             return self.on_grant(instruction) + self.release(instruction.account)
         return []
 

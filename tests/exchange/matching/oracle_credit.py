@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.credit import GrantBudget
+from ordinal.exchange.records.trading.credit import GrantBudget, RevokeBudget
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder
@@ -250,6 +250,9 @@ class SlowCredit(SlowLimits):
         if participant in self.checked and (unused := self.unused(participant, asset)) > 0:
             budget = self.checked[participant].budgets[asset]
             budget.amount, budget.refused_through = budget.amount - unused, -1
+
+    def on_revocation(self, revocation: RevokeBudget) -> None:
+        self.checked[revocation.account].budgets[revocation.asset].amount -= Fraction(int(revocation.amount), EXACT)
 
     def on_grant(self, grant: GrantBudget) -> list[Any]:
         """Apply a grant. After a short one, cancel the newest orders that are not covered."""

@@ -12,7 +12,7 @@ from msgspec import structs
 
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.trading.credit import GrantBudget, RecallBudget
+from ordinal.exchange.records.trading.credit import GrantBudget, RecallBudget, RevokeBudget
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
@@ -550,7 +550,9 @@ class RandomProgram:
         amount = self.choice.choice((-20, 0, 1, 5, 20, 20, 100)) * EXACT
         if asset == "USD":
             amount = amount * self.first_price // (1500 if self.is_short_of_cash else 100)
-        is_short = amount >= 0 and (self.is_short_of_cash or self.one_in(2))
+        if amount < 0:
+            return 0, "credit", RevokeBudget(account, asset, "sym-1", request, str(-amount))
+        is_short = self.is_short_of_cash or self.one_in(2)
         fields = "sym-1", request, str(amount) if amount else 0, SCALES[asset], is_short, is_short and self.one_in(20)
         return 0, "credit", GrantBudget(account, asset, *fields)
 

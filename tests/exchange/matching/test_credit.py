@@ -156,24 +156,30 @@ def test_revocation_cancels_the_newest_orders_only_if_the_ledger_cannot_cover_th
     for name in "ABC":
         market.enter(name, BUY, 3, 1000)
     market.enter("D", SELL, 1, 2000)
-    assert (market.grant(-2000), market.requests()) == ([], [("USD", 1000)])
+    assert (market.revoke(2000), market.requests()) == ([], [("USD", 1000)])
     assert (market.grant(1000), market.requests()) == ([], [])
-    assert (market.grant(-5000), market.requests()) == ([], [("USD", 5000)])
+    assert (market.revoke(5000), market.requests()) == ([], [("USD", 5000)])
     assert texts(market.grant(1999, is_short=True)) == ["INSUFFICIENT_CREDIT C", "INSUFFICIENT_CREDIT B"]
     assert market.budget() == (5999, 3000)
+
+
+@pytest.mark.parametrize("send", [CreditMarket.grant, CreditMarket.revoke])
+def test_negative_amount_is_malformed(send: Callable[[CreditMarket, int], list[object]]) -> None:
+    market = CreditMarket()
+    assert (outcomes(send(market, -1)), market.budget()) == (["InputRejected"], (10_000, 0))
 
 
 def test_order_can_be_reduced_while_its_budget_is_in_deficit() -> None:
     market = CreditMarket()
     market.enter("A", BUY, 10, 1000)
-    market.grant(-5000)
+    market.revoke(5000)
     assert texts(market.replace("DUNE-1", "B", "A", BUY, 5, 1000)) == ["Replaced B"]
     assert market.refuse() == []
 
 
 def test_reject_says_that_the_account_is_frozen() -> None:
     market = CreditMarket()
-    market.grant(-10_000, is_frozen=True)
+    market.revoke(10_000)
     market.enter("A", BUY, 1, 1)
     assert shortfall(market.grant(0, is_short=True, is_frozen=True)) == "the operator has frozen the ledger account"
 

@@ -37,7 +37,7 @@ def test_order_requests_the_cost_of_the_book_and_buys_what_the_funds_allow(marke
 
 def test_fee_counts_against_the_funds(market: CreditMarket) -> None:
     market.put("refdata", instrument_set("ALFA", taker_fee="1"))
-    market.grant(-911)
+    market.revoke(911)
     market.enter("A", BUY, 7, None)
     assert texts(market.refuse())[2:] == ["Trade b/A 1@2000", "INSUFFICIENT_CREDIT A"]
     assert market.budget() == (2019, 0)
@@ -49,7 +49,7 @@ def test_fee_counts_against_the_funds(market: CreditMarket) -> None:
 def test_order_is_rejected_unless_its_minimum_is_covered(
     market: CreditMarket, time_in_force: int, min_qty: int, required: str
 ) -> None:
-    market.grant(-9001)
+    market.revoke(9001)
     market.enter("A", BUY, 10, None, time_in_force, min_qty=min_qty)
     assert shortfall(market.refuse()) == f"required {required} USD, available 9.99 USD"
 

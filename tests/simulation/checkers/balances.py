@@ -14,7 +14,7 @@ from ordinal.exchange.records.ledger.operations import Chain, Reversal
 from ordinal.exchange.records.ledger.trades import ConvertPositions, SettleContract, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget
+from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
 from ordinal.exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.reference_ledger import SETTLEMENT, Key, SlowLedger
@@ -96,15 +96,16 @@ class _Bookings:
         for effect in transaction.details.effects:
             if isinstance(effect, GrantBudget):
                 self._grant(effect, transaction)
+            elif isinstance(effect, RevokeBudget):
+                slow.revoke(effect)
 
     def _grant(self, grant: GrantBudget, transaction: Transaction) -> None:
-        key, wanted = (grant.account, grant.asset), None
-        if int(grant.amount) >= 0:
-            requests = self._requests.get((*key, grant.partition, grant.request))
-            assert requests, f"a grant without a request: {transaction}"
-            since, wanted = requests.popleft()
-            if grant.is_short:
-                self._check_recalled(key, since, transaction, grant.partition)
+        key = grant.account, grant.asset
+        requests = self._requests.get((*key, grant.partition, grant.request))
+        assert requests, f"a grant without a request: {transaction}"
+        since, wanted = requests.popleft()
+        if grant.is_short:
+            self._check_recalled(key, since, transaction, grant.partition)
         self.slow.grant(grant, wanted)
 
     def _check_recalled(self, key: Key, since: int, refusal: Transaction, requester: str = "") -> None:

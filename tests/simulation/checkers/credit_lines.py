@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Transaction
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget
+from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import BudgetReported, OrderAccepted, OrderReplaced, Trade
 from tests.simulation.checkers.evidence import Evidence
@@ -58,7 +58,7 @@ def check(evidence: Evidence) -> None:
                     line = Fraction(lines[fill.participant].get(fill.asset, 0))
                     _check_line(fill, transaction, line, 10 ** evidence.view.assets[fill.asset])
         for effect in transaction.details.effects:
-            if isinstance(effect, GrantBudget) and int(effect.amount) < 0:
+            if isinstance(effect, RevokeBudget):
                 revocations[effect.partition, effect.account, effect.asset] += 1
 
 
@@ -91,7 +91,7 @@ def _order_by_effect(events: Iterable[tuple[int, object]]) -> list[tuple[int, ob
         ordered.append((position, record))
         if isinstance(record, Trade) and record.is_auction:
             last = ordered[-2][1]
-            if ordered[-2][0] == position and isinstance(last, GrantBudget) and int(last.amount) < 0:
+            if ordered[-2][0] == position and isinstance(last, RevokeBudget):
                 ordered[-2:] = reversed(ordered[-2:])
     return ordered
 
@@ -118,8 +118,8 @@ class _Budgets:
                 self._find(account, asset).is_requested = True
             case BudgetReported(report=BudgetReturned(account, asset, amount)) if amount:
                 self._find(account, asset).amount -= int(amount) * EXACT
-            case GrantBudget():
-                self._revocations[record.account, record.asset] += int(record.amount) < 0
+            case GrantBudget() | RevokeBudget():
+                self._revocations[record.account, record.asset] += isinstance(record, RevokeBudget)
                 if record.account in self._since and record.request >= self._since[record.account]:
                     self._grant(position, record)
 
@@ -138,12 +138,13 @@ class _Budgets:
         since = self._since[name]
         return self._budgets.setdefault((name, since, asset), _Budget(since))
 
-    def _grant(self, position: int, grant: GrantBudget) -> None:
+    def _grant(self, position: int, grant: GrantBudget | RevokeBudget) -> None:
         budget = self._find(grant.account, grant.asset)
-        budget.amount += int(grant.amount) * EXACT
-        if int(grant.amount) < 0:
+        if isinstance(grant, RevokeBudget):
+            budget.amount -= int(grant.amount) * EXACT
             budget.exposed_before = position
             return
+        budget.amount += int(grant.amount) * EXACT
         budget.is_requested = False
         if grant.is_short or grant.request >= budget.exposed_before:
             budget.exposed_before = 0

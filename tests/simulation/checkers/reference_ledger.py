@@ -100,14 +100,19 @@ class SlowLedger:
         funds = 0 if key[0] in self._frozen else self._available(key) + self.rests.get(key, 0) + self.lines[key]
         return funds - self._budgeted(key)
 
+    def revoke(self, revocation: credit.RevokeBudget) -> None:
+        """Follow a revocation."""
+        key, amount = (revocation.account, revocation.asset), self.read_exact(revocation.asset, revocation.amount)
+        budget, spare = self.budgets[*key, revocation.partition], self.find_spare(key)
+        assert 0 < amount <= min(-spare, budget), f"revoked although {spare} is spare: {revocation}"
+        self.budgets[*key, revocation.partition] -= amount
+
     def grant(self, grant: credit.GrantBudget, wanted: Fraction | None) -> None:
-        """Follow a revocation, or a grant for a request of `wanted`."""
+        """Follow a grant for a request of `wanted`."""
         key, amount = (grant.account, grant.asset), self.read_exact(grant.asset, grant.amount)
         budget, spare = self.budgets[*key, grant.partition], self.find_spare(key)
         most = max(spare, 0) + max(-budget, 0)
-        if amount < 0:
-            assert -amount <= min(-spare, budget), f"revoked although {spare} is spare: {grant}"
-        elif wanted is None or wanted > most:
+        if wanted is None or wanted > most:
             assert grant.is_short and amount == most, f"the spare funds are {most}, for {wanted}: {grant}"
         else:
             assert not grant.is_short and wanted <= amount <= most, f"the spare funds are {most}, for {wanted}: {grant}"
