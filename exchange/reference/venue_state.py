@@ -83,6 +83,8 @@ class VenueState:
                 self.revised.add(record.symbol)
                 del self.instruments[record.symbol]
                 self.delisted[record.symbol] = record
+            case InstrumentDelisted() if record.repeats and record.symbol in self.delisted:
+                self.delisted[record.symbol] = record
             case ParticipantSet():
                 self.participants[record.participant.name] = record
             case AccountSet():

@@ -267,13 +267,14 @@ async def delist_instrument(context: Context, parameters: BySymbol, body: Comman
 async def settle_instrument(context: Context, parameters: BySymbol, body: Settle) -> Result:
     """Cancel the orders of a cash-settled instrument, convert its positions to cash at `price`, and delist it for good.
 
-    The ledger converts the positions shortly after the response. Repeating the request changes nothing.
+    The ledger converts the positions shortly after the response. Repeating the request changes nothing, unless it
+    has `again`.
     """
     symbol = parameters.symbol
     async with _claim(context) as peer:
         if symbol not in context.writer.log.state.delisted:
             find_partition(context.writer.log.state, symbol)
-        wanted = Wanted(settled={symbol: body.price})
+        wanted = Wanted(settled={symbol: body.price}, settles_again=body.again)
         return await _change(context, peer, wanted, body.why, f"{symbol} settled at {body.price}")
 
 

@@ -75,6 +75,8 @@ class Wanted:
     delisted: tuple[str, ...] = ()
     settled: Mapping[str, str] = field(default_factory=dict)
     """The settlement price of each contract that ends."""
+    settles_again: bool = False
+    """Whether to publish those settlements again that the venue has already."""
     removed_sessions: tuple[str, ...] = ()
     revoked_tokens: tuple[str, ...] = ()
 
@@ -255,6 +257,8 @@ class _Planner:
         elif Decimal(str(delisted.settlement_price)) != Decimal(price):
             message = f"was settled at {delisted.settlement_price}, which is final; correct it with ledger transfers"
             self._problems.append(Problem(key, message, is_conflict=True))
+        elif self._wanted.settles_again:
+            self._add(structs.replace(delisted, repeats=delisted.repeats + 1), [Change(key, "settled again")])
 
     def _set_participant(self, new: Participant) -> None:
         key, record = f"participant[{new.name}]", self._state.participants.get(new.name)
@@ -433,6 +437,10 @@ def find_missing_records(
         elif symbol in venue.instruments and symbol not in listings:
             move = venue.instruments[symbol]
             records.append(InstrumentDelisted(symbol, move.who, move.why, move.instrument.partition))
+    for symbol, delisted in select(held.delisted).items():
+        latest = venue.delisted.get(symbol, delisted)
+        if latest.repeats > delisted.repeats and venue.last_settings[symbol].partition == partition:
+            records.append(latest)
     records += _find_different(listings, held.instruments)
     records += (venue.removed.get(name, SessionRemoved(name)) for name in select(held.sessions) if name not in sessions)
     for name, session in sessions.items():

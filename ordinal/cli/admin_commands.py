@@ -149,9 +149,10 @@ async def settle_instrument(
     symbol: Symbol,
     price: Annotated[str, typer.Option(help="The final value of one unit, in the quote asset. May be 0.")],
     why: Why = "",
+    again: Annotated[bool, typer.Option("--again", help="Repeat a settlement whose record was quarantined.")] = False,
 ) -> Result:
     """End a cash-settled instrument: cancel its orders, convert every position to cash, and delist it for good."""
-    return await admin.settle(symbol, price, why)
+    return await admin.settle(symbol, price, why, again)
 
 
 @api_command(admin_app, "phase", "reopening-auction ALFA --for 60", context_settings=_EITHER_SPELLING)

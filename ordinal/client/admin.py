@@ -113,9 +113,11 @@ class AdminClient:
         """Delist a halted instrument, and cancel its orders."""
         return await self._post("/instruments/{symbol}/delist", Command(why=why), symbol=symbol)
 
-    async def settle(self, symbol: str, price: str, why: str = "") -> Result:
+    async def settle(self, symbol: str, price: str, why: str = "", again: bool = False) -> Result:
         """Cancel a cash-settled instrument's orders, convert its positions to cash at `price`, and delist it."""
-        return await self._post("/instruments/{symbol}/settle", Settle(price=price, why=why), symbol=symbol)
+        return await self._post(
+            "/instruments/{symbol}/settle", Settle(price=price, why=why, again=again), symbol=symbol
+        )
 
     async def control_session(
         self, comp_id: str, action: Literal["remove", "disable", "enable", "reset"], why: str = ""

@@ -61,9 +61,13 @@ class CorrectTrade(Command, frozen=True, kw_only=True):
 
 
 class Settle(Command, frozen=True, kw_only=True):
-    """The final price of a contract, as decimal text. It may be 0, and need not be a multiple of the tick size."""
+    """The final price of a contract, as decimal text. It may be 0, and need not be a multiple of the tick size.
+
+    `again` publishes an earlier settlement again, after its record was quarantined. Nothing is booked twice.
+    """
 
     price: DecimalText
+    again: bool = False
 
 
 class SetPassword(Command, frozen=True, kw_only=True):

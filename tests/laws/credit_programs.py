@@ -28,6 +28,8 @@ def _run_venue(seed: int, length: int) -> CreditVenue:
             venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
             venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="1.015"))
             venue.put("sym-1", "refdata", InstrumentDelisted("DUST", settlement_price="0"))  # which is no contract
+        if number == length + 5:
+            venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="1.015", repeats=1))
         put_random_input(venue, choice)
         venue.run(stopped)
     return venue

@@ -119,14 +119,17 @@ async def test_a_settlement_closes_the_position_in_the_members_books(tmp_path: P
         expect_position("100", "0")
         administer(venue, "instrument", "settle", "RAIN", "--price", "1")
         expect_position("0", "60")
+        administer(venue, "instrument", "settle", "RAIN", "--price", "1", "--again")
         administer(venue, "correct", trade_id, "--quantity", "50")
         expect_position("0", "30")
         acme.close()
         bolt.close()
         path = export_trades(venue, "BOLT")
-        assert read_columns(path, "action quantity price") == ["fill 100 0.40", "settlement  1", "correction 50 0.40"]
+        assert read_columns(path, "action quantity price") == [
+            "fill 100 0.40", "settlement  1", "settlement  1", "correction 50 0.40",
+        ]  # fmt: skip
         result = json.loads(books.command("reconcile", str(path), "--json"))
-        assert [result[name] for name in ("matched", "booked", "conflicts", "unlisted")] == [3, 0, 0, 0]
+        assert [result[name] for name in ("matched", "booked", "conflicts", "unlisted")] == [4, 0, 0, 0]
 
 
 async def test_the_trade_file_separates_function_fees_from_rate_fees(tmp_path: Path) -> None:

@@ -68,6 +68,14 @@ class Allocator:
                 demands[key] = [demand for demand in demands[key] if demand.source != partition]
                 self._due[key] = None
 
+    def remove(self, stream: str) -> None:
+        """Drop the demand of a stream's submission. The next clock tick serves those that were behind it."""
+        demands = self._ledger.demands
+        for key in list(demands):
+            demands[key] = [demand for demand in demands[key] if demand.source != stream]
+            if not demands[key]:
+                del demands[key]
+
     def expire(self) -> None:
         """Make `serve` end the waits that have lasted too long."""
         self._due |= dict.fromkeys(self._ledger.demands)

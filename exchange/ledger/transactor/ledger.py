@@ -192,7 +192,6 @@ class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
     stream_position: int
     time: UtcNs
     payload: bytes
-    is_quarantined: bool
     recalled: list[FundsKey] = []
 
     def list_final_recalls(self) -> list[FundsKey]:

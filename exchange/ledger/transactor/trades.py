@@ -95,6 +95,8 @@ def _amend_trade(builder: TransactionBuilder, partition: str, trade: TradeBusted
 
 def _settle(builder: TransactionBuilder, record: SettleContract) -> None:
     contract = builder.state.contracts.get(record.asset)
+    if contract is not None and contract.settlement == record:
+        return  # the operator has repeated it
     if contract is None or contract.settlement is not None:
         raise RejectedError(Status.UNKNOWN_ASSET, f"{record.asset!a} is not a contract that has yet to be settled")
     builder.effects.append(replace(contract, settlement=record, has_positions=True))

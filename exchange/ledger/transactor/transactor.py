@@ -67,7 +67,7 @@ _OK = Status.OK  # looking up an enum member is slow
 _NAMED_INPUTS = (clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM, venue_time.STREAM)
 _UNIX_USERS = "user:"
 _MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
-_QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, which had no effect"
+_QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, or one for which it waited; it had no effect"
 _TOO_LARGE = f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
 
 
@@ -122,10 +122,16 @@ class Transactor:
         """Reject a record without executing it. The holds that a skipped tick would expire are left to the next one.
 
         Like any reject, this uses a transaction id and the reference, so a retry cannot crash the transactor again.
+        The queued submissions are rejected too. The record may only have resumed one of them, which then crashed.
         """
         self._outputs, self._position = [], position
+        for source, queue in self.ledger.queued.items():
+            self._allocator.remove(source)
+            for each in queue:
+                self._execute(source, each.stream_position, sequencing_time, each.payload, None, is_quarantined=True)
+        self.ledger.queued.clear()
         if stream.startswith(OPERATIONS_PREFIX):
-            self._on_submission(stream, stream_position, sequencing_time, payload, is_quarantined=True)
+            self._execute(stream, stream_position, sequencing_time, payload, None, is_quarantined=True)
         elif stream != clock.STREAM:
             self._reject_unread(stream, stream_position, sequencing_time, _QUARANTINED)
         return self._outputs
@@ -138,17 +144,15 @@ class Transactor:
         """Restore a new transactor from a snapshot. Raises ValueError if it has another format."""
         self.ledger.restore(parts)
 
-    def _on_submission(
-        self, stream: str, stream_position: int, now: UtcNs, payload: bytes, is_quarantined: bool = False
-    ) -> None:
+    def _on_submission(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
         """Execute a submission, or queue it if it or an earlier one of its stream waits for a recall of budgets."""
         queued = self.ledger.queued
         if stream in queued:
-            queued[stream].append(QueuedSubmission(stream_position, now, payload, is_quarantined))
+            queued[stream].append(QueuedSubmission(stream_position, now, payload))
             self._allocator.expire()  # so that the queue stays bounded even without clock ticks
             self._allocator.serve(now)
-        elif lacking := self._execute(stream, stream_position, now, payload, is_quarantined, ()):
-            queued[stream] = deque([QueuedSubmission(stream_position, now, payload, is_quarantined, [lacking])])
+        elif lacking := self._execute(stream, stream_position, now, payload, ()):
+            queued[stream] = deque([QueuedSubmission(stream_position, now, payload, [lacking])])
             self._allocator.add(lacking, Demand(stream, now))
             self._allocator.serve(now)
 
@@ -163,9 +167,7 @@ class Transactor:
             first = queue[0]
             since = first.time if has_timed_out else now
             recalled = None if is_overdue(since, now) else first.list_final_recalls()
-            if lacking := self._execute(
-                stream, first.stream_position, now, first.payload, first.is_quarantined, recalled
-            ):
+            if lacking := self._execute(stream, first.stream_position, now, first.payload, recalled):
                 first.recalled.append(lacking)
                 self._allocator.add(lacking, Demand(stream, since))
                 return
@@ -178,8 +180,8 @@ class Transactor:
         stream_position: int,
         now: UtcNs,
         payload: bytes,
-        is_quarantined: bool,
         recalled: Container[FundsKey] | None,
+        is_quarantined: bool = False,
     ) -> FundsKey | None:
         """Output a submission's transaction or, without any effect, return the funds that must be recalled first.
 

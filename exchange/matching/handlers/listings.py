@@ -39,15 +39,16 @@ class ListingHandler:
         self._market.instruments[record.instrument.symbol].quote_scale = record.quote_scale
 
     def on_delisted(self, record: InstrumentDelisted) -> None:
-        """Delist an instrument, or reject the record if it is not listed."""
+        """Delist an instrument, or repeat its settlement. Reject any other record if it is not listed."""
         instrument = self._market.instruments.get(record.symbol)
-        if instrument is None or instrument.phase is TradingPhase.DELISTED:
+        if instrument is None or (instrument.phase is TradingPhase.DELISTED and not record.repeats):
             reason = RejectReason.UNKNOWN_SYMBOL if instrument is None else RejectReason.INSTRUMENT_DELISTED
             self._tape.write_command_rejected(reason, record.symbol)
             return
-        self._cancel_orders(instrument, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
-        instrument.enter_phase(TradingPhase.DELISTED)
-        self._tape.write_phase(instrument)
+        if instrument.phase is not TradingPhase.DELISTED:
+            self._cancel_orders(instrument, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
+            instrument.enter_phase(TradingPhase.DELISTED)
+            self._tape.write_phase(instrument)
         if record.settlement_price is not None:
             self._tape.write_settled(record.symbol, parse_decimal(record.settlement_price))
 

@@ -76,6 +76,7 @@ class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.valu
 
     `moved_to` is the partition that will list the instrument next, or None if this is not part of a move.
     With `settlement_price`, the ledger converts the positions in a cash-settled instrument, which ends for good.
+    `repeats` counts how often the operator has published that settlement again, because a decoder had skipped it.
     """
 
     symbol: _Text
@@ -83,6 +84,7 @@ class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.valu
     why: str = ""
     moved_to: _Text | None = None
     settlement_price: DecimalText | None = None
+    repeats: int = 0
 
 
 class ParticipantSet(Payload, frozen=True, tag=Kind.PARTICIPANT_SET.value):

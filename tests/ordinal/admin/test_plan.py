@@ -137,6 +137,16 @@ def test_contract_is_its_own_asset_and_ends_with_one_price(log: Log) -> None:
     assert log.problems(instruments=(rain,)) == ["instrument[RAIN]: was settled; add a contract with a new symbol"]
 
 
+def test_settlement_is_published_again_only_on_request(log: Log) -> None:
+    log.change(instruments=(instrument("RAIN", cash_settled=True),))
+    log.reconcile()
+    published = []
+    for price, again in (("1", True), ("1", False), ("1.0", True), ("1", True)):
+        log.apply(Wanted(settled={"RAIN": price}, settles_again=again))
+        published.append([(it.settlement_price, it.repeats) for records in log.reconcile().values() for it in records])
+    assert published == [[("1", 0)], [], [("1", 1)], [("1", 2)]]
+
+
 def test_tables_of_a_participant_name_known_symbols_and_assets(log: Log) -> None:
     tables = {"taker_fees": {"*": "1", "NONE": "0"}, "credit_lines": {"GBP": 1, "USD": "0.001", "ALFA": 5}}
     assert [

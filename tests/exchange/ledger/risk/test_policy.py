@@ -5,6 +5,8 @@ from typing import Any
 
 import pytest
 
+from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
+from ordinal.exchange.ledger.transactor.operations import execute_operation
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.ledger.operations import (
     Chain,
@@ -23,7 +25,7 @@ from ordinal.exchange.records.trading.credit import BudgetReturned, GrantBudget
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderRejected, Report, Trade, decode_tape
 from tests.exchange.ledger.functions.modules import load_example
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
@@ -362,3 +364,89 @@ def test_proceeds_beyond_128_bits_can_be_spent(venue: CreditVenue, monkeypatch: 
     venue.order("ACME", "ALFA/ETH", BUY, 10**6, 2**62)
     assert send(venue, "ALFA/ETH", SELL, 2**62, 10**6) == "Trade"
     assert send(venue, "ALFA/ETH", BUY, 2**62, 10**6) == ACCEPTED
+
+
+def quarantine_next(venue: CreditVenue, role: str, stream: str) -> None:
+    """Quarantine the next record of a stream that a decoder has yet to read."""
+    stage = venue.stages[role]
+    position = next(it.position for it in stage.log.records[stage.position :] if it.stream == stream)
+    stage.log.settled = len(stage.log.records)
+    stage.read(position - stage.position)
+    stage.position += 1
+    for destination, payload in stage.decoder.reject_quarantined(*stage.log.records[position]):
+        stage.outputs[destination].append(payload)
+
+
+def restart_budgets(venue: CreditVenue) -> None:
+    for credit_check in (False, True):
+        venue.set_participant("DUNE", credit_check=credit_check)
+    venue.run()
+
+
+@pytest.mark.parametrize("stream", ["trades/sym-2", "clock", "operations/ledger"])
+def test_quarantine_at_the_crash_also_rejects_the_queued_poison_operation(
+    venue: CreditVenue, stream: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def execute(builder: TransactionBuilder, operation: Operation) -> None:
+        assert operation != Deposit("ECHO", "USD", 666), "poison"
+        execute_operation(builder, operation)
+
+    monkeypatch.setattr("ordinal.exchange.ledger.transactor.transactor.execute_operation", execute)
+    send(venue, "BETA", BUY, 100)
+    for operation in (Withdrawal("DUNE", "USD", 900), Deposit("ECHO", "USD", 666)):
+        submit(venue, operation, ["matcher:sym-2"])
+    if stream == "clock":
+        venue.tick(3)
+    elif stream == "operations/ledger":
+        venue.now += 3 * 10**9
+        venue.submit(Deposit("ECHO", "USD", 1))
+    venue.run(["transactor:clearing"])
+    stage = venue.stages["transactor:clearing"]
+    stage.checkpoint()
+    with pytest.raises(AssertionError, match="poison"):
+        stage.read()
+    stage.restart()
+    quarantine_next(venue, "transactor:clearing", stream)
+    venue.tick(3)
+    venue.run()
+    assert [each.status for each in submitted(venue)[1:3]] == [Status.QUARANTINED] * 2
+    restart_budgets(venue)
+    assert submit(venue, Withdrawal("DUNE", "USD", 900)).status is Status.OK
+
+
+@pytest.mark.parametrize(("role", "stream"), [("risk:clearing", "transactions"), ("matcher:sym-2", "credit")])
+def test_switching_the_check_frees_the_funds_of_a_quarantined_grant(venue: CreditVenue, role: str, stream: str) -> None:
+    venue.order("DUNE", "BETA", BUY, 1, 1000)
+    venue.run(["risk:clearing"])
+    venue.run([role])
+    if role == "risk:clearing":
+        quarantine_next(venue, role, stream)  # the transaction of the request
+    quarantine_next(venue, role, stream)
+    venue.tick(6)
+    venue.run()
+    assert last_report(venue, "BETA").startswith("CREDIT_UNAVAILABLE")
+    assert submit(venue, Withdrawal("DUNE", "USD", 1000)).status is Status.INSUFFICIENT_FUNDS
+    restart_budgets(venue)
+    assert send(venue, "BETA", BUY, 1000) == ACCEPTED
+
+
+@pytest.mark.parametrize(
+    ("role", "stream"),
+    [("matcher:sym-2", "refdata"), ("clearer:sym-2", "tape"), ("transactor:clearing", "trades/sym-2")],
+)
+def test_quarantined_settlement_can_be_repeated(venue: CreditVenue, role: str, stream: str) -> None:
+    venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
+    venue.order("ACME", "BETA", SELL, 5, 100)
+    send(venue, "BETA", BUY, 100, 5)
+    venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="3"))
+    venue.run([role])
+    if role == "clearer:sym-2":
+        quarantine_next(venue, role, stream)  # the change of phase
+    quarantine_next(venue, role, stream)
+    venue.run()
+    assert (total(venue, "BETA"), total(venue)) == (5, 500)
+    for repeats in (1, 2):
+        venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="3", repeats=repeats))
+        venue.run()
+        assert (total(venue, "BETA"), total(venue)) == (0, 2000)
+    assert (transactions(venue)[-1].status, transactions(venue)[-1].details.alerts) == (Status.OK, ())
