@@ -23,6 +23,7 @@ from ordinal.exchange.records.trading.entities import (
     Token,
     find_token_name,
     parse_decimal,
+    parse_rate,
 )
 from ordinal.exchange.records.trading.reference_data import SessionSet
 from ordinal.exchange.records.trading.user_feed import user_stream
@@ -37,6 +38,7 @@ _JOURNAL_BYTES_PER_STREAM = 64
 """Session journal bytes per stream, in addition to the stream name, which is stored four times."""
 _ADD_LEDGER = "an [[asset]] in the config adds one at the next start, or with process tables [partition.clearing]"
 _NEEDS_LEDGER = f"needs a ledger, and the venue has none; {_ADD_LEDGER}"
+_NAME_MAKERS = "lower the rebate, or give it to named participants in their maker_fees"
 _LISTED_NAMES = 20
 """The number of allowed names that an error message shows."""
 
@@ -97,6 +99,7 @@ def check_entities(state: VenueState, given: Entities, facts: VenueFacts, is_par
         *_check_instruments(state, given, facts),
         *_check_calendar(given.calendar or Calendar()),
         *_check_participants(given, facts),
+        *_check_rebates(state, given),
     ]
     references = References(state, given)
     for account in () if is_partial else given.accounts:
@@ -184,6 +187,39 @@ def _check_participants(given: Entities, facts: VenueFacts) -> Iterator[Problem]
         for name in () if facts.has_ledger else ("credit_check", "credit_lines", "opening_balances"):
             if getattr(participant, name):
                 yield Problem(f"{key}.{name}", _NEEDS_LEDGER)
+
+
+def _check_rebates(state: VenueState, given: Entities) -> Iterator[Problem]:
+    """Check that a trade costs the venue money only if a named maker has another participant's help (decision 150)."""
+    for each in given.instruments:
+        yield from _check_rates(f"instrument[{each.symbol}].maker_fee", each.maker_fee, each.taker_fee, _NAME_MAKERS)
+    listed = {symbol: record.instrument for symbol, record in state.instruments.items()} if given.participants else {}
+    listed |= {each.symbol: each for each in given.instruments}
+    others = {name: record.participant for name, record in state.participants.items()} if given.instruments else {}
+    for participant in given.participants:
+        others.pop(participant.name, None)
+        yield from islice(_check_own_rates(participant, listed.values()), 1)
+    for participant in others.values():
+        yield from islice(_check_own_rates(participant, given.instruments), 1)
+
+
+def _check_own_rates(participant: Participant, instruments: Iterable[Instrument]) -> Iterator[Problem]:
+    """Check a participant's taker rates against the rebates that any maker gets, and against its own."""
+    key, makers, takers = f"participant[{participant.name}]", participant.maker_fees, participant.taker_fees
+    for each in instruments if makers or takers else ():
+        maker, taker = (own.get(each.symbol, own.get(ALL_SYMBOLS)) for own in (makers, takers))
+        if taker is not None:
+            remedy = f"raise its rate for {each.symbol}, or give that instrument's rebate only to named participants"
+            yield from _check_rates(f"{key}.taker_fees", each.maker_fee, taker, remedy)
+        if maker is not None:
+            remedy = f"lower its rebate for {each.symbol}, or raise its own taker rate"
+            yield from _check_rates(f"{key}.maker_fees", maker, taker or each.taker_fee, remedy)
+
+
+def _check_rates(key: str, maker: str | None, taker: str | None, remedy: str) -> Iterator[Problem]:
+    if parse_rate(maker or "0") + parse_rate(taker or "0") < 0:
+        rates = f"a maker rate of {maker or 0} % and a taker rate of {taker or 0} % add up to less than zero"
+        yield Problem(key, f"{rates}, so trades would drain @fees; {remedy}")
 
 
 def _check_participant_tables(state: VenueState, given: Entities, facts: VenueFacts) -> Iterator[Problem]:

@@ -32,8 +32,8 @@ _SCHEDULES = (
 )
 """A run starts at 23:59:00 and takes a little over two seconds, unless a clock jumps."""
 _WHO, _WHY = "operator", "simulated"
-_MAKER_FEES = ("-0.02", "-0.5", "0", "0.033", "4")
-_TAKER_FEES = ("0", "0.1", "0.777", "30")
+_MAKER_FEES = ("-0.02", "-0.1", "0", "0.033", "4")
+_TAKER_FEES = ("0.1", "0.777", "30")
 """A rate that is as large as the last makes it likely that an order's funds cover all but its fee."""
 _SETTLEMENT_PRICES = ("0", "9.99375", "10.5", "60")
 

@@ -147,6 +147,26 @@ def test_settlement_is_published_again_only_on_request(log: Log) -> None:
     assert published == [[("1", 0)], [], [("1", 1)], [("1", 2)]]
 
 
+def test_only_a_named_maker_may_be_subsidized(log: Log) -> None:
+    def member(**rates: dict[str, str]) -> tuple[Any]:
+        return (participant_set("X", **rates).participant,)
+
+    def list_keys(**entities: Any) -> list[str]:
+        return [line.partition(": ")[0] for line in log.problems(**entities)]
+
+    assert log.problems(instruments=(instrument("SUN", maker_fee="-0.2", taker_fee="0.1"),)) == [
+        "instrument[SUN].maker_fee: a maker rate of -0.2 % and a taker rate of 0.1 % add up to less than zero, "
+        "so trades would drain @fees; lower the rebate, or give it to named participants in their maker_fees"
+    ]
+    log.change(instruments=(instrument("SUN", maker_fee="-0.1", taker_fee="0.1"),))
+    assert list_keys(participants=member(taker_fees={"*": "0.05"})) == ["participant[X].taker_fees"]
+    assert list_keys(participants=member(maker_fees={"SUN": "-0.3"})) == ["participant[X].maker_fees"]
+    log.change(participants=member(maker_fees={"SUN": "-0.3"}, taker_fees={"SUN": "0.3", "*": "0"}))
+    assert list_keys(instruments=(instrument("FOG", maker_fee="-0.1", taker_fee="0.1"),)) == [
+        "participant[X].taker_fees"
+    ]
+
+
 def test_tables_of_a_participant_name_known_symbols_and_assets(log: Log) -> None:
     tables = {"taker_fees": {"*": "1", "NONE": "0"}, "credit_lines": {"GBP": 1, "USD": "0.001", "ALFA": 5}}
     assert [
