@@ -213,7 +213,7 @@ class Executor:
         fill = buy.level.side.fill(buy, price, lots)
         sell.level.side.fill(sell, price, lots)
         buy.peak, sell.peak = buy.max_floor, sell.max_floor
-        fees = market.fees.charge(instrument, buy.participant, sell.participant, price, lots, is_auction=True)
+        fees = market.funds.charge(instrument, buy, sell, price, lots, is_auction=True)
         trade = self._tape.write_trade(fill, sell, instrument.units, fees, is_auction=True)
         for order, fee in zip((buy, sell), fees, strict=True):
             if market.credit:
@@ -227,7 +227,7 @@ class Executor:
         market, price, lots = self._market, other.price, other.attributes.quantity
         fill = order.level.side.fill(order, price, lots)
         instrument = market.instruments[order.attributes.symbol]
-        fees = market.fees.charge(instrument, order.participant, other.participant, price, lots)
+        fees = market.funds.charge(instrument, order, other, price, lots)
         trade = self._tape.write_trade(fill, other, instrument.units, fees)
         market.funds.reserve(order, order.leaves + lots, order.leaves)
         market.funds.spend(order, price, lots, fees[0])
@@ -518,7 +518,7 @@ class Executor:
             taker.leaves -= lots
             taker.notional += price * lots
             if market.fees.overrides or instrument.fee_rates != NO_RATES:
-                fees = market.fees.charge(instrument, maker.participant, taker.participant, price, lots)
+                fees = market.funds.charge(instrument, maker, taker, price, lots)
             trade = self._tape.write_trade(fill, taker, instrument.units, fees)
             if market.credit:
                 market.funds.reserve(maker, maker_leaves + lots, maker_leaves)

@@ -3,8 +3,9 @@
 import msgspec
 
 from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.records.amounts import Amount
 from ordinal.exchange.records.trading.entities import ALL_SYMBOLS, Participant, parse_rate
-from ordinal.exchange.records.trading.fees import Fee, compute_fee
+from ordinal.exchange.records.trading.fees import Fee
 
 Fees = tuple[Fee | None, Fee | None]
 """The maker's and the taker's fee for one trade."""
@@ -16,6 +17,8 @@ class FeeRates(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """`overrides` has the maker's and the taker's rates by symbol, for each participant that has its own."""
 
     overrides: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
+    carried: dict[tuple[str, str], Amount] = {}
+    """By participant and asset, the exact fees of fills that were too small to pay a minor unit (decision 151)."""
 
     def set_participant(self, participant: Participant) -> None:
         """Replace a participant's own rates."""
@@ -34,20 +37,4 @@ class FeeRates(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
         return (
             maker_rates.get(instrument.symbol, maker_rates.get(ALL_SYMBOLS, maker)),
             taker_rates.get(instrument.symbol, taker_rates.get(ALL_SYMBOLS, taker)),
-        )
-
-    def charge(
-        self, instrument: TradedInstrument, maker: str, taker: str, price: int, lots: int, is_auction: bool = False
-    ) -> Fees:
-        """Return the fees of a trade between two participants.
-
-        In an auction, both pay their maker rate. Neither gets a rebate, because no taker's fee would pay for it.
-        """
-        maker_rate, taker_rate = self.find(maker, instrument)[0], self.find(taker, instrument)[not is_auction]
-        if is_auction:
-            maker_rate, taker_rate = max(maker_rate, 0), max(taker_rate, 0)
-        terms = price, lots, instrument.units, instrument.quote_asset, instrument.quote_scale
-        return (
-            compute_fee(maker_rate, *terms) if maker_rate else None,
-            compute_fee(taker_rate, *terms) if taker_rate else None,
         )

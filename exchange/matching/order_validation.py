@@ -200,7 +200,7 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
 
 
 def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument) -> Reject | None:
-    """Return a reject if the value of the order's total quantity is below the minimum, otherwise None."""
+    """Return a reject if the value of the order's total quantity or peak is below the minimum, otherwise None."""
     if instrument.min_notional is None:
         return None
     # The book counts only if the order meets it now: in an auction, one extreme order would block all others.
@@ -211,10 +211,18 @@ def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument
     price = _find_price(attributes, instrument, best)
     if best is not None and attributes.side is Side.BUY:  # a buy at a very high limit would trade at the offers
         price = min(price, best)
-    value = _find_value(instrument, price, attributes.quantity)
+    peak = find_peak(attributes)
+    value = _find_value(instrument, price, peak)
     if not price or to_exact(*value) >= to_exact(*instrument.min_notional):
         return None
-    return Reject(RejectReason.NOTIONAL_TOO_SMALL, _describe(instrument, value, instrument.min_notional))
+    subject = "MaxFloor " if peak < attributes.quantity else ""
+    return Reject(RejectReason.NOTIONAL_TOO_SMALL, subject + _describe(instrument, value, instrument.min_notional))
+
+
+def find_peak(attributes: OrderAttributes) -> int:
+    """Return the most lots that an order can display."""
+    max_floor = 0 if attributes.options is None else attributes.options.max_floor
+    return max_floor if 0 < max_floor < attributes.quantity else attributes.quantity
 
 
 def check_max_notional(

@@ -135,6 +135,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
     market.schedule = state.schedule
     market.limits, market.fees.overrides = state.limits, state.fees.overrides
+    market.fees.carried = state.fees.carried
     for account, participant in state.account_owners.items():
         market.accounts.add(account, participant)
     for participant, (older, younger) in state.participants.items():

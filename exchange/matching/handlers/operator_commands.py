@@ -172,8 +172,8 @@ class AmendmentHandler:
             old_quantity=latest.quantity,
             price=price,
             quantity=quantity,
-            maker=_add_fee(maker, trade.maker, price, quantity or latest.quantity, trade.units),
-            taker=_add_fee(taker, trade.taker, price, quantity or latest.quantity, trade.units),
+            maker=_add_fee(maker, latest.maker, price, quantity, trade.units),
+            taker=_add_fee(taker, latest.taker, price, quantity, trade.units),
             maker_status=maker_status,
             taker_status=taker_status,
         )
@@ -229,10 +229,10 @@ class AmendmentHandler:
         return resolve_last_report(self._market.trades.find_last_report(order_position), order_position)
 
 
-def _add_fee(half: TradeHalf, original: TradeHalf, price: int, lots: int, units: Units) -> TradeHalf:
-    """Give one side of an amendment the fee for these terms, at the rate that was in force at the fill."""
-    if (fee := original.fee) is None:
-        return half
+def _add_fee(half: TradeHalf, latest: TradeHalf, price: int, lots: int, units: Units) -> TradeHalf:
+    """Give one side of a correction its fee at the rate of the fill, and one side of a bust the fee to reverse."""
+    if (fee := latest.fee) is None or not lots:
+        return structs.replace(half, fee=fee)
     return structs.replace(half, fee=compute_fee(fee.rate, price, lots, units, fee.asset, fee.decimals))
 
 

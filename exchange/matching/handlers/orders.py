@@ -33,6 +33,7 @@ from ordinal.exchange.matching.order_validation import (
     check_max_notional,
     check_min_notional,
     check_min_qty,
+    find_peak,
     validate_against_market,
     validate_halt_and_band,
     validate_listing,
@@ -385,8 +386,9 @@ class OrderHandler:
             return build_reject(reason, instrument, request.quantity, request.price)
         # The minimum applies even to a reduction, which could otherwise leave an order of any size.
         if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
-            is_reduced = order.cum_qty < attributes.quantity < order.attributes.quantity
-            if is_reduced or not order.keeps_priority(attributes):
+            old = order.attributes
+            is_reduced = attributes.quantity < old.quantity or find_peak(attributes) < find_peak(old)
+            if (is_reduced and order.cum_qty < attributes.quantity) or not order.keeps_priority(attributes):
                 return reject
         limits = self._market.limits.get(order.participant)
         reject = None if limits is None else check_max_notional(limits, attributes, instrument)

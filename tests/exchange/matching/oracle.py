@@ -113,6 +113,7 @@ from tests.exchange.matching.oracle_books import (
     state_entry_ends,
 )
 from tests.exchange.matching.oracle_credit import MAX_WAIT, MUST_WAIT, SlowAccount
+from tests.exchange.matching.oracle_limits import largest_peak
 from tests.exchange.matching.oracle_trading import has_reached
 
 ELSEWHERE = -2
@@ -947,7 +948,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 yield from self.validate_minimum(new)
                 yield from self.validate_limits(new, is_new=False)
                 yield from self.validate_credit(new, order)
-            elif new.leaves > 0 and new.quantity < order.quantity:
+            elif new.leaves > 0 and (new.quantity < order.quantity or largest_peak(new) < largest_peak(order)):
                 yield from self.validate_minimum(new)
 
     def choose_reject_reason(

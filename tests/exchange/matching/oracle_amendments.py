@@ -53,7 +53,11 @@ class SlowAmendments(SlowBooks):
         trade.price, trade.lots, trade.amended_by = price, lots, self.position
         reference = (record.cause, self.ordinals[trade.key]) if reported_by is None else (reported_by, 0)
         originals = record.maker.fee, record.taker.fee
-        fees = (fee and reprice(fee, record.units, price, lots or old[1]) for fee in originals)
+        is_corrected = reported_by is not None
+        fees = (
+            fee and (reprice(fee, record.units, price, lots or old[1]) if lots or is_corrected else fee)
+            for fee in originals
+        )
         halves = (structs.replace(order.half(), fee=fee) for order, fee in zip(trade.orders, fees, strict=True))
         return TradeAmended(
             *self.head(), *trade.key, record.transact_time, *reference, record.is_auction, record.units,

@@ -77,6 +77,7 @@ class SlowCredit(SlowLimits):
         super().__init__()
         self.checked: dict[str, SlowAccount] = {}
         self.quote_scales: dict[str, int] = {}
+        self.small_fees: defaultdict[tuple[str, str], Fraction] = defaultdict(Fraction)
         self.parked: list[SlowParked] = []
         """Of all participants, oldest first."""
         self.released: SlowParked | None = None
@@ -100,12 +101,32 @@ class SlowCredit(SlowLimits):
         for role, order in (("maker", maker), ("taker", taker)):
             rate = max(0, self.rate(order, "maker")) if is_auction else self.rate(order, role)
             fee = reprice(Fee(0, scale, asset, int(rate * WHOLE_RATE)), order.units, price, lots) if rate else None
+            if rate > 0 and not fee.amount:
+                worth, unit = value(order.units, price, lots), Fraction(1, 10**scale)
+                self.small_fees[order.participant, asset] += worth * rate
+                is_incoming = role == "taker" and not is_auction
+                if min(self.small_fees[order.participant, asset], self.leeway(order, price, lots, is_incoming)) >= unit:
+                    self.small_fees[order.participant, asset] -= unit
+                    self.reached["carried fee"] += 1
+                    fee = structs.replace(fee, amount=1)
             record = structs.replace(record, **{role: structs.replace(getattr(record, role), fee=fee)})
             if order.participant in self.checked:
                 paid = Fraction(int(fee.amount), 10**scale) if rate > 0 and order.side == BUY else 0
                 self.budget_of(order).amount -= principal(order, price, lots) + paid
         self.trades[-1].record = record
         return record
+
+    def leeway(self, order: SlowOrder, price: int, lots: int, is_incoming: bool) -> Fraction:
+        """Return the funds from which an order that has just traded can pay a carried fee."""
+        worth = value(order.units, price, lots)
+        if order.side != BUY or order.participant not in self.checked:
+            return worth
+        unused = self.unused(order.participant, self.spent_asset(order))
+        if not is_incoming:
+            return unused - self.cost(order, order.limit or order.estimate, lots)
+        if order.leaves and not order.limit:
+            return Fraction()
+        return unused - worth - self.cost(order, order.limit or 0, order.leaves)
 
     # Reservations
 

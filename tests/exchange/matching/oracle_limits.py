@@ -49,7 +49,7 @@ class SlowLimits(SlowBooks):
             prices += best
         price = min(filter(None, prices), default=instrument.reference_price)
         mantissa, decimals = instrument.options.min_value or (0, 0)
-        if price and value(order.units, price, order.quantity) * 10**decimals < mantissa:
+        if price and value(order.units, price, largest_peak(order)) * 10**decimals < mantissa:
             yield RejectReason.NOTIONAL_TOO_SMALL
 
     def validate_limits(self, order: SlowOrder, is_new: bool) -> Iterator[RejectReason]:
@@ -72,3 +72,7 @@ class SlowLimits(SlowBooks):
 
 def value(units: Units, price: int, lots: int) -> Fraction:
     return Fraction(price * units[0] * lots * units[2], 10 ** (units[1] + units[3]))
+
+
+def largest_peak(order: SlowOrder) -> int:
+    return min(order.quantity, order.terms.max_floor or order.quantity)

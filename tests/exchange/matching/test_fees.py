@@ -51,6 +51,24 @@ def test_fee_is_rounded_towards_zero(market: CreditPartition, price: int, expect
     assert fees(cross(market, 1, price)) == [expected]
 
 
+def test_fills_too_small_for_a_fee_pay_it_together(market: CreditPartition) -> None:
+    trades = [cross(market, 1, 400)[-1] for _ in range(5)]  # each costs the taker 0.4 cents
+    assert fees(trades) == [(0, 0), (0, 0), (0, 1), (0, 0), (0, 1)]
+    bust = market.put("operator", AmendTrade(trades[2].cause, 1, None, "0", "jane", ""))
+    assert fees(bust) == [(0, 1)]
+
+
+def test_carried_fee_waits_until_a_checked_buyer_can_pay_it(market: CreditPartition) -> None:
+    market.order("ACME-1", "A", SELL, 9, 500)
+    assert fees(market.order("DUNE-1", "D1", BUY, 1, 500)) == [(0, 0)]  # half a cent is carried
+    market.order("DUNE-1", "REST", BUY, 1, 100)
+    market.revoke(10_000 - 500 - 601)  # which leaves 500.9 cents unused
+    assert fees(market.order("DUNE-1", "D2", BUY, 1, 500)) == [(0, 0)]
+    market.grant(501)
+    assert fees(market.order("DUNE-1", "D3", BUY, 1, 500)) == [(0, 1)]
+    assert market.budget() == (101, Fraction("100.1"))
+
+
 def test_fee_has_the_scale_of_the_quote_asset_and_can_exceed_64_bits(market: CreditPartition) -> None:
     listing = instrument_set("ETH/BTC", (1, 5, 1, 3), base="ETH", quote="BTC", taker_fee="0.25")
     market.put("refdata", structs.replace(listing, quote_scale=8))

@@ -63,7 +63,7 @@ EXPECTED_OUTCOMES = (
     *(mode.name for mode in SelfTradeMode),
     "refill", "minimum with prevention", "price bound", "level bound", "order bound", "refill bound", "stop bound",
     "market order joins", "bounded order joins", "released order", "released replace", "parked order ends",
-    "too many parked", "uncovered", "funds used up", "unfunded in an auction",
+    "too many parked", "uncovered", "funds used up", "unfunded in an auction", "carried fee",
 )  # fmt: skip
 
 

@@ -349,6 +349,15 @@ def test_min_notional_applies_to_every_order_type() -> None:
     ]
 
 
+def test_min_notional_applies_to_the_peak_of_an_iceberg() -> None:
+    market = SymbolPartition()
+    configure(market, min_notional=10)
+    assert outcomes(send(market, "B", SELL, 50, 100, max_floor=10)) == ["OrderAccepted"]
+    rejects = *send(market, "C", SELL, 50, 100, max_floor=9), *amend(market, "B1", SELL, 50, max_floor=9)
+    expected = RejectReason.NOTIONAL_TOO_SMALL, "MaxFloor value 9.00 USD, limit 10 USD"
+    assert [reject_of(each) for each in rejects] == [expected] * 2
+
+
 def test_min_notional_does_not_trap_a_resting_order() -> None:
     market = SymbolPartition()
     send(market, "B", SELL, 5, 100)
