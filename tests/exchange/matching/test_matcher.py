@@ -648,7 +648,7 @@ def test_snapshot_layout_is_stable() -> None:
         "quotas": (5_000, {"ACME": [(400_000, 1_750_000_000_000_000_000)] * 4}),
         "credit": {"ACME": (1, {"USD": ("1" + "0" * 38, 2, 0, -1, False)}, {}, ())},
         "changed_budgets": [("ACME", "USD")],
-        "fees": ({"ACME": ({"*": 100}, {})},),
+        "fees": ({"ACME": ({"*": 100}, {})}, {}),
         "adopted_ids": {},
         "kill_switches": [],
         "limits": {"ACME": ((5, 1), 2)},
