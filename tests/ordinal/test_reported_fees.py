@@ -59,6 +59,8 @@ async def test_a_trade_its_correction_and_its_bust_agree_everywhere(tmp_path: Pa
     ):
         acme_books.start()
         bolt_books.start()
+        acme_books.wait_until_healthy()
+        bolt_books.wait_until_healthy()
 
         async def expect_standing_fees(rebates: list[str], fees: list[str], cents: list[int]) -> None:
             await until_equal(lambda: sum_ledger_fees(venue), dict(zip(("ACME", "BOLT", "@fees"), cents, strict=True)))
@@ -104,6 +106,7 @@ async def test_a_settlement_closes_the_position_in_the_members_books(tmp_path: P
         open_back_office(tmp_path, "BOLT", venue) as books,
     ):
         books.start()
+        books.wait_until_healthy()
 
         def expect_position(quantity: str, realized_pnl: str) -> None:
             expected = [(quantity, realized_pnl)]
