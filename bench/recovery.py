@@ -7,7 +7,6 @@ import asyncio
 import os
 import signal
 import time
-from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from itertools import pairwise
@@ -31,7 +30,8 @@ from tests.kit.running_venue import RunningVenue, VenueError
 
 HISTORY_SIZES = (100_000, 1_000_000)
 BATCH_ORDERS, LAST_ORDERS = 50_000, 5_000
-RATE, SPACING_S = 2_000, 4
+RATE, BEFORE_KILL_S, AFTER_KILL_S = 2_000, 1, 2
+KILL_ORDERS = RATE * (BEFORE_KILL_S + AFTER_KILL_S)
 MOST_REPEATS = 3
 """The supervisor doubles its delay with each crash of a process, and gives up after five in a minute."""
 REPLAY_FRACTION = 0.9
@@ -58,16 +58,17 @@ async def _measure(options: Options, config: Path) -> list[Table]:
                 entered += await _enter(client, options.resize(LAST_ORDERS), entered)
             memory_mib = read_resident_mib((await venue.processes()).values())
             catch_up_s = await _time_catch_up(venue)
-            victims = (MATCHER, SEQUENCER) * repeats
-            impacts = await _kill_under_load(client, venue, victims, f"k{entered}.")
+            impacts: dict[str, list[tuple[float, float]]] = {MATCHER: [], SEQUENCER: []}
+            for number, victim in enumerate([*impacts] * repeats):
+                impacts[victim].append(await _kill_under_load(client, venue, victim, f"k{entered}.{number}."))
         columns[f"After {entered:,} orders"] = {
-            "A matcher is killed: longest time without a report, ms": median(it for _, it in impacts[::2]),
-            "The sequencer is killed: first report of a later order, ms": median(it for it, _ in impacts[1::2]),
+            "A matcher is killed: longest time without a report, ms": median(it for _, it in impacts[MATCHER]),
+            "The sequencer is killed: first report of a later order, ms": median(it for it, _ in impacts[SEQUENCER]),
             "A matcher is killed just before its checkpoint: caught up, s": catch_up_s,
             "The stopped venue is started: open, s": median([await _time_start(config) for _ in range(repeats)]),
             "Memory of all processes before the kills, MiB": memory_mib,
         }
-        entered += RATE * SPACING_S * (len(victims) + 1)
+        entered += KILL_ORDERS * len(impacts) * repeats
     rows = [[key, *(column[key] for column in columns.values())] for key in next(iter(columns.values()))]
     return [Table(f"Layout `{STANDARD}`, with {RATE:,} orders/s during the kills", ["Event", *columns], rows)]
 
@@ -103,34 +104,25 @@ async def _time_catch_up(venue: RunningVenue) -> float:
     raise VenueError(f"{MATCHER} is still behind {DEADLINE_S:.0f} s after its kill:\n{venue.log_tail()}")
 
 
-async def _kill_under_load(
-    client: LoadClient, venue: RunningVenue, victims: Sequence[str], prefix: str
-) -> list[tuple[float, float]]:
-    """Return for each kill the milliseconds until a later order is reported, and the longest time without a report."""
-    program = seeded_program(RATE * SPACING_S * (len(victims) + 1), len(client.sessions), prefix=prefix)
+async def _kill_under_load(client: LoadClient, venue: RunningVenue, victim: str, prefix: str) -> tuple[float, float]:
+    """Return the milliseconds until an order sent after the kill is reported, and the longest time without a report."""
+    await venue.wait_until_open()
+    pid = (await venue.processes())[victim]
+    program = seeded_program(KILL_ORDERS, len(client.sessions), prefix=prefix)
     client.load(program, 0)
     with paused_collector():
-        kills, _ = await asyncio.gather(_kill_in_turn(venue, victims), client.run_rate(program.turns, RATE, DEADLINE_S))
+        killed_at, _ = await asyncio.gather(_kill_later(pid), client.run_rate(program.turns, RATE, DEADLINE_S))
     reports = await asyncio.to_thread(check_run, client, program)
-    await venue.wait_until_open()
-    impacts = []
-    for start, end in pairwise([*kills, reports.last_report]):
-        resumed = min(answered for due, answered in reports.answers if due >= start)
-        arrivals = sorted([start, *(arrived for arrived in reports.arrivals if start < arrived < end), end])
-        impacts.append(((resumed - start) / 1e6, max(later - earlier for earlier, later in pairwise(arrivals)) / 1e6))
-    return impacts
+    resumed_at = min(answered for due, answered in reports.answers if due >= killed_at)
+    arrivals = sorted([killed_at, *(arrived for arrived in reports.arrivals if arrived > killed_at)])
+    return (resumed_at - killed_at) / 1e6, max(later - earlier for earlier, later in pairwise(arrivals)) / 1e6
 
 
-async def _kill_in_turn(venue: RunningVenue, victims: Sequence[str]) -> list[int]:
-    """Return the time of each kill."""
-    start, kills = time.monotonic(), []
-    for number, name in enumerate(victims, 1):
-        await asyncio.sleep(start + SPACING_S * number - time.monotonic())
-        await venue.wait_until_open()
-        pid = (await venue.processes())[name]
-        kills.append(time.perf_counter_ns())
-        os.kill(pid, signal.SIGKILL)
-    return kills
+async def _kill_later(pid: int) -> int:
+    await asyncio.sleep(BEFORE_KILL_S)
+    killed_at = time.perf_counter_ns()
+    os.kill(pid, signal.SIGKILL)
+    return killed_at
 
 
 async def _time_start(config: Path) -> float:
