@@ -257,3 +257,23 @@ def test_market_order_is_valued_at_the_last_trade_that_stands() -> None:
     partition.put("refdata", participant_set("ACME", max_notional="5"))
     (reject,) = partition.order("ACME-1", "M", BUY, 6, None, order_type=MARKET)
     assert reject.reject_reason.name == "NOTIONAL_TOO_LARGE"
+
+
+def test_each_forgotten_order_keeps_its_own_status() -> None:
+    partition = Partition(remembered_orders=1)
+    partition.order("ACME-1", "A", BUY, 4, 100)
+    partition.order("ACME-1", "B", BUY, 6, 100)
+    trade = partition.sell(10)
+    for session in ("ACME-1", "BOLT-1"):
+        for number in range(3):
+            partition.cancel(session, f"X{number}", "NONE", BUY)
+    partition.bust(trade)
+    partition.amend(trade, "2", number=2)
+    amended = partition.amend(trade, "3", number=2)
+    assert (amended.maker_status.name, amended.taker_status.name) == ("FILLED", "CANCELED")
+
+
+def test_corrected_quantity_is_converted_to_lots() -> None:
+    partition = Partition()
+    partition.put("refdata", instrument_set("GAMMA", (1, 2, 5, 2)))
+    assert partition.amend(partition.trade(symbol="GAMMA"), quantity="0.35").quantity == 7

@@ -99,3 +99,17 @@ def test_indicated_volume_can_exceed_64_bits() -> None:
     for number in range(10):
         venue.order(str(number), (BUY, SELL)[number % 2], 2**62, 1)
     assert venue.tick_at(1) == [f"indicated {5 * 2**62}@1 none 0"]
+
+
+def test_time_limit_of_a_running_auction_can_be_set_and_removed() -> None:
+    venue = Venue()
+    tape = [venue.set_phase("REOPENING_AUCTION", duration_s) for duration_s in (0, 60, 0, 0)]
+    assert tape == [["REOPENING_AUCTION"]] * 3 + [["NOTHING_TO_DO"]]
+
+
+def test_one_market_buy_reaches_offers_above_every_bid() -> None:
+    venue = Venue()
+    venue.set_phase("OPENING_AUCTION")
+    venue.order("A", BUY, 1, None)
+    venue.order("b", SELL, 1, 100)
+    assert venue.set_phase("CONTINUOUS") == ["AuctionTrade A/b 1@100", "CONTINUOUS"]

@@ -4,10 +4,18 @@ import msgspec
 import pytest
 
 from ordinal.exchange.matching import cl_ord_ids
-from ordinal.exchange.matching.cl_ord_ids import PAGE, ClOrdIdPage, ClOrdIds, Generation, GenerationSnapshot
+from ordinal.exchange.matching.cl_ord_ids import (
+    MOVED_ORDER,
+    PAGE,
+    AmendedTotals,
+    ClOrdIdPage,
+    ClOrdIds,
+    Generation,
+    GenerationSnapshot,
+)
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import NO_ORDER
+from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrdStatus
 from tests.kit.symbol_partition import make_order
 
 
@@ -129,3 +137,26 @@ def test_snapshot_with_a_missing_page_is_rejected() -> None:
     del parts["ACME/1/0"]
     with pytest.raises(KeyError, match="ACME/1/0"):
         ClOrdIds().younger.restore("ACME", ids.younger.state(), parts)
+
+
+def test_adopted_ids_do_not_count_towards_the_limit_or_replace_an_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cl_ord_ids, "PAGE", 2)
+    ids = ClOrdIds()
+    ids.remember("A", 7, terminal_record(7), 1)
+    ids.adopt("ABC", MOVED_ORDER)
+    for name in "DE":
+        ids.remember(name, NO_ORDER, None, 3)
+    assert [ids.position_of(name) for name in "ABC"] == [7, MOVED_ORDER, MOVED_ORDER]
+    assert [part.name for part in ids.younger.parts("ACME")] == ["ACME/2/0", "ACME/2/1"]
+    assert ids.younger.state().unpaged.cl_ord_ids == ["E"]
+
+
+def test_amended_totals_are_remembered_as_long_as_their_order() -> None:
+    ids, totals = ClOrdIds(), AmendedTotals(3, 300, OrdStatus.CANCELED)
+    ids.remember("A", 7, terminal_record(7), 2)
+    ids.amend_terminal_order(7, totals)
+    remembered = []
+    for name in "BCD":
+        ids.remember(name, NO_ORDER, None, 2)
+        remembered.append(ids.find_amended_totals(7))
+    assert remembered == [totals, totals, None]

@@ -184,3 +184,10 @@ def test_malformed_gateway_heartbeat_is_rejected() -> None:
     partition = SymbolPartition()
     (rejected,) = partition.put("gateways/gateway-1", (int(Kind.GATEWAY_ALIVE), -1))
     assert rejected == InputRejected(5, 0, time_of(5), "gateways/gateway-1", "not a valid record for this stream")
+
+
+def test_logon_that_a_replaced_gateway_instance_sequences_late_is_disconnected() -> None:
+    partition = ConnectedPartition()
+    partition.send_heartbeat(2)
+    partition.connect(2, instance_id=1)
+    assert partition.ticks_until_canceled() == GRACE + 1

@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.times import DAY_NS
+from ordinal.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, FOK, IOC, SELL, CreditPartition, exact, outcomes, shortfall
@@ -222,3 +222,22 @@ def test_tiny_lots_can_use_the_whole_budget() -> None:
         assert outcomes(market.order("DUNE-1", name, BUY, lots, 5, symbol="DUST")) == ["OrderAccepted"]
     market.order("DUNE-1", "C", BUY, 1, 5, symbol="DUST")
     assert shortfall(market.refuse()) == "required 0.01 USD, available 0.00 USD"
+
+
+def test_tick_requests_a_deficit_again_if_the_ledger_has_not_responded() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1000)
+    market.grant(-2000)
+    market.time_offset += 5 * SECOND_NS
+    assert (market.tick(), market.requests()) == ([], [("USD", 2000)])
+
+
+@pytest.mark.parametrize(("price", "terms", "requests"), [(1000, {}, []), (None, {"stop_price": 1000}, [("USD", 0)])])
+def test_only_an_order_without_a_limit_requests_a_margin_after_a_recall(
+    price: int | None, terms: dict[str, int], requests: list[tuple[str, int]]
+) -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 5, price, **terms)
+    assert (market.tick(), market.requests()) == ([], [])
+    market.put("credit", RecallBudget("DUNE", "USD", "sym-1", 77))
+    assert (market.tick(), market.requests()) == ([], requests)

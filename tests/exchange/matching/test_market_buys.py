@@ -180,3 +180,59 @@ def test_order_starts_no_volatility_auction_that_it_cannot_join(
     market.enter("b", SELL, 1, 2000)
     market.enter("A", BUY, 11, None)
     assert texts(market.grant(grant, is_short=True)) == ["Accepted A", "Trade a/A 10@1000", *expected]
+
+
+def test_fill_or_kill_can_spend_the_whole_budget(market: CreditMarket) -> None:
+    market.grant(-1000)
+    assert market.enter("A", BUY, 7, None, FOK) == ["Accepted A", "Trade a/A 5@1000", "Trade b/A 2@2000"]
+
+
+@pytest.mark.parametrize(
+    ("grant", "quantity", "outcome"), [(-5000, 5, "Trade a/A 5@1000"), (10**6, 6, "FILL_OR_KILL A")]
+)
+def test_fill_or_kill_with_prevention_is_bounded_by_its_funds_and_its_protection(
+    market: CreditMarket, grant: int, quantity: int, outcome: str
+) -> None:
+    market.put("refdata", instrument_set("ALFA", protection_ticks=500))
+    market.grant(grant)
+    assert market.enter("A", BUY, quantity, None, FOK, self_trade_id="desk") == ["Accepted A", outcome]
+
+
+def test_triggered_stop_with_a_limit_trades_what_it_has_reserved_during_a_deficit(market: CreditMarket) -> None:
+    market.enter("A", BUY, 4, 1000, stop_price=1000)
+    market.grant(-9000)
+    assert market.enter("c", BUY, 1, 1000)[2:] == ["Triggered A", "Trade a/A 4@1000"]
+
+
+@pytest.fixture
+def auction() -> CreditMarket:
+    """Return an auction in which DUNE's market buys A and B each reserve 40.00 USD."""
+    market = CreditMarket()
+    trade_at(market, 1000)
+    market.set_phase("OPENING_AUCTION")
+    market.enter("A", BUY, 4, None)
+    market.enter("B", BUY, 4, None)
+    return market
+
+
+def test_orders_in_an_auction_must_be_covered_together(auction: CreditMarket) -> None:
+    auction.enter("a", SELL, 8, 1500)
+    assert auction.set_phase("CONTINUOUS") == ["INSUFFICIENT_CREDIT B", "AuctionTrade A/a 4@1500", "CONTINUOUS"]
+
+
+@pytest.mark.parametrize(("price", "requests"), [(1250, []), (1251, [("USD", 8)])])
+def test_tick_requests_what_the_orders_lack_at_the_indicative_price(
+    auction: CreditMarket, price: int, requests: list[tuple[str, int]]
+) -> None:
+    auction.enter("a", SELL, 8, price)
+    auction.enter("b", BUY, 1, None)
+    auction.tick()
+    assert auction.requests() == requests
+
+
+@pytest.mark.parametrize(("quantity", "outcome"), [(10_000, "Accepted A"), (10_001, "INSUFFICIENT_CREDIT")])
+def test_order_without_any_price_needs_one_tick_for_each_lot(quantity: int, outcome: str) -> None:
+    market = CreditMarket()
+    market.set_phase("OPENING_AUCTION")
+    market.enter("A", BUY, quantity, None)
+    assert texts(market.refuse()) == [outcome]

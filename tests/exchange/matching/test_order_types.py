@@ -151,6 +151,52 @@ def test_stop_that_may_check_10000_orders_counts_as_20() -> None:
     assert outcomes(market.tick()).count("OrderTriggered") == 2
 
 
+@pytest.mark.parametrize(
+    ("listing", "time_in_force", "options", "triggered"),
+    [
+        ({}, IOC, {"self_trade_id": "desk"}, 51),
+        ({}, FOK, {}, 51),
+        ({"price_band_bps": 500, "volatility_auction_s": 60}, IOC, {"self_trade_id": "desk"}, 50),
+    ],
+)
+def test_stop_counts_as_20_only_if_prevention_can_check_ahead(
+    listing: dict[str, int], time_in_force: int, options: dict[str, str], triggered: int
+) -> None:
+    market = SymbolPartition()
+    configure(market, **listing)
+    for number in range(51):
+        send(market, f"A{number}", BUY, 1, None, STOP, time_in_force, stop_price=100, **options)
+    assert outcomes(trade_at(market, 100)).count("OrderTriggered") == triggered
+
+
+def test_trade_of_a_replace_triggers_stops_at_once() -> None:
+    market = SymbolPartition()
+    send(market, "A", SELL, 1, 100)
+    send(market, "B", BUY, 1, 90)
+    send(market, "C", BUY, 1, 50, STOP_LIMIT, stop_price=100)
+    assert outcomes(market.replace("BOLT-1", "B1", "B", BUY, 1, 100)) == ["OrderReplaced", "Trade", "OrderTriggered"]
+
+
+def test_replace_of_a_stop_ignores_a_price_and_displays_no_iceberg() -> None:
+    market = SymbolPartition()
+    send(market, "A", BUY, 5, None, STOP, stop_price=100)
+    send(market, "B", BUY, 5, 100, STOP_LIMIT, stop_price=100, max_floor=2)
+    records = market.replace("ACME-1", "A1", "A", BUY, 4, 0, order_type=STOP) + amend(market, "B1", BUY, 4, STOP_LIMIT)
+    assert (outcomes(records), displayed(records)) == (["OrderReplaced"] * 2, [])
+
+
+def test_replace_with_empty_options_leaves_a_plain_order() -> None:
+    market = SymbolPartition()
+    send(market, "A", BUY, 5, 100)
+    assert amend(market, "A1", BUY, 4, post_only=False)[0].attributes.options is None
+
+
+def test_iceberg_trades_at_the_lowest_price() -> None:
+    market = SymbolPartition()
+    send(market, "A", SELL, 5, 1, max_floor=2)
+    assert trades(send(market, "B", BUY, 1, 1)) == [("A", "B", 1, 1)]
+
+
 def test_triggered_stops_share_the_100_refills_of_their_input_record() -> None:
     market = SymbolPartition()
     send(market, "A", SELL, 1_000, 100, max_floor=1)

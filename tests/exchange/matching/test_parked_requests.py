@@ -8,6 +8,7 @@ import pytest
 from ordinal.exchange.matching.handlers import credit
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading import scripts
+from ordinal.exchange.records.trading.credit import RecallBudget
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, KillScope, KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import (
     MassCancel,
@@ -251,3 +252,20 @@ def test_parked_replace_ignores_a_later_order_that_reuses_a_forgotten_cl_ord_id(
     replacing.cancel("DUNE-1", "Y", "A", BUY)
     assert replacing.enter("A", BUY, 1, 1000) == []
     assert texts(replacing.grant(1000)) == ["UNKNOWN_ORDER", "Accepted A"]
+
+
+def test_refusal_from_before_a_recall_does_not_reject_an_order() -> None:
+    market = CreditMarket()
+    market.enter("A", SELL, 11, 2000)
+    market.enter("B", BUY, 11, 1000)
+    market.grant(1000, is_short=True)
+    market.put("credit", RecallBudget("DUNE", "USD", "sym-1", 77))
+    assert (texts(market.grant(1, "ALFA")), market.requests()) == (["Accepted A"], [("USD", 11_000)])
+
+
+def test_released_order_is_not_charged_to_the_quota_again() -> None:
+    market = CreditMarket()
+    market.put("refdata", LimitSet("records_per_s", 1))
+    market.enter("A", BUY, 11, 1000)
+    market.enter("B", BUY, 1, 1000)
+    assert texts(market.grant(2000)) == ["Accepted A", "Accepted B"]

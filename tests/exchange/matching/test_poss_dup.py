@@ -186,6 +186,7 @@ def test_accepted_loss_halts_cancels_and_makes_earlier_orders_stale() -> None:
     lost_at = partition.now
     closed = partition.put("operator", RecordsLost("ada", "it burnt", 0, 0, 0))
     assert outcomes(closed) == ["InstrumentStateChanged", "OrderCanceled"]
+    assert (closed[0].symbol, closed[0].phase.name, closed[1].ends_event) == ("ALFA", "HALTED", True)
     partition.restart()
     partition.resume()
     partition.time_offset += SECOND
@@ -198,6 +199,7 @@ def test_accepted_loss_halts_cancels_and_makes_earlier_orders_stale() -> None:
 def test_cancel_while_time_was_ahead_does_not_make_later_orders_stale() -> None:
     partition = ResendPartition()
     partition.time_offset = 600 * SECOND
+    partition.put("orders/ACME/ACME-1", DisconnectCompleted(SEQ_INDEX, 4, 1, False))
     partition.put("operator", RecordsLost("ada", "it burnt", 0, 0, 0))
     partition.resume()
     previous_time, partition.time_offset = partition.now, 0

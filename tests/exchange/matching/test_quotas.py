@@ -4,10 +4,16 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest, SelfTradeMode
+from ordinal.exchange.records.trading.order_entry import (
+    MassCancel,
+    MassScope,
+    MassStatusRequest,
+    ScopedStatusRequest,
+    SelfTradeMode,
+)
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from tests.exchange.matching.auction_venue import Venue, stream_of
-from tests.kit.records import participant_set
+from tests.kit.records import new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, LIMIT, SELL, outcomes
 
 SECOND = 1_000_000_000
@@ -129,3 +135,36 @@ def test_participants_own_maximum_of_open_orders_overrides_the_venues() -> None:
     venue.send("refdata", participant_set("BOLT", max_notional="1000"))
     tape = [venue.order(name, BUY, 1, 50)[0] for name in "ABCde"]
     assert tape == ["Accepted A", "Accepted B", "TOO_MANY_OPEN_ORDERS", "Accepted d", "TOO_MANY_OPEN_ORDERS"]
+
+
+def test_fill_of_the_displayed_quantity_is_not_charged_as_a_refill() -> None:
+    venue = LimitedVenue()
+    venue.order("A", SELL, 50, 100, max_floor=1)
+    venue.set_quota()
+    venue.order("b", BUY, 1, 100)
+    assert venue.order("c", BUY, 20, 100)[1:] == ["Trade A/c 1@100", "Trade A/c 19@100"]
+
+
+def test_search_for_own_orders_before_a_volatility_auction_is_bounded() -> None:
+    venue = LimitedVenue(price_band_bps=10, volatility_auction_s=60)
+    venue.order("X", BUY, 1, 90)
+    venue.order("y", SELL, 1, 90)
+    venue.rest_offers(60)
+    venue.order("own", SELL, 1, 200)
+    venue.set_quota(10)
+    terms = {"self_trade_mode": SelfTradeMode.CANCEL_NEWEST}
+    assert venue.order("a", BUY, 99, 300, **terms) == ["Accepted a", "SELF_TRADE a"]
+    assert venue.order("b", BUY, 99, 300, **terms) == ["Accepted b", "THROTTLED b"]
+    assert venue.cancel("b", BUY) == ["ORDER_ENDED"]
+    assert "VOLATILITY_AUCTION" in venue.order("c", BUY, 19, 300, **terms)
+
+
+def test_mass_status_is_charged_less_for_the_orders_outside_its_scope() -> None:
+    venue = LimitedVenue()
+    venue.rest_offers(40)
+    venue.put("orders/ACME/ACME-2", new_order(1, 1, "A", None, "ALFA", SELL, LIMIT, DAY, 1, 200))
+    venue.cancel("R0", SELL)
+    venue.set_quota()
+    request = MassStatusRequest(1, 1, b"", "M", MassScope.ALL, None, None, True, ("sym-1",))
+    venue.put(stream_of("A"), ScopedStatusRequest((), ("ACME-2",), request))
+    assert venue.list_orders() == (0, "records_per_s is 1; retry in 2751 ms")  # the request, 1 listed and 39 others

@@ -214,6 +214,30 @@ def test_prevention_covers_the_own_orders_that_the_uncross_would_reach(
     venue.order("a", SELL, 1, 110)
     venue.order("B", SELL, 1, 111)
     assert venue.order("C", BUY, quantity, 111, self_trade_mode=mode)[1:] == outcome
+    assert venue.cancel("C", BUY) == (["REQUESTED C"] if STARTED in outcome else ["ORDER_ENDED"])
+
+
+def test_decremented_order_spares_the_own_orders_that_it_no_longer_reaches() -> None:
+    venue = banded_venue()
+    for name, price in (("a", 110), ("B", 111), ("C", 111)):
+        venue.order(name, SELL, 1, price)
+    tape = venue.order("D", BUY, 2, 111, self_trade_mode=SelfTradeMode.DECREMENT)
+    assert tape == ["Accepted D", "SELF_TRADE B", "Reduced D", STARTED, "displayed 1@111"]
+
+
+@pytest.mark.parametrize(("side", "maker_side", "price"), [(BUY, SELL, 105), (SELL, BUY, 95)])
+def test_iceberg_at_the_edge_of_the_band_trades(side: int, maker_side: int, price: int) -> None:
+    venue = banded_venue()
+    venue.order("A", maker_side, 2, price, max_floor=1)
+    assert venue.order("b", side, 1, price) == ["Accepted b", f"Trade A/b 1@{price}"]
+
+
+def test_protected_market_order_ends_with_its_auction_without_a_restart() -> None:
+    venue = banded_venue(protection_ticks=5)
+    venue.restarts = False
+    venue.order("A", SELL, 1, 110)
+    assert STARTED in venue.order("b", BUY, 2, None)
+    assert venue.tick_at(2.1) == ["AuctionTrade b/A 1@115", "AUCTION_REMAINDER b", "CONTINUOUS"]
 
 
 @pytest.mark.parametrize("trick", ["cancel", "replace", "cancel own offer", "self-trade"])
