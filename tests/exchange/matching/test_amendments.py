@@ -277,3 +277,15 @@ def test_corrected_quantity_is_converted_to_lots() -> None:
     partition = Partition()
     partition.put("refdata", instrument_set("GAMMA", (1, 2, 5, 2)))
     assert partition.amend(partition.trade(symbol="GAMMA"), quantity="0.35").quantity == 7
+
+
+def test_band_returns_to_the_trade_that_ended_a_halt() -> None:
+    partition = Partition()
+    partition.set_band(500)
+    partition.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    partition.order("ACME-1", "A", BUY, 1, 100)
+    partition.order("BOLT-1", "B", SELL, 1, 100)
+    partition.halt()
+    partition.resume()
+    partition.bust(partition.trade(105))
+    assert (partition.accepts(105), partition.accepts(106)) == (True, False)

@@ -2,7 +2,7 @@
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed, PhaseSet
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
 from ordinal.exchange.records.trading.order_entry import TimeInForce
 from ordinal.exchange.records.trading.phases import TradingPhase
 from tests.exchange.matching.auction_venue import HOUR, SCHEDULE, Venue, describe, scheduled_venue
@@ -113,3 +113,35 @@ def test_one_market_buy_reaches_offers_above_every_bid() -> None:
     venue.order("A", BUY, 1, None)
     venue.order("b", SELL, 1, 100)
     assert venue.set_phase("CONTINUOUS") == ["AuctionTrade A/b 1@100", "CONTINUOUS"]
+
+
+def test_opening_auction_of_the_operator_is_continued_by_the_schedule() -> None:
+    venue = scheduled_venue()
+    venue.restarts = False
+    venue.tick_at(8.5)
+    venue.set_phase("OPENING_AUCTION")
+    venue.order("A", BUY, 1, 100, OPENING)
+    assert venue.set_phase("OPENING_AUCTION", HOUR) == ["OPENING_AUCTION"]
+    assert [venue.tick_at(hours) for hours in (9, 9.75, 10)] == [[], [], ["AUCTION_REMAINDER A", "CONTINUOUS"]]
+
+
+def test_indication_is_published_again_after_a_bust_and_in_the_next_auction() -> None:
+    venue = Venue(reference_ticks=101)
+    venue.restarts = False
+    venue.order("X", BUY, 1, 103)
+    cause = venue.next_position
+    venue.order("y", SELL, 1, 103)
+    venue.set_phase("OPENING_AUCTION")
+    venue.order("A", BUY, 1, 105)
+    venue.order("b", SELL, 1, 100)
+    assert venue.tick_at(1) == ["indicated 1@103 none 0"]
+    venue.send("operator", AmendTrade(cause, 1, None, "0", "ana", ""))
+    assert venue.tick_at(2) == ["indicated 1@101 none 0"]
+    venue.set_phase("REOPENING_AUCTION")
+    assert venue.tick_at(3) == ["indicated 1@101 none 0"]
+
+
+def test_auction_accepts_no_post_only_order() -> None:
+    venue = Venue()
+    venue.set_phase("OPENING_AUCTION")
+    assert venue.order("A", BUY, 1, 100, post_only=True) == ["WRONG_PHASE"]

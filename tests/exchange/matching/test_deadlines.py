@@ -4,10 +4,12 @@ from typing import Any
 
 import pytest
 
+from ordinal.exchange.records.trading.credit import RecallBudget
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import TimeInForce
+from ordinal.exchange.records.trading.scripts import RestateOrder
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, scheduled_venue
-from tests.kit.records import calendar_set
+from tests.kit.records import calendar_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, LIMIT, SELL
 
 GTD = TimeInForce.GOOD_TILL_DATE
@@ -119,3 +121,42 @@ def test_expire_time_holds_after_time_has_stepped_back(venue: Venue) -> None:
     venue.order("A", SELL, 1, 100, GTD, expire_time=at(12))
     venue.set_time(12)
     assert venue.order("b", BUY, 1, 100) == ["Expired A", "Accepted b"]
+
+
+def test_halt_at_the_time_limit_follows_the_uncross(venue: Venue) -> None:
+    venue.set_time(12)
+    venue.set_phase("REOPENING_AUCTION", HOUR)
+    venue.order("A", SELL, 1, 100)
+    venue.order("b", BUY, 1, 100)
+    venue.set_time(13)
+    tape = venue.send("operator", InstrumentHalted("ALFA", "ana", ""))
+    assert tape == ["AuctionTrade b/A 1@100", "CONTINUOUS", "HALTED"]
+
+
+def test_earlier_day_end_applies_without_a_tick(venue: Venue) -> None:
+    venue.order("A", SELL, 1, 100)
+    venue.send("refdata", calendar_set(12 * HOUR))
+    venue.set_time(12)
+    assert venue.order("b", BUY, 1, 100) == ["Expired A", "Accepted b"]
+
+
+def test_expire_date_ends_with_the_day_orders_in_priority_order(venue: Venue) -> None:
+    venue.order("A", BUY, 1, 99, GTD, expire_date=2025_06_16)
+    venue.order("B", BUY, 1, 100)
+    venue.tick_at(16)
+    assert venue.tick_at(17) == ["Expired B", "Expired A"]
+
+
+@pytest.mark.parametrize(
+    ("stream", "record"),
+    [
+        ("script", RestateOrder("ACME", None, b"", None)),
+        ("credit", RecallBudget("BOLT", "USD", "sym-1", 7)),
+        ("refdata", participant_set("BOLT")),
+    ],
+)
+def test_record_that_can_release_or_fill_an_order_follows_an_expiry(venue: Venue, stream: str, record: Any) -> None:
+    venue.send("refdata", participant_set("BOLT", credit_check=True))
+    venue.order("A", SELL, 1, 100, GTD, expire_time=at(12))
+    venue.set_time(12)
+    assert venue.send(stream, record)[0] == "Expired A"

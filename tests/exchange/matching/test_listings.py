@@ -1,4 +1,4 @@
-"""Instruments that are listed, changed, delisted and moved. The matcher is restored after every record."""
+"""Instruments that are listed, changed, delisted and moved."""
 
 from msgspec import structs
 
@@ -80,3 +80,14 @@ def test_status_request_for_a_moved_order_says_so_only_to_its_participant() -> N
 def test_malformed_move_and_that_of_an_unknown_participant_are_rejected() -> None:
     for record in (InstrumentDelisted("ALFA"), ClOrdIdsMoved("ALFA", "sym-2", "ECHO", ("A",), ())):
         assert outcomes(SymbolPartition().put("moved-orders", record)) == ["InputRejected"]
+
+
+def test_change_of_the_band_keeps_its_center() -> None:
+    venue = Venue(price_band_bps=500)
+    venue.restarts = False
+    venue.order("A", BUY, 1, 100)
+    venue.order("b", SELL, 1, 100)
+    venue.send("refdata", instrument_set("ALFA", price_band_bps=1_000))
+    assert venue.order("C", BUY, 1, 110) + venue.order("D", BUY, 1, 111) == ["Accepted C", "PRICE_OUTSIDE_BAND"]
+    venue.send("refdata", instrument_set("ALFA"))
+    assert venue.order("E", BUY, 1, 500) == ["Accepted E"]

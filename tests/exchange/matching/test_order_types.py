@@ -191,10 +191,27 @@ def test_replace_with_empty_options_leaves_a_plain_order() -> None:
     assert amend(market, "A1", BUY, 4, post_only=False)[0].attributes.options is None
 
 
-def test_iceberg_trades_at_the_lowest_price() -> None:
+def test_band_and_price_protection_reach_the_lowest_price() -> None:
     market = SymbolPartition()
-    send(market, "A", SELL, 5, 1, max_floor=2)
-    assert trades(send(market, "B", BUY, 1, 1)) == [("A", "B", 1, 1)]
+    configure(market, price_band_bps=500, protection_ticks=10)
+    send(market, "A1", BUY, 2, 1, max_floor=1)
+    assert trades(send(market, "B1", SELL, 1, None, MARKET)) == [("A1", "B1", 1, 1)]
+    assert trades(send(market, "B2", SELL, 1, 1)) == [("A1", "B2", 1, 1)]
+
+
+@pytest.mark.parametrize(("max_floor", "keeps_priority"), [(0, True), (1, False), (3, True)])
+def test_replace_loses_priority_only_if_it_displays_more(max_floor: int, keeps_priority: bool) -> None:
+    market = SymbolPartition()
+    send(market, "A", BUY, 5, 100, max_floor=max_floor, self_trade_id="desk")
+    send(market, "B", BUY, 5, 100)
+    amend(market, "A1", BUY, 5, max_floor=2)
+    assert [name for name, _, _ in market.book()[0]] == (["A1", "B"] if keeps_priority else ["B", "A1"])
+
+
+def test_order_of_the_largest_size_of_one_lot_can_be_replaced() -> None:
+    market = SymbolPartition(max_order_qty=1)
+    send(market, "A", BUY, 1, 100)
+    assert outcomes(market.replace("ACME-1", "A1", "A", BUY, 1, 101)) == ["OrderReplaced"]
 
 
 def test_triggered_stops_share_the_100_refills_of_their_input_record() -> None:

@@ -168,3 +168,19 @@ def test_mass_status_is_charged_less_for_the_orders_outside_its_scope() -> None:
     request = MassStatusRequest(1, 1, b"", "M", MassScope.ALL, None, None, True, ("sym-1",))
     venue.put(stream_of("A"), ScopedStatusRequest((), ("ACME-2",), request))
     assert venue.list_orders() == (0, "records_per_s is 1; retry in 2751 ms")  # the request, 1 listed and 39 others
+
+
+def test_idle_participant_saves_up_only_four_seconds_of_its_quota() -> None:
+    venue = LimitedVenue()
+    venue.set_quota()
+    venue.order("A", SELL, 1, 200)
+    venue.wait(600)
+    assert [venue.order(name, SELL, 1, 200)[0] for name in "BCD"] == ["Accepted B", "Accepted C", "THROTTLED"]
+
+
+def test_short_search_is_free() -> None:
+    venue = LimitedVenue()
+    venue.rest_offers(30)
+    venue.set_quota(4)  # one record can be saved up
+    assert venue.order("a", BUY, 21, 120, FOK)[1] == "FILL_OR_KILL a"
+    assert venue.order("b", BUY, 31, 300, FOK)[1] == "FILL_OR_KILL b"

@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, 
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.scripts import AmendFill, EndOrder, FillOrder, ReleaseRequest, RestateOrder
 from tests.exchange.matching.credit_market import CreditMarket, texts
-from tests.kit.records import UNITS, instrument_set, new_order, participant_set
+from tests.kit.records import UNITS, amend, instrument_set, new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
 from tests.laws.programs import small_pages
 
@@ -195,6 +195,27 @@ def test_step_needs_an_order_a_counterparty_and_a_valid_record() -> None:
     market = CreditMarket()
     position = market.next_position
     market.enter("a", BUY, 5, 1000, is_scripted=True)
-    steps = FillOrder("ACME", 99, b"", None, 1, 1), FillOrder("ACME", position, b"", None, 1, 1), NEW_ORDER
+    steps = FillOrder("ECHO", 99, b"", None, 1, 1), FillOrder("ACME", position, b"", None, 1, 1), NEW_ORDER
     tape = [texts(market.put("script", step)) for step in steps]
     assert tape == [["UNKNOWN_ORDER"], ["UNKNOWN_PARTICIPANT"], ["InputRejected"]]
+
+
+def test_step_leaves_no_options_on_a_plain_order() -> None:
+    market = ScriptedMarket(is_scripted=False)
+    market.step(RestateOrder, overrides=b"58=x\x01")
+    assert market.query().attributes.options is None
+
+
+def test_step_that_enters_an_order_clears_its_overrides_after_the_report() -> None:
+    market = ScriptedMarket()
+    order = amend(NEW_ORDER, options=OrderOptions(overrides=b"58=x\x01"))
+    market.put("script", ReleaseRequest("DUNE", None, b"", None, "DUNE-1", None, order))
+    assert market.status("DUNE-1", "B", BUY).attributes.options is None
+
+
+def test_scripted_order_ignores_the_book_but_not_a_halt() -> None:
+    market = ScriptedMarket()
+    market.enter("a", SELL, 1, 900)
+    assert market.enter("b", BUY, 1, 900, is_scripted=True, post_only=True) == ["Accepted b"]
+    market.halt()
+    assert market.enter("c", BUY, 1, 900, is_scripted=True) == ["INSTRUMENT_HALTED"]

@@ -8,7 +8,7 @@ from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.matching.trade_history import TradeHistory
 from ordinal.exchange.records.trading.trade_tape import CancelReason, decode_tape
 from tests.kit.records import UNITS
-from tests.kit.symbol_partition import make_order
+from tests.kit.symbol_partition import BUY, SymbolPartition, make_order
 
 
 def test_maker_that_fills_twice_around_a_cancel() -> None:
@@ -35,3 +35,10 @@ def test_volume_is_counted_in_the_units_of_each_trade() -> None:
     for lots, units in ((3, (1, 2, 100, 0)), (7, (1, 2, 5, 4))):
         tape.write_trade(asks.match(7, lots)[0], make_order("T", 7, lots), units, NO_FEES)
     assert (tape.activity.trades, tape.activity.sum_volumes()) == ({"ALFA": 2}, {"ALFA": Decimal("300.0035")})
+
+
+def test_accepted_orders_are_counted() -> None:
+    partition = SymbolPartition()
+    for name in "ABB":
+        partition.order("ACME-1", name, BUY, 1, 100)
+    assert partition.matcher.activity.orders == {"ALFA": 2}

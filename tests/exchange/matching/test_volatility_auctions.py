@@ -388,3 +388,22 @@ def test_closing_price_triggers_stops_for_the_next_opening_auction() -> None:
     assert venue.set_phase("CLOSED") == ["AuctionTrade A/b 1@97", "CLOSED"]
     assert venue.set_phase("OPENING_AUCTION") == ["OPENING_AUCTION", "Triggered s"]
     assert venue.set_phase("CONTINUOUS") == ["AuctionTrade A/s 1@97", "CONTINUOUS"]
+
+
+def test_bid_at_the_top_of_the_band_is_not_through_it() -> None:
+    venue = banded_venue()
+    venue.order("A", BUY, 1, 105)
+    assert venue.order("b", SELL, 1, 105, IOC) == ["Accepted b", "Trade A/b 1@105"]
+
+
+def test_post_only_buy_is_checked_against_the_offers_within_the_band() -> None:
+    venue = banded_venue()
+    venue.order("A", SELL, 1, 100)
+    assert venue.order("b", BUY, 1, 100, post_only=True) == ["POST_ONLY_WOULD_TRADE"]
+
+
+def test_prevention_ignores_the_own_orders_beyond_the_limit() -> None:
+    venue = banded_venue()
+    venue.order("a", SELL, 1, 110)
+    venue.order("B", SELL, 1, 112)
+    assert venue.order("C", BUY, 2, 111, self_trade_mode=SelfTradeMode.CANCEL_NEWEST)[1] == STARTED

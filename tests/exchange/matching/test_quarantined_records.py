@@ -1,0 +1,42 @@
+"""The matcher's response to a record that the operator has quarantined."""
+
+from typing import Any
+
+import pytest
+
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.order_entry import CancelOrder, MassCancel, SessionDisconnected
+from tests.kit.symbol_partition import BUY, SymbolPartition, outcomes
+
+ORDERS = "orders/ACME/ACME-1"
+
+
+def quarantine(stream: str, payload: bytes) -> list[Any]:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A", BUY, 10, 990)
+    return [decode_record(output) for _, output in partition.matcher.reject_quarantined(40, stream, 3, 1, 2, payload)]
+
+
+def test_cancels_are_rejected_with_the_state_of_their_orders() -> None:
+    (single,) = quarantine(ORDERS, encode(CancelOrder(1, 1, b"", "\xff", "A", None, "ALFA", BUY)))
+    assert (single.reject_reason.name, single.order_position, single.ord_status.name) == ("QUARANTINED", 5, "NEW")
+    (mass,) = quarantine(ORDERS, encode(MassCancel(1, 1, b"", "M", 7, None, None, False, ("sym-1",))))
+    assert (mass.reject_reason.name, mass.orders) == ("QUARANTINED", 0)
+
+
+@pytest.mark.parametrize(
+    ("stream", "payload", "expected"),
+    [
+        ("clock", b"", ["InputRejected", "MatcherHeartbeat"]),
+        ("clock", b"?", ["InputRejected"]),
+        (ORDERS, b"", ["InputRejected"]),
+        (ORDERS, encode(SessionDisconnected(1, 1, 1, True)), ["InputRejected"]),
+        (ORDERS, encode(CancelOrder(1, 1, b"", "\u0100", "A", None, "ALFA", BUY)), ["InputRejected"]),
+        ("orders/ACME/", encode(CancelOrder(1, 1, b"", "X", "A", None, "ALFA", BUY)), ["InputRejected"]),
+    ],
+)
+def test_record_that_no_session_can_receive_is_rejected_as_input(
+    stream: str, payload: bytes, expected: list[str]
+) -> None:
+    assert outcomes(quarantine(stream, payload)) == expected
