@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from ordinal.exchange.decoding import trade_window
 from ordinal.exchange.partitioners.user_partitioner import split_amendment
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, OrderType
@@ -289,3 +290,11 @@ def test_band_returns_to_the_trade_that_ended_a_halt() -> None:
     partition.resume()
     partition.bust(partition.trade(105))
     assert (partition.accepts(105), partition.accepts(106)) == (True, False)
+
+
+def test_amendments_are_dropped_after_their_trades(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(trade_window, "PAGE", 3)
+    partition = Partition(window=2)
+    for _ in range(20):
+        partition.bust(partition.trade())
+    assert len(partition.matcher._market.trades.state().amendments) == 6

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.exchange.records.trading.order_entry import (
@@ -407,3 +408,17 @@ def test_prevention_ignores_the_own_orders_beyond_the_limit() -> None:
     venue.order("a", SELL, 1, 110)
     venue.order("B", SELL, 1, 112)
     assert venue.order("C", BUY, 2, 111, self_trade_mode=SelfTradeMode.CANCEL_NEWEST)[1] == STARTED
+
+
+@pytest.mark.parametrize(("side", "maker_side", "price"), [(BUY, SELL, 1), (SELL, BUY, MAX_INT)])
+def test_order_at_the_most_extreme_price_trades_only_in_an_auction(side: int, maker_side: int, price: int) -> None:
+    venue = banded_venue()
+    venue.order("A", maker_side, 1, price)
+    assert venue.order("b", side, 1, 100)[1] == STARTED
+
+
+def test_order_that_expires_at_the_end_of_an_auction_starts_none() -> None:
+    venue = banded_venue()
+    venue.order("A", SELL, 1, 110)
+    venue.set_time(2)
+    assert venue.order("b", BUY, 1, 110, GTD, expire_time=at(3)) == ["Accepted b", "AUCTION_NOT_STARTED b"]
