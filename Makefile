@@ -13,6 +13,7 @@ INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_CLUSTER := $(VENV)/.installed-cluster
 INSTALLED_BENCH := $(VENV)/.installed-bench
+INSTALLED_MUTATION := $(VENV)/.installed-mutation
 JSPUREFIX := build/jspurefix/.installed
 BASE_IMAGE := build/base-image
 NEWEST := python3.14
@@ -24,7 +25,7 @@ SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis"
 identify = $(shell $(1) -c 'import sys; print(sys.base_prefix, sys.version)' 2>/dev/null)
 ifneq ($(origin PYTHON),file)
 ifneq ($(call identify,$(PYTHON)),$(call identify,$(BIN)/python))
-.PHONY: $(BIN)/pip $(INSTALLED) $(INSTALLED_TEST) $(INSTALLED_CLUSTER) $(INSTALLED_BENCH)
+.PHONY: $(BIN)/pip $(INSTALLED) $(INSTALLED_TEST) $(INSTALLED_CLUSTER) $(INSTALLED_BENCH) $(INSTALLED_MUTATION)
 endif
 endif
 
@@ -104,7 +105,7 @@ endurance: $(INSTALLED_TEST) system-packages bytecode
 # Write constraints.txt with the newest versions that pyproject.toml allows. Run it on the oldest supported Python.
 lock:
 	$(PYTHON) -m venv --clear build/venv-lock
-	build/venv-lock/bin/pip install --quiet --disable-pip-version-check --editable '.[test]'
+	build/venv-lock/bin/pip install --quiet --disable-pip-version-check --editable '.[test,mutation]'
 	{ echo '# The tested version of every dependency. The image and the make targets install these. Written by `make lock`.'; \
 		build/venv-lock/bin/pip freeze --exclude-editable; } > build/constraints.txt
 	mv build/constraints.txt constraints.txt
@@ -135,6 +136,13 @@ simulate: $(INSTALLED_TEST)
 # Fuzz the gateway's FIX parsing and session handling: make fuzz FRAMES=1000000 SEED=0
 fuzz: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.fuzzing --frames $(or $(FRAMES),100000) --seed $(or $(SEED),0)
+
+# Branch coverage and mutation testing of four areas. Not in CI: make mutate ONLY=ledger OPTIONS='--seconds 2'
+.PHONY: coverage mutate
+coverage: OPTIONS = --coverage-only
+coverage mutate: $(INSTALLED_MUTATION)
+	for area in $(or $(ONLY),positional matcher ledger booking); do \
+		$(BIN)/python -m tests.mutation $$area $(OPTIONS) || exit; done
 
 # Measure every figure of docs/performance.md, or some: make bench ONLY=codec,book
 # Compare with another commit in alternating rounds: make bench ONLY=latency BASELINE=HEAD~1
@@ -181,6 +189,9 @@ $(INSTALLED_CLUSTER): pyproject.toml constraints.txt | $(BIN)/pip
 
 $(INSTALLED_BENCH): pyproject.toml constraints.txt | $(BIN)/pip
 	$(call install,.[bench])
+
+$(INSTALLED_MUTATION): pyproject.toml constraints.txt | $(BIN)/pip
+	$(call install,.[mutation])
 
 $(BIN)/pip:
 	@command -v $(PYTHON) >/dev/null || { echo 'missing: $(PYTHON) (Debian: apt-get install python3 python3-venv)' >&2; exit 1; }
