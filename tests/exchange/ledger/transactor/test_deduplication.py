@@ -137,3 +137,9 @@ def test_memory_does_not_grow_with_history_while_the_collector_is_off() -> None:
         tracemalloc.stop()
         gc.enable()
     assert sizes[-1] - sizes[0] < 8_000
+
+
+def test_each_first_use_of_a_reference_points_to_the_previous_one() -> None:
+    partition = funded(ACME=0)
+    first, second = (partition.submit(Deposit("ACME", "USD", 1), "r", submitter) for submitter in ("ann", "bob"))
+    assert (first.previous_use, second.previous_use) == (0, 3)

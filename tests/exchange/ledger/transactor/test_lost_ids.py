@@ -48,3 +48,8 @@ async def test_queries_and_the_audit_follow_the_ids(partition: ClearingPartition
     for lost in (5, 10**9 - 1, 10**9 + 2):
         with pytest.raises(NotFoundError):
             await queries.transaction(lost)
+
+
+def test_position_of_an_id_skips_the_lost_ones(partition: ClearingPartition) -> None:
+    state = partition.transactor.ledger.state
+    assert [state.find_position(each) for each in (0, 1, 4, 5, 10**9, 10**12)] == [None, 0, 3, None, 4, 6]

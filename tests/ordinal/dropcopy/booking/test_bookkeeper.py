@@ -247,3 +247,32 @@ def test_fill_from_before_a_reset_that_was_declared_late_is_booked(database):
 def test_corrections_in_unknown_order_stop(database):
     frames = fill("A"), correct("f3", "A", 8, 100), correct("b7", "A", 5, 100)
     assert Books(database).consume(*frames) == (2, "CONFLICTING_AMENDMENT")
+
+
+def test_fractions_of_a_lot_are_valued_with_the_multiplier_and_the_fee_rate(database):
+    books = Books(database, instrument=[{"symbol": "ALFA", "multiplier": "10", "fee_rate": "0.01"}])
+    assert books.book(fill("A", "0.5", 100), fill("B", "0.5", 200), fill("C", "-0.5", 160)) == [
+        "ACME ALFA 0.5 150 50 23"
+    ]
+    assert books.fills("fee") == ["5", "10", "8"]
+
+
+def test_duplicate_supplies_a_fee_and_a_more_precise_time(database):
+    books = Books(database)
+    books.book(fill("A"), fill("B"))
+    books.book(fill("B", extra="12=3"), fill("A", time=f"{NOON}.5"))
+    assert books.fills("exec_id fee") == ["B 3", "A 0"]
+
+
+def test_exec_ids_can_be_unique_per_symbol_only(database):
+    books = Books(database, exec_ids_per_symbol=True)
+    books.book(fill("A"), fill("A", extra="55=BETA"))
+    assert sorted(books.fills("symbol")) == ["ALFA", "BETA"]
+
+
+def test_late_fill_rewinds_the_checkpoints_of_its_own_account(database, monkeypatch):
+    monkeypatch.setattr("ordinal.dropcopy.booking.positions.CHECKPOINT_FILLS", 1)
+    books = Books(database)
+    books.book(fill("A", 7, 50, "1=b"), *(fill(name, 1, 100, "1=a") for name in "BDF"))
+    books.book(fill("C", 1, 100, "1=a"))
+    assert books.book(fill("E", 1, 100, "1=a")) == ["a ALFA 5 100 0 0", "b ALFA 7 50 0 0"]

@@ -142,3 +142,16 @@ def test_discarded_amendment_no_longer_blocks_its_fill(database):
     assert books.book() == ["ACME ALFA 10 100 0 0"]
     with database.read() as connection:
         assert connection.scalar(select(resolutions.c.why)) == "bust X of ExecID A: wrong symbol"
+
+
+def test_record_can_give_its_account_in_hexadecimal_and_its_fees_in_several_currencies(database, run):
+    books = Books(database)
+    run(books, record("A", "buy,10,100,0x6120,0.5 BTC + 2,USD"), columns=",account_hex,fee,fee_currency")
+    assert books.positions() == ["a  ALFA 10 100 0 0.5 BTC + 2 USD"]
+
+
+def test_bust_record_may_have_the_exec_id_of_its_fill(database, run):
+    books = Books(database)
+    lines = record("A", "buy,10,100,,"), record("B", "buy,5,100,,"), record("A", "buy,10,100,bust,A")
+    assert run(books, *lines, columns=",action,ref_exec_id").booked == 3
+    assert books.positions() == ["ACME ALFA 5 100 0 0"]

@@ -1,0 +1,63 @@
+"""The amounts that the transactor grants, spends and takes back. Amounts are in cents."""
+
+import pytest
+
+from ordinal.exchange.records.ledger.operations import FreezeAccount, Submission
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
+from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
+from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, ClearingPartition, funded
+from tests.kit.symbol_partition import exact
+
+CENT = int(exact(1))
+
+
+def grants(transactions: list[Transaction]) -> list[tuple[str, int, bool]]:
+    effects = (effect for each in transactions for effect in each.details.effects if isinstance(effect, GrantBudget))
+    return [(effect.partition, int(effect.amount) // CENT, effect.is_short) for effect in effects]
+
+
+def request(partition: ClearingPartition, cents: int, name: str = "sym-1") -> list[tuple[str, int, bool]]:
+    return grants(partition.put(f"trades/{name}", BudgetRequested("ACME", "USD", 1, exact(cents))))
+
+
+@pytest.mark.parametrize(
+    ("wanted", "granted", "is_short"), [(101, 550, False), (1000, 1000, False), (1001, 1000, True)]
+)
+def test_grant_is_the_request_and_half_of_the_rest(wanted: int, granted: int, is_short: bool) -> None:
+    assert request(funded(ACME=1000), wanted) == [("sym-1", granted, is_short)]
+
+
+def test_request_opens_its_account_but_needs_its_asset() -> None:
+    partition = funded()
+    assert (request(partition, 1), partition.balance("ACME")) == ([("sym-1", 0, True)], (0, 0))
+    (reject,) = partition.put(TRADES, BudgetRequested("ACME", "EUR", 1, 1))
+    assert reject.status is Status.UNKNOWN_ASSET
+
+
+def test_overspent_budget_is_raised_to_zero_without_funds() -> None:
+    partition = funded(ACME=3000)
+    request(partition, 3000)
+    partition.trade()
+    assert request(partition, 500) == [("sym-1", 150, True)]
+
+
+@pytest.mark.parametrize(("buyer_is_maker", "reserved"), [(True, 850), (False, 4000)])
+def test_only_the_fill_of_a_resting_order_lowers_the_reservation(buyer_is_maker: bool, reserved: int) -> None:
+    partition = funded(ACME=5000)
+    request(partition, 5000)
+    partition.put(TRADES, BudgetReturned("ACME", "USD", 0, exact(4000), 0))
+    partition.trade(buyer_is_maker=buyer_is_maker)
+    (budget,) = partition.transactor.ledger.state.list_budgets("ACME", "USD")
+    assert (budget.amount, budget.reserved) == (exact(1850), exact(reserved))
+
+
+def test_deficit_is_taken_back_once_across_partitions() -> None:
+    partition = funded(ACME=4000)
+    assert request(partition, 0) + request(partition, 2000, "sym-2") == [("sym-1", 2000, False), ("sym-2", 2000, False)]
+    transactions = partition.put("trades/sym-3", TRADE) + partition.put(OPERATIONS, Submission(FreezeAccount("ACME")))
+    revoked = (effect for each in transactions for effect in each.details.effects if isinstance(effect, RevokeBudget))
+    assert [(each.partition, each.amount) for each in revoked] == [
+        ("sym-1", exact(2000)),
+        ("sym-2", exact(1150)),
+        ("sym-2", exact(850)),
+    ]
