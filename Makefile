@@ -140,7 +140,8 @@ fuzz: $(INSTALLED_TEST)
 # Branch coverage and mutation testing of four areas. Not in CI: make mutate ONLY=ledger OPTIONS='--seconds 2'
 .PHONY: coverage mutate
 coverage: OPTIONS = --coverage-only
-coverage mutate: $(INSTALLED_MUTATION)
+coverage: mutate
+mutate: $(INSTALLED_MUTATION)
 	for area in $(or $(ONLY),positional matcher ledger booking); do \
 		$(BIN)/python -m tests.mutation $$area $(OPTIONS) || exit; done
 
