@@ -227,7 +227,7 @@ def test_tiny_lots_can_use_the_whole_budget() -> None:
 def test_tick_requests_a_deficit_again_if_the_ledger_has_not_responded() -> None:
     market = CreditMarket()
     market.enter("A", BUY, 10, 1000)
-    market.grant(-2000)
+    market.revoke(2000)
     market.time_offset += 5 * SECOND_NS
     assert (market.tick(), market.requests()) == ([], [("USD", 2000)])
 

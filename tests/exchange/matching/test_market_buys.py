@@ -183,24 +183,23 @@ def test_order_starts_no_volatility_auction_that_it_cannot_join(
 
 
 def test_fill_or_kill_can_spend_the_whole_budget(market: CreditMarket) -> None:
-    market.grant(-1000)
+    market.revoke(1000)
     assert market.enter("A", BUY, 7, None, FOK) == ["Accepted A", "Trade a/A 5@1000", "Trade b/A 2@2000"]
 
 
-@pytest.mark.parametrize(
-    ("grant", "quantity", "outcome"), [(-5000, 5, "Trade a/A 5@1000"), (10**6, 6, "FILL_OR_KILL A")]
-)
+@pytest.mark.parametrize(("grant", "quantity", "outcome"), [(0, 5, "Trade a/A 5@1000"), (10**6, 6, "FILL_OR_KILL A")])
 def test_fill_or_kill_with_prevention_is_bounded_by_its_funds_and_its_protection(
     market: CreditMarket, grant: int, quantity: int, outcome: str
 ) -> None:
     market.put("refdata", instrument_set("ALFA", protection_ticks=500))
+    market.revoke(5000)
     market.grant(grant)
     assert market.enter("A", BUY, quantity, None, FOK, self_trade_id="desk") == ["Accepted A", outcome]
 
 
 def test_triggered_stop_with_a_limit_trades_what_it_has_reserved_during_a_deficit(market: CreditMarket) -> None:
     market.enter("A", BUY, 4, 1000, stop_price=1000)
-    market.grant(-9000)
+    market.revoke(9000)
     assert market.enter("c", BUY, 1, 1000)[2:] == ["Triggered A", "Trade a/A 4@1000"]
 
 

@@ -2,10 +2,19 @@
 
 import pytest
 
-from ordinal.exchange.records.ledger.operations import FreezeAccount, Submission
+from ordinal.exchange.records.ledger.operations import (
+    DefineAsset,
+    Deposit,
+    FreezeAccount,
+    PlaceHold,
+    PostHold,
+    Submission,
+    Withdrawal,
+)
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
 from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, ClearingPartition, funded
+from tests.kit.records import participant_set
 from tests.kit.symbol_partition import exact
 
 CENT = int(exact(1))
@@ -61,3 +70,39 @@ def test_deficit_is_taken_back_once_across_partitions() -> None:
         ("sym-2", exact(1150)),
         ("sym-2", exact(850)),
     ]
+
+
+def test_operation_is_rejected_only_if_it_lowers_the_funds_below_the_budgets() -> None:
+    partition = funded(ACME=1000, BOLT=0)
+    partition.put("refdata", participant_set("ACME", credit_lines={"USD": "5"}))
+    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 400))
+    request(partition, 1100)
+    assert partition.submit(Deposit("ACME", "USD", 100)).status is Status.OK
+    assert partition.submit(PostHold("h")).status is Status.OK
+    assert partition.put(OPERATIONS, Submission(Withdrawal("ACME", "USD", 1)))[0].details.effects  # a recall
+    (reject,) = partition.tick(2)
+    assert reject.details.text.startswith("the available balance of ACME is 4.01 USD too low; cancel open orders")
+
+
+@pytest.mark.parametrize(("buyer_is_maker", "reserved"), [(True, 5), (False, 2)])
+def test_buyer_spends_its_fee_and_seller_its_quantity(buyer_is_maker: bool, reserved: int) -> None:
+    partition = funded(ACME=5000, BOLT=0)
+    partition.submit(DefineAsset("ALFA", 0))
+    partition.submit(Deposit("BOLT", "ALFA", 5))
+    request(partition, 5000)
+    partition.put(TRADES, BudgetRequested("BOLT", "ALFA", 1, exact(5, "ALFA")))
+    partition.put(TRADES, BudgetReturned("BOLT", "ALFA", 0, exact(5, "ALFA"), 0))
+    partition.trade(buyer_is_maker=buyer_is_maker, buyer_fee=7, fee_decimals=2)
+    state = partition.transactor.ledger.state
+    (bought,), (sold,) = state.list_budgets("ACME", "USD"), state.list_budgets("BOLT", "ALFA")
+    assert (bought.amount, sold.amount, sold.reserved) == (exact(1843), exact(2, "ALFA"), exact(reserved, "ALFA"))
+
+
+@pytest.mark.parametrize(("line", "alerted"), [("31.50", []), ("31.49", ["the available balance is -31.50 USD"])])
+def test_lower_credit_line_is_compared_with_the_available_balance(line: str, alerted: list[str]) -> None:
+    partition = funded(ACME=100, BOLT=0)
+    partition.put("refdata", participant_set("ACME", credit_lines={"USD": "50"}))
+    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 100))
+    partition.trade()
+    (changed,) = partition.put("refdata", participant_set("ACME", credit_lines={"USD": line}))
+    assert [alert.text.partition(",")[0] for alert in changed.details.alerts] == alerted

@@ -1,10 +1,12 @@
 """A bust reverses what its trade booked, and a correction then books the new terms."""
 
+from msgspec.structs import astuple, replace
+
 from ordinal.exchange.records.ledger.operations import RemoveFunction
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Status
 from tests.exchange.ledger.functions.modules import load_example
-from tests.kit.clearing_partition import alerts, amend_trade, amounts, funded, with_function
+from tests.kit.clearing_partition import TRADE, alerts, amend_trade, amounts, funded, with_function
 
 
 def test_bust_reverses_the_original_fees_after_the_fee_function_is_removed() -> None:
@@ -55,3 +57,25 @@ def test_bust_of_a_forgotten_trade_raises_an_alert() -> None:
     forgotten = amend_trade(partition, TradeBusted, cause=0)
     assert (forgotten.status, alerts(forgotten)) == (Status.UNKNOWN_TRANSACTION, [("NOT_BOOKED", "", "")])
     assert amend_trade(partition, TradeBusted, cause=1).status is Status.OK
+
+
+def test_each_partition_has_its_own_window_and_a_trade_is_busted_once() -> None:
+    partition = funded()
+    partition.set_limit("remembered_trades", 5)
+
+    def bust(name: str, cause: int) -> str:
+        return partition.put(f"trades/{name}", TradeBusted(*astuple(replace(TRADE, cause=cause))))[0].status.name
+
+    assert bust("sym-2", 7) == "UNKNOWN_TRANSACTION"
+    partition.put("trades/sym-2", TRADE)
+    for cause in (7, 8, 9, 10):
+        partition.trade(cause=cause)
+    assert bust("sym-2", 7) == "OK"
+    partition.set_limit("remembered_trades", 2)
+    assert [bust("sym-1", cause) for cause in (8, 9, 10, 9)] == [
+        "UNKNOWN_TRANSACTION",
+        "OK",
+        "OK",
+        "UNKNOWN_TRANSACTION",
+    ]
+    assert bust("sym-2", 7) == "UNKNOWN_TRANSACTION"

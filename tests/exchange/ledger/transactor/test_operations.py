@@ -9,6 +9,7 @@ from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.records.amounts import pack_amount
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.ledger.operations import (
+    CallFunction,
     Chain,
     DefineAsset,
     Deposit,
@@ -17,6 +18,7 @@ from ordinal.exchange.records.ledger.operations import (
     Operation,
     PlaceHold,
     PostHold,
+    ReleaseHold,
     Reversal,
     Submission,
     Transfer,
@@ -25,6 +27,7 @@ from ordinal.exchange.records.ledger.operations import (
 from ordinal.exchange.records.ledger.transactions import AccountOpened, Details, Entry, Status, Transaction
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from tests.kit.clearing_partition import OPERATIONS, START_TIME, TRADE, TRADES, funded
+from tests.kit.records import instrument_set
 
 
 def pay(amount: int, target: str = "B") -> Transfer:
@@ -199,3 +202,48 @@ def test_transfer_shortcut_agrees_with_the_general_path() -> None:
             transaction = partition.submit(operation)
             results.append((transaction.status, transaction.entries, transaction.details.text))
         assert results[0] == results[1]
+
+
+def test_transfer_between_existing_accounts_needs_its_asset() -> None:
+    assert funded(ACME=5, BOLT=0).submit(Transfer("ACME", "BOLT", "EUR", 1)).status is Status.UNKNOWN_ASSET
+
+
+def test_only_a_transaction_with_alerts_points_to_the_previous_one() -> None:
+    partition = funded()
+    transactions = partition.trade(), partition.submit(OpenAccount("CRUX")), partition.trade(buyer="DUNE")
+    assert [each.details.previous_alert for each in transactions] == [0, None, 2]
+
+
+def test_plain_transfer_respects_holds_and_links_its_reference() -> None:
+    partition = funded(ACME=100, BOLT=10)
+    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 40))
+    transfers = [
+        partition.submit(Transfer("ACME", "BOLT", "USD", cents), "r", f"by-{cents}") for cents in (59, 2, 0, 1)
+    ]
+    assert [each.status.name for each in transfers] == ["OK", "INSUFFICIENT_FUNDS", "INVALID_AMOUNT", "OK"]
+    assert [each.previous_use for each in transfers] == [0, 7, 8, 9]
+    assert (partition.balance("ACME"), partition.balance("BOLT")) == ((40, 40), (70, 0))
+
+
+def test_transfer_keeps_its_memo_and_moves_nothing_if_quarantined() -> None:
+    partition, transfer = funded(ACME=100, BOLT=10), Transfer("ACME", "BOLT", "USD", 1)
+    assert partition.put(OPERATIONS, Submission(transfer, memo="rent"))[0].details.memo == "rent"
+    assert partition.put(OPERATIONS, Submission(transfer), quarantined=True)[0].status is Status.QUARANTINED
+
+
+def test_every_use_of_an_unknown_asset_is_rejected() -> None:
+    partition = funded(ACME=5)
+    rejects = [
+        partition.submit(Reversal(3, (Leg("ACME", "EUR", 1),))),
+        partition.submit(CallFunction("f", ("ACME",), ("EUR",), ())),
+        *partition.put("refdata", instrument_set("FUT", cash_settled=True)),
+        *partition.put("refdata", instrument_set("FX", base="USD", quote="EUR")),
+    ]
+    assert [each.status.name for each in rejects] == ["UNKNOWN_ASSET"] * 4
+
+
+def test_chain_can_replace_a_hold_at_the_limit() -> None:
+    partition = funded(ACME=5, BOLT=0)
+    partition.set_limit("open_holds", 1)
+    partition.submit(PlaceHold("g", "ACME", "BOLT", "USD", 1))
+    assert partition.submit(Chain((ReleaseHold("g"), PlaceHold("h", "ACME", "BOLT", "USD", 1)))).status is Status.OK

@@ -88,3 +88,13 @@ def test_many_positions_are_converted_once_across_restarts(partition: ClearingPa
     assert [len(step) for step in steps] == [32, 32, 2, 0]
     payments = [amount for step in steps for each in step for name, amount in amounts(each) if name == "P4199"]
     assert (payments, totals(partition, "USD")) == ([-1, 1_200], [10_450, 9_550 - 4_200 * 150, 0, 0])
+
+
+def test_position_in_fractions_of_a_contract_is_closed_against_the_settlement_account() -> None:
+    partition = funded(ACME=10_000, BOLT=10_000)
+    partition.put("refdata", DefineAsset("ALFA", 1))
+    partition.put("refdata", instrument_set("ALFA", cash_settled=True))
+    partition.trade(quantity=2, quantity_decimals=1)
+    _, converted = partition.put(TRADES, SettleContract("ALFA", 1100, 2))
+    expected = [("ACME", -2), ("ACME", 220), ("BOLT", 2), ("BOLT", -220), ("@settlement", 0), ("@settlement", 0)]
+    assert amounts(converted) == expected

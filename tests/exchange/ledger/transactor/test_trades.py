@@ -7,7 +7,15 @@ from msgspec.structs import replace
 
 from ordinal.exchange.ledger.transactor import transactor
 from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.operations import Chain, Deposit, PlaceHold, PostHold, Transfer, Withdrawal
+from ordinal.exchange.records.ledger.operations import (
+    Chain,
+    DefineAsset,
+    Deposit,
+    PlaceHold,
+    PostHold,
+    Transfer,
+    Withdrawal,
+)
 from ordinal.exchange.records.ledger.trades import InstrumentListed, TradeNotCleared
 from ordinal.exchange.records.ledger.transactions import (
     Alert,
@@ -18,8 +26,8 @@ from ordinal.exchange.records.ledger.transactions import (
     Status,
     Transaction,
 )
-from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, funded
-from tests.kit.records import participant_set
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amounts, funded
+from tests.kit.records import instrument_set, participant_set
 
 
 def test_funded_trade_moves_both_assets_without_alerts() -> None:
@@ -95,3 +103,20 @@ def test_trade_shortcut_agrees_with_the_general_path(monkeypatch: pytest.MonkeyP
     with_shortcut = book_trades()
     monkeypatch.setattr(transactor, "build_plain_trade", lambda *_: None)
     assert with_shortcut == book_trades()
+
+
+@pytest.mark.parametrize("fee", [0, 7, 2**60 + 1])
+def test_trade_between_existing_balances_books_a_fraction_and_the_fee_of_one_side(fee: int) -> None:
+    partition = funded(ACME=10_000, BOLT=10_000)
+    partition.put("refdata", DefineAsset("ALFA", 1))
+    partition.trade()
+    transaction = partition.trade(quantity=2, quantity_decimals=1, buyer_fee=fee, fee_decimals=2)
+    fees = [("ACME", -fee), ("@fees", fee)] if fee else []
+    assert amounts(transaction) == [("ACME", 2), ("BOLT", -2), ("ACME", -210), ("BOLT", 210), *fees]
+
+
+def test_instrument_with_delivery_is_no_contract() -> None:
+    partition = funded(ACME=0)
+    partition.put("refdata", DefineAsset("ALFA", 0))
+    partition.put("refdata", instrument_set("ALFA"))
+    assert partition.submit(Deposit("ACME", "ALFA", 1)).status is Status.OK

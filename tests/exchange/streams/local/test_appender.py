@@ -180,9 +180,10 @@ def test_appender_resumes_at_the_log_end() -> None:
     table = LoggedPartition("sym-1", 3, End(40))
     table.epoch_starts(Epoch(1))
     table.epoch_starts(Epoch(2))
-    table.streams[0].end = StreamEnd(1)
+    table.streams[0].end, table.sequencing_time = StreamEnd(1), LogTimeNs(77)
     appender = Appender(table, 1000, 10)
     assert (appender.epoch, appender.sequenced, appender.settled) == (2, 40, 40)
+    assert appender.sequencing_time == 77
     assert table.cut_after(Epoch(1)) == 40
     assert table.cut_after(Epoch(2)) is None
 
