@@ -13,7 +13,7 @@ from ordinal.exchange.records.ledger.operations import (
 )
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
-from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, ClearingPartition, funded
+from tests.kit.clearing_partition import OPERATIONS, SECOND, TRADE, TRADES, ClearingPartition, funded
 from tests.kit.records import participant_set
 from tests.kit.symbol_partition import exact
 
@@ -106,3 +106,12 @@ def test_lower_credit_line_is_compared_with_the_available_balance(line: str, ale
     partition.trade()
     (changed,) = partition.put("refdata", participant_set("ACME", credit_lines={"USD": line}))
     assert [alert.text.partition(",")[0] for alert in changed.details.alerts] == alerted
+
+
+def test_later_submission_ends_an_overdue_recall_without_a_tick() -> None:
+    partition = funded(ACME=1000)
+    request(partition, 1000)
+    partition.put(OPERATIONS, Submission(Withdrawal("ACME", "USD", 1)))
+    partition.now += 2 * SECOND
+    transactions = partition.put(OPERATIONS, Submission(Deposit("ACME", "USD", 1)))
+    assert [each.status.name for each in transactions] == ["INSUFFICIENT_FUNDS", "OK"]

@@ -234,12 +234,13 @@ def test_transfer_keeps_its_memo_and_moves_nothing_if_quarantined() -> None:
 def test_every_use_of_an_unknown_asset_is_rejected() -> None:
     partition = funded(ACME=5)
     rejects = [
-        partition.submit(Reversal(3, (Leg("ACME", "EUR", 1),))),
+        partition.submit(Deposit("ACME", "EUR", 1)),
+        partition.submit(Reversal(3, (Leg("ACME", "EUR", -1), Leg("@external", "EUR", 1)))),
         partition.submit(CallFunction("f", ("ACME",), ("EUR",), ())),
         *partition.put("refdata", instrument_set("FUT", cash_settled=True)),
         *partition.put("refdata", instrument_set("FX", base="USD", quote="EUR")),
     ]
-    assert [each.status.name for each in rejects] == ["UNKNOWN_ASSET"] * 4
+    assert [each.status.name for each in rejects] == ["UNKNOWN_ASSET"] * 5
 
 
 def test_chain_can_replace_a_hold_at_the_limit() -> None:

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import astuple, replace
 
+from ordinal.exchange.ledger.transactor import transactor
 from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Operation, PlaceHold, Transfer, Withdrawal
 from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Status
@@ -98,3 +99,15 @@ def test_position_in_fractions_of_a_contract_is_closed_against_the_settlement_ac
     _, converted = partition.put(TRADES, SettleContract("ALFA", 1100, 2))
     expected = [("ACME", -2), ("ACME", 220), ("BOLT", 2), ("BOLT", -220), ("@settlement", 0), ("@settlement", 0)]
     assert amounts(converted) == expected
+
+
+def test_one_record_converts_a_bounded_number_of_positions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)
+    monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 2)
+    partition = funded()
+    partition.put("refdata", DefineAsset("ALFA", 0))
+    partition.put("refdata", instrument_set("ALFA", cash_settled=True))
+    partition.trade()
+    partition.trade(buyer="CRUX")
+    steps = partition.put(TRADES, SettleContract("ALFA", 1100, 2))[1:], partition.tick(), partition.tick()
+    assert [[each.entries[0].account for each in step] for step in steps] == [["ACME", "BOLT"], ["CRUX"], []]
