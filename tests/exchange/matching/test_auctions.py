@@ -145,3 +145,11 @@ def test_auction_accepts_no_post_only_order() -> None:
     venue = Venue()
     venue.set_phase("OPENING_AUCTION")
     assert venue.order("A", BUY, 1, 100, post_only=True) == ["WRONG_PHASE"]
+
+
+def test_order_for_the_opening_ends_with_its_auction_without_a_restart() -> None:
+    venue = Venue()
+    venue.restarts = False
+    venue.set_phase("OPENING_AUCTION")
+    venue.order("A", BUY, 1, 100, OPENING)
+    assert venue.set_phase("CONTINUOUS") == ["AUCTION_REMAINDER A", "CONTINUOUS"]
