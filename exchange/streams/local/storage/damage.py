@@ -12,6 +12,7 @@ from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
+    Archive,
     Segment,
     SegmentBytes,
     read_blocks,
@@ -90,7 +91,9 @@ def verify_segment(disk: Disk, segment: Segment, offset: int, stop: int) -> Iter
                 yield found
                 offset = found.end if isinstance(found, Damage) else offset + len(found[2])
         except HistoryRemovedError:
-            offset = _find_next_block(disk, segment, offset, stop)
+            # Kept ranges begin with a block. A search for an intact one would pass over their damage.
+            in_file = SEGMENT_HEADER_SIZE - segment.base
+            offset = Archive(disk, segment.archive_path).advance(in_file + offset, 1) - in_file
 
 
 def _is_damage(error: Exception) -> bool:

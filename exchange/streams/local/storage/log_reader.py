@@ -259,6 +259,7 @@ class LogReader:
                     is_verified = True
                 for header, block in blocks:
                     if header.partition == partition and header.end > first and contains_streams(block, streams):
+                        first = Position(header.end)  # a removed stream's single entry overlaps the later ranges
                         yield header, block
             if segment_idx >= last:
                 return

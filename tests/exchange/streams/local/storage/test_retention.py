@@ -6,9 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from ordinal.exchange.hosting.local_storage import verify_logs
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import COMMITTED_1, HistoryRemovedError
+from ordinal.exchange.streams.api import COMMITTED_1, HistoryRemovedError, LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.retainer import Retainer
@@ -69,6 +70,34 @@ async def test_removal_leaves_little_more_than_the_permanent_records(tmp_path: P
         next(log.stream_records("sym-1", "orders/A/1", 700))
     with pytest.raises(HistoryRemovedError):
         next(log.blocks_of_streams(log.partitions["sym-1"].number, frozenset([orders]), Position(700)))
+
+
+async def test_damage_in_a_block_that_removal_has_kept_is_found(tmp_path: Path) -> None:
+    await write(tmp_path)
+    await retain(tmp_path, REMOVE, SEALED)
+    assert verify_logs(tmp_path)[1] is False
+    path = tmp_path / "log/segment-00000002.archive"
+    data = bytearray(path.read_bytes())
+    data[len(data) // 2] ^= 1
+    path.write_bytes(data)
+    with pytest.raises(LogError, match=r"segment-00000002.log: damaged at log offset"):
+        verify_logs(tmp_path)
+
+
+async def test_a_segment_that_is_restored_after_removal_yields_each_block_once(tmp_path: Path) -> None:
+    await write(tmp_path)
+    path = tmp_path / "log/segment-00000002.log"
+    original = path.read_bytes()
+    await retain(tmp_path, REMOVE, SEALED)
+    path.write_bytes(original)
+    log = open_log(tmp_path)
+    partition = log.partitions["sym-1"]
+    streams = frozenset(partition.stream(name).number for name in ("orders/A/1", "tape"))
+    positions = []
+    with pytest.raises(HistoryRemovedError, match="segment-00000003"):
+        for header, _ in log.blocks_of_streams(partition.number, streams, Position(600)):
+            positions.append(header.first)
+    assert positions and positions == sorted(set(positions))
 
 
 async def test_replica_without_a_checkpoint_pins_its_partition(tmp_path: Path) -> None:
