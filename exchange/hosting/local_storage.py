@@ -212,7 +212,7 @@ def _copy_sealed(segment: Segment, destination: Path) -> None:
 
 
 def _copy_side_files(segment: Segment, destination: Path) -> None:
-    """Copy a sealed segment's index, which can be rebuilt if it is missing, and its markers of accepted damage."""
+    """Copy a sealed segment's index, if it has one, and its markers of accepted damage."""
     with suppress(FileNotFoundError):
         copy_file(segment.index_path, destination / segment.index_path.name)
     for marker in segment.path.parent.glob(f"{segment.path.stem}.lost-*"):

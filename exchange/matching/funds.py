@@ -78,8 +78,9 @@ class Funds:
     def charge(
         self, instrument: TradedInstrument, maker: Order, taker: Order, price: int, lots: int, is_auction: bool = False
     ) -> Fees:
-        """Return the fees of a trade, which the orders include but their budgets do not yet.
+        """Return the fees of a trade, and carry forward those that round to zero.
 
+        Call it after the fill has reduced both orders' `leaves`, and before `reserve` and `spend`.
         In an auction, both pay their maker rate. Neither gets a rebate, because no taker's fee would pay for it.
         """
         maker_rate = self._fees.find(maker.participant, instrument)[0]

@@ -77,7 +77,7 @@ def add_routes(
 
 
 def add_open_routes(application: web.Application, routes: Iterable[Route], context: object, timeout_ms: int) -> None:
-    """Add routes that take no body, and check no token themselves. Their handlers get `context`."""
+    """Add routes without a body, whose handlers get `context`. The application must guard any that are private."""
 
     async def serve(route: Route, request: web.Request) -> web.StreamResponse:
         return await send_result(request, await route.call(context, list_parameters(request)), timeout_ms)

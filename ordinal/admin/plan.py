@@ -76,7 +76,7 @@ class Wanted:
     settled: Mapping[str, str] = field(default_factory=dict)
     """The settlement price of each contract that ends."""
     settles_again: bool = False
-    """Whether to publish those settlements again that the venue has already."""
+    """Whether to publish a settlement again if the contract is already settled."""
     removed_sessions: tuple[str, ...] = ()
     revoked_tokens: tuple[str, ...] = ()
 
