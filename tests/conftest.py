@@ -16,6 +16,15 @@ from tests.kit.fix_client import close_all
 from tests.kit.program import forked_commands
 from tests.tidy.sources import imports, within
 
+_LOADS = (
+    "bench",
+    "tests.kit.load",
+    "tests.kit.cluster",
+    "tests.kit.configs.CLUSTER",
+    "tests.kit.configs.write_cluster",
+)
+"""A file that imports one of these may keep a venue busy, or start three nodes."""
+
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
@@ -49,8 +58,7 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], a
 
 @cache
 def _is_load_test(file: Path) -> bool:
-    """Return whether a file's tests may keep a venue busy, as those with the load kit, a benchmark or nodes do."""
-    return file.parent.name == "cluster" or any(within(name, "tests.kit.load", "bench") for name in imports(file))
+    return any(within(name, *_LOADS) for name in imports(file))
 
 
 @pytest.fixture(autouse=True, scope="session")

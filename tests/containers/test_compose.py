@@ -82,6 +82,7 @@ def test_default_services_are_the_processes_of_the_demo_and_its_bots() -> None:
     assert sorted(map(int, exposed.split())) == list_ports(SERVICES["network"]) == ports
 
 
+@pytest.mark.long
 def test_service_commands_start_a_venue_outside_containers(tmp_path: Path) -> None:
     config = shutil.copytree(CLEARING_DEMO.parent, tmp_path / "config")
     (config / "demo.toml").rename(config / "venue.toml")

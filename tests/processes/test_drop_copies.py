@@ -4,6 +4,8 @@ import os
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.kit.configs import NO_FEED_HEARTBEATS, write_demo
 from tests.kit.fix_client import FixClient, numbers, until_open, values
 from tests.kit.operations import apply
@@ -82,6 +84,7 @@ async def test_drop_copy_keeps_seq_nums_after_gateway_kill(scratch: Path) -> Non
         acme.close()
 
 
+@pytest.mark.long
 async def test_resend_and_replay_survive_dialect_change_and_gateway_kill(
     scratch: Path,
 ) -> None:

@@ -2,6 +2,9 @@
 
 from pathlib import Path
 
+import pytest
+
+from tests.kit.configs import SINGLE
 from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
@@ -12,11 +15,11 @@ RESTING = {11: "rest", 55: "GAMA", 54: "1", 38: "7", 40: "2", 44: "9.99", 59: "1
 
 async def test_resting_order_survives_restart(scratch: Path) -> None:
     data = scratch / "data"
-    with running_venue(data) as venue, StockClient(scratch, venue.order_entry_port, "ACME-1") as acme:
+    with running_venue(data, SINGLE) as venue, StockClient(scratch, venue.order_entry_port, "ACME-1") as acme:
         acme.send("D", RESTING)
         accepted = acme.report()
     with (
-        running_venue(data) as venue,
+        running_venue(data, SINGLE) as venue,
         StockClient(scratch, venue.order_entry_port, "ACME-1") as acme,
         StockClient(scratch, venue.order_entry_port, "BOLT-1") as bolt,
     ):
@@ -41,6 +44,7 @@ async def test_resting_order_survives_restart(scratch: Path) -> None:
     )
 
 
+@pytest.mark.long
 async def test_sequencer_kill_in_second_run_restarts_no_other_process(scratch: Path) -> None:
     """A reader's position may be in an epoch of the first run, which must not force a rewind."""
     data = scratch / "data"

@@ -12,6 +12,7 @@ from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.kills import check_reports
+from tests.soak import soak_after
 
 RATE, SECONDS = 3_000, 6
 HANGS_AFTER_S, HANGS_S = 1.0, 3.0
@@ -24,7 +25,7 @@ async def hang(venue: RunningVenue, process: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("process", ["matcher-a", "partitioner-b", "clock-a", "sequencer", "gateway-1"])
+@pytest.mark.parametrize("process", soak_after(3, ["matcher-a", "sequencer", "gateway-1", "partitioner-b", "clock-a"]))
 async def test_brief_hang_causes_no_loss_or_restart(process: str, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)

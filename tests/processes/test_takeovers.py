@@ -5,6 +5,8 @@ import select
 import signal
 from pathlib import Path
 
+import pytest
+
 from ordinal.exchange.operating_system import open_pidfd
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, framed, numbers, values
@@ -96,6 +98,7 @@ def as_poss_dup(frame: bytes, number: int) -> bytes:
     return framed((text + rest[: rest.rindex(b"10=")]).decode().replace("\x01", "|"))
 
 
+@pytest.mark.long
 async def test_duplicate_logon_is_rejected_before_owner_reconnects_to_sequencer(
     scratch: Path,
 ) -> None:
@@ -117,6 +120,7 @@ async def test_duplicate_logon_is_rejected_before_owner_reconnects_to_sequencer(
         new.close()
 
 
+@pytest.mark.long
 async def test_sessions_fail_over_from_hung_gateway(scratch: Path) -> None:
     limit = "\n[limits]\nhang_timeout_s = 3\n"
     with running_venue(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, CONFIG
 from tests.kit.load.order_program import seeded_program
@@ -13,6 +15,7 @@ from tests.kit.waiting import DEADLINE_S
 ORDERS, RATE = 10_000, 2_000
 
 
+@pytest.mark.long
 async def test_both_replicas_append_to_the_tape_and_audit_passes(scratch: Path) -> None:
     program = seeded_program(ORDERS, len(COMP_IDS), 1)
     with running_venue(scratch / "data", CONFIG) as venue:

@@ -33,6 +33,7 @@ from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL, EmptyPartition
 from tests.laws.programs import program
+from tests.soak import soak_after
 
 
 @pytest.fixture
@@ -45,7 +46,7 @@ def market() -> Market:
     return market
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", soak_after(3, range(8)))
 def test_subscribers_at_every_depth_hold_the_matchers_book(seed: int) -> None:
     choice, market, slow = random.Random(seed), Market(), SlowMatcher()
     steps = RandomProgram(choice, slow)

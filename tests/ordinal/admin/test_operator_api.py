@@ -44,7 +44,11 @@ ADMINISTRATOR = {
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("api")
     config = write_demo(
-        directory, ('day_end = "00:00"', ""), append="[limits]\nstall_timeout_ms = 120_000\n", clearing=True
+        directory,
+        ('day_end = "00:00"', ""),
+        append="[limits]\nstall_timeout_ms = 120_000\n",
+        clearing=True,
+        layout="single",
     )
     with running_venue(directory / "data", config) as running:
         yield running
@@ -228,7 +232,7 @@ async def test_far_price_needs_confirmation(venue: RunningVenue) -> None:
 
 
 async def test_dump_then_apply_changes_nothing(venue: RunningVenue) -> None:
-    async with connect_admin(venue.data / "run" / "monitor.api") as client:
+    async with connect_admin(venue.data / "run" / "venue.api") as client:
         await client.set_participant(Participant(name="ECHO", max_notional="5"), why="by socket")
         await client.set_session(Session(comp_id="ECHO-1", participant="ECHO"), "secret")
         assert (await client.list_commands(1)).commands[0].who == USER

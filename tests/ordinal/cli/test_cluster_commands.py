@@ -27,6 +27,8 @@ from tests.kit.waiting import wait_for
 from tests.ordinal.history.audit.outsider import digest_export
 from tests.ordinal.monitor.console.traded_venue import trade
 
+pytestmark = pytest.mark.long
+
 AUDITOR = '[process.auditor]\nnode = "n3"\nruns = ["auditor:sym-1", "auditor:user-1", "auditor:clearing"]\n'
 PARTITIONS = ["sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "state", "session"]
 Run = Callable[..., str]

@@ -99,7 +99,7 @@ class Member:
 
 
 @pytest.mark.parametrize("leaves_gaps", [False, True])
-@pytest.mark.parametrize("seed", soak_after(6, range(300)))
+@pytest.mark.parametrize("seed", soak_after(3, range(300)))
 def test_books_are_true_or_the_gate_is_closed(database, seed, leaves_gaps, tmp_path):
     rng, member = random.Random(seed), Member(database)
     histories = [generate_order(rng, f"O{number}", 30 * number) for number in range(3)]

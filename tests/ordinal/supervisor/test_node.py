@@ -88,6 +88,7 @@ def test_killed_process_is_restarted(tmp_path: Path) -> None:
         ]  # fmt: skip
 
 
+@pytest.mark.long
 def test_hung_processes_are_restarted_and_those_waiting_for_them_are_not(tmp_path: Path) -> None:
     hung = ["sequencer", "clock-a", "matcher-a", "partitioner-a", "monitor"]
     with running_venue(tmp_path / "data", write_demo(tmp_path, append="\n[limits]\nhang_timeout_s = 3\n")) as venue:
