@@ -21,9 +21,9 @@ from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
 from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, load_log, load_more, log_directory
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
-    Archive,
     Segment,
     SegmentBytes,
+    check_index_is_rebuildable,
     list_segments,
     load_index,
     read_blocks,
@@ -265,7 +265,9 @@ def verify_logs(data_dir: Path) -> tuple[LogTimeNs, bool]:
         loaded = load_log(directory)
         last_time = max(last_time, _find_last_time(loaded))
         for segment, stop in _list_extents(loaded):
-            if not segment.path.exists() and not Archive(DISK, segment.archive_path).complete:
+            if load_index(DISK, segment) is None:
+                check_index_is_rebuildable(DISK, segment)
+            if SegmentBytes(DISK, segment.path).is_removed:
                 has_all_history = False
             for found in verify_segment(DISK, segment, segment.base, stop):
                 if isinstance(found, Damage):

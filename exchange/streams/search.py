@@ -2,7 +2,8 @@
 
 from collections.abc import Callable, Iterator
 
-from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.records.positions import Record, StreamPosition
+from ordinal.exchange.streams.api import History, HistoryRemovedError
 
 
 class LogSearch:
@@ -45,3 +46,17 @@ def find_first(end: int, is_reached: Callable[[int], bool]) -> int:
         except HistoryRemovedError:
             search.skip_removed()
     return search.found
+
+
+def read_last(history: History, partition: str, stream: str, count: int) -> list[Record]:
+    """Return the last `count` records of a stream, or those after the last one that retention has removed."""
+
+    def read_from(position: int) -> list[Record]:
+        return list(history.stream_records(partition, stream, StreamPosition(position)))
+
+    end = history.partitions[partition].stream_ends.get(stream, 0)
+    first = max(0, end - count)
+    try:
+        return read_from(first)
+    except HistoryRemovedError:
+        return read_from(find_first(end, lambda position: position > first and bool(read_from(position))))

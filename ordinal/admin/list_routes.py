@@ -31,13 +31,14 @@ from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.record_text import describe_payload, price_text, printable, quantity_text, time_text
 from ordinal.exchange.records.partitions import COMMAND, SESSION
 from ordinal.exchange.records.platform import decoder_commands, epochs, venue_time
-from ordinal.exchange.records.positions import Record, StreamPosition
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading import plans
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.operator_commands import is_command_stream
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.api import History
+from ordinal.exchange.streams.search import read_last
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search
@@ -148,10 +149,10 @@ async def list_commands(context: Context, parameters: _CommandsQuery) -> PastCom
 def _read_commands(context: Context, limit: int) -> list[PastCommand]:
     log = read_log(context.deployment.observer)
     found = [(COMMAND, record) for record in _read_committed(log, limit)]
-    found += ((COMMAND, record) for name in _VENUE_STREAMS for record in _read_last(log, COMMAND, name, limit))
+    found += ((COMMAND, record) for name in _VENUE_STREAMS for record in read_last(log, COMMAND, name, limit))
     for partition in context.venue.symbol_partitions:
         for stream in filter(is_command_stream, log.partitions[partition].stream_ends):
-            found += ((partition, record) for record in _read_last(log, partition, stream, limit))
+            found += ((partition, record) for record in read_last(log, partition, stream, limit))
     found.sort(key=lambda each: (each[1].sequencing_time, each[1].position), reverse=True)
     commands = []
     for partition, record in found:
@@ -162,18 +163,10 @@ def _read_commands(context: Context, limit: int) -> list[PastCommand]:
     return commands[:limit]
 
 
-def _read_last(log: History, partition: str, stream: str, count: int) -> list[Record]:
-    end = log.partitions[partition].stream_ends.get(stream, 0)
-    try:
-        return list(log.stream_records(partition, stream, StreamPosition(max(0, end - count))))
-    except HistoryRemovedError:
-        return []
-
-
 def _read_committed(log: History, limit: int) -> Iterator[Record]:
     """Yield the latest records of the plan log that count. Each can be followed by a commit of its own."""
     run: list[Record] = []
-    for record in _read_last(log, COMMAND, plans.STREAM, 2 * limit):
+    for record in read_last(log, COMMAND, plans.STREAM, 2 * limit):
         if isinstance(commit := plans.decode_plan_record(record.payload), plans.PlanCommitted):
             yield from run[-commit.records :]
             run = []

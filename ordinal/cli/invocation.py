@@ -13,7 +13,7 @@ from typer.core import TyperGroup, TyperOption
 from ordinal.config.location import find_config
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.record_text import printable
-from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 
 _PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
@@ -95,7 +95,11 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
         for line in error.lines:
             print(printable(line), file=sys.stderr)
         return error.exit_code
-    except LogError as error:  # damaged or removed history, or a cluster that has lost its quorum
+    except HistoryRemovedError as error:
+        remedy = "choose a later range, or pass a backup to --data"
+        print(f"part of this range is no longer in the log: {error}; {remedy}", file=sys.stderr)
+        return 1
+    except LogError as error:  # damaged history, or a cluster that has lost its quorum
         print(error, file=sys.stderr)
         return UnreachableError.exit_code if error.retryable else 1
     except _PARSER_USAGE_ERROR as error:

@@ -2,8 +2,9 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from pathlib import Path
 
 from ordinal.config.venue import Venue
@@ -110,8 +111,7 @@ def _find_start_of_last(log: History, query: TailQuery, last: int) -> int:
     lookback = last
     while True:
         first = max(query.first, end - lookback)
-        records = log.records(query.partition, Position(first), End(end))
-        found = [record.position for record in records if query.stream in (None, record.stream)]
+        found = [record.position for record in _read_selected(log, replace(query, first=first), End(end))]
         if len(found) >= last or first == query.first:
             return found[-last] if len(found) >= last else query.first
         lookback *= _LOOKBACK_FACTOR
@@ -120,22 +120,22 @@ def _find_start_of_last(log: History, query: TailQuery, last: int) -> int:
 def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show) -> None:
     if query.partition not in log.partitions:
         return  # the partition is configured but still empty
-    _check_stream(query, log.partitions[query.partition].stream_ends)
-    ends = [end for end in (stop, query.end) if end is not None]
-    end = End(min(ends)) if ends else None
+    _check_stream(query, log)
+    ends = (stop, query.end, log.partitions[query.partition].end)
+    for record in _read_selected(log, query, End(min(end for end in ends if end is not None))):
+        show(record)
+
+
+def _read_selected(log: History, query: TailQuery, end: End) -> Iterator[Record]:
+    # Retention keeps some streams, such as `refdata`, while it removes the records around them.
     if query.stream is not None and not query.first:
-        # Retention keeps some streams, such as `refdata`, while it removes the records around them.
-        records = log.stream_records(query.partition, query.stream)
-    else:
-        records = log.records(query.partition, Position(query.first), end)
-    for record in records:
-        if end is not None and record.position >= end:
-            break
-        if query.stream in (None, record.stream):
-            show(record)
+        return takewhile(lambda record: record.position < end, log.stream_records(query.partition, query.stream))
+    runs = log.runs(query.partition, Position(query.first), end, lambda name: query.stream in (None, name))
+    return (record for run in runs for record in run.records())
 
 
-def _check_stream(query: TailQuery, names: Iterable[str]) -> None:
+def _check_stream(query: TailQuery, log: History) -> None:
+    names = log.partitions[query.partition].stream_ends if query.partition in log.partitions else {}
     if query.stream is not None and query.stream not in names:
         allowed = ", ".join(sorted(names))
         raise UsageError(f"--stream: {query.stream} is not a stream of {query.partition}; allowed: {allowed}")
@@ -152,11 +152,14 @@ class _Follower:
         self._stop = min(ends) if ends else None
         self._show = show
         self._name = name_venue(venue, data_dir)
-        engine = select_engine(observer_config(venue, data_dir))
+        self._observer = observer_config(venue, data_dir)
+        self._is_stream_empty = False
+        engine = select_engine(self._observer)
         self._client = engine.connect()[query.partition]
         self._outage_s = engine.failover_s
         self._finished = asyncio.Event()
-        self._subscription = self._client.subscribe(query.partition, self, level, Position(query.first))
+        streams = None if query.stream is None else (query.stream,)
+        self._subscription = self._client.subscribe(query.partition, self, level, Position(query.first), streams)
 
     async def run(self) -> None:
         self._client.start()
@@ -177,11 +180,12 @@ class _Follower:
         finally:
             finished.cancel()
             await self._client.close()
+        if self._is_stream_empty and not self._query.follow:  # a followed stream may be created later
+            _check_stream(self._query, read_log(self._observer))
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Check that the stream exists, unless following: it may be created later."""
-        if not self._query.follow:
-            _check_stream(self._query, ends)
+        """Note whether the selected stream has no records, as when its name is mistyped."""
+        self._is_stream_empty = self._query.stream is not None and not ends.get(self._query.stream)
 
     def on_truncated(self, cut: Position) -> Position:
         """Resume at the truncation point: the records shown from there on were lost when their epoch ended."""

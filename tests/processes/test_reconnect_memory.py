@@ -12,6 +12,7 @@ from urllib.request import Request, urlopen
 import pytest
 import trustme
 
+from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.streams.tls import client_context
 from tests.kit import waiting
 from tests.kit.configs import write_demo
@@ -90,10 +91,10 @@ def reconnect(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
         send(base + offset, None, b"", waits=False)
         send(base + offset, None, b"8=FIX.4.4\x019=x\x01\r\n\r\n" * 20)
     send(base + STREAMS, tls, b"not a hello")
-    for address in (venue.data / "run").glob("*.sock"):
-        with suppress(ConnectionError), socket.socket(socket.AF_UNIX) as connection:
+    for path in (venue.data / "run").glob("*.sock"):
+        with suppress(ConnectionError), unix_address(path) as address, socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(DEADLINE_S)
-            connection.connect(str(address))
+            connection.connect(address)
             connection.sendall(b"not a hello")
             connection.recv(1)
 

@@ -74,7 +74,9 @@ def draw_change(rng: random.Random, symbols: Sequence[str]) -> Change:
     settings = rng.choice((None, switch, switch, lines, lines, _draw_overrides(rng, symbols)))
 
     def change(state: VenueState) -> Wanted:
-        if settings is not None:
+        is_free = any(each.instrument.taker_fee is None for each in state.instruments.values())
+        # The venue refuses a rebate where takers pay nothing, so the instruments get their rates first.
+        if settings is not None and not (is_free and "maker_fees" in settings):
             return Wanted(Entities(participants=(structs.replace(state.participants[name].participant, **settings),)))
         if symbol not in state.instruments:
             return Wanted()

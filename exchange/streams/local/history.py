@@ -47,7 +47,7 @@ class LocalHistory:
     def runs(self, partition: str, first: Position, end: End, wants: Callable[[str], bool]) -> Iterator[ReadRun]:
         """Yield the runs of the selected streams."""
         names = {number: name for number, name in self._stream_names(partition).items() if wants(name)}
-        for header, block in self._blocks(partition, first, end):
+        for header, block in self._blocks(partition, first, end, names):
             for run in parse_runs(block, HEADER_SIZE):
                 position = header.first + run.offset
                 skip = first - position if position < first else 0
@@ -70,11 +70,13 @@ class LocalHistory:
         streams = self._readers[partition].partitions[partition].streams
         return {number: stream.name for number, stream in streams.items()}
 
-    def _blocks(self, partition: str, first: Position, end: End) -> Iterator[tuple[BlockHeader, bytes]]:
+    def _blocks(
+        self, partition: str, first: Position, end: End, needed: Iterable[int] | None = None
+    ) -> Iterator[tuple[BlockHeader, bytes]]:
         reader, end = self._readers[partition], min(end, self.partitions[partition].end)
         if first >= end:
             return
-        for header, block in reader.skim_blocks(reader.partitions[partition].number, first):
+        for header, block in reader.skim_blocks(reader.partitions[partition].number, first, needed):
             yield header, block
             if header.end >= end:
                 return

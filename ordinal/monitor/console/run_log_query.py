@@ -18,13 +18,14 @@ from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.record_text import UNIX_EPOCH, price_text, printable, quantity_text, time_text
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.positions import End, Position, StreamPosition
+from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
 from ordinal.exchange.streams.api import History, LogError
+from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.child_query import answer_query
@@ -126,8 +127,7 @@ class _SettledLog:
         return OrderList(sorted(orders, key=lambda order: order.time)[::-1][:_LATEST_ORDERS])
 
     def _read_orders(self, partition: str) -> Iterator[OrderRow]:
-        first = max(0, self.log.partitions[partition].stream_ends.get(trade_tape.STREAM, 0) - _SEARCHED_TAPE_RECORDS)
-        for record in self.log.stream_records(partition, trade_tape.STREAM, StreamPosition(first)):
+        for record in read_last(self.log, partition, trade_tape.STREAM, _SEARCHED_TAPE_RECORDS):
             order = try_decode(decode_record, record.payload)
             if isinstance(order, trade_tape.OrderAccepted) and record.position < self.ends[partition]:
                 attributes = order.attributes

@@ -12,7 +12,7 @@ from itertools import chain, groupby, pairwise
 from pathlib import Path
 
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.streams.api import LogError, RecordsLostError
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
 from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.damage import Damage, LoggedBlock, salvage_blocks
@@ -21,6 +21,7 @@ from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN, Logged
 from ordinal.exchange.streams.local.storage.segment import (
     Range,
     Segment,
+    check_index_is_rebuildable,
     damage_is_torn_tail,
     encode_index,
     is_block_start,
@@ -98,6 +99,7 @@ def _scan_new(segments: list[Segment], loaded: LoadedLog, rebuild_indexes: bool 
             )
         if segment.base != loaded.end:
             raise LogError(f"{segment.path}: begins at log offset {segment.base}, not at {loaded.end}")
+        check_index_is_rebuildable(loaded.disk, segment)
         loaded.active_index = SegmentIndex()
         _scan(segment, loaded, segment.base)
         if rebuild_indexes and segment is not segments[-1]:
@@ -162,14 +164,18 @@ class LogReader:
         """Yield a partition's blocks, from the one that contains `first` to the end of the log.
 
         Damage to other partitions is skipped: positions are dense, so the next block proves that this partition lost
-        nothing. Raises LogError if it did lose records, or if no block follows the damage.
+        nothing. Raises LogError if it did lose records, or if no block follows the damage. Raises HistoryRemovedError
+        if retention has removed records of this partition.
         """
-        return self._blocks_from(self.position_offset(partition, first), partition, first)
+        return self._blocks_from(self.position_offset(partition, first), partition, first, None)
 
-    def skim_blocks(self, partition: int, first: Position) -> Iterator[tuple[BlockHeader, bytes]]:
+    def skim_blocks(
+        self, partition: int, first: Position, needed: Iterable[int] | None = None
+    ) -> Iterator[tuple[BlockHeader, bytes]]:
         """Like `blocks`, but faster: other partitions' blocks are not verified unless this one may have lost records.
 
-        At a gap, an unreadable block or the end of the log, `blocks` continues from the last block yielded.
+        At a gap, an unreadable block or the end of the log, `blocks` continues from the last block yielded. If the
+        numbers of the `needed` streams are given, blocks without them may be omitted, and may have been removed.
         """
         resume = self.position_offset(partition, first)
         found = chain.from_iterable(
@@ -185,18 +191,25 @@ class LogReader:
                 if end > first and header.record_count:
                     first = Position(end)
                     yield header, block
-        yield from self._blocks_from(resume, partition, first)
+        yield from self._blocks_from(resume, partition, first, needed)
 
-    def _blocks_from(self, offset: int, partition: int, first: Position) -> Iterator[tuple[BlockHeader, bytes]]:
+    def _blocks_from(
+        self, offset: int, partition: int, first: Position, needed: Iterable[int] | None
+    ) -> Iterator[tuple[BlockHeader, bytes]]:
         skipped: list[Damage] = []
-        position: int = first
-        for header, block in self._read_forward(offset, skipped):
-            if header.partition == partition and header.record_count and header.end > first:
-                if skipped and header.first > self.table.skip_lost(partition, position):
-                    break
-                skipped.clear()
-                position = header.end
-                yield header, block
+        position = first
+        try:
+            for header, block in self._read_forward(offset, skipped):
+                if header.partition == partition and header.record_count and header.end > first:
+                    if skipped and header.first > self.table.skip_lost(partition, position):
+                        break
+                    skipped.clear()
+                    position = Position(header.end)
+                    yield header, block
+        except HistoryRemovedError:  # the indexes know whether the removed blocks were needed
+            streams = frozenset(self.table.partitions[partition].streams if needed is None else needed)
+            yield from self.blocks_of_streams(partition, streams, position)
+            return
         if skipped:
             raise LogError(str(skipped[0]))
 
@@ -380,6 +393,11 @@ class LogReader:
         assert table is not None
         return table
 
+    def rebuild_index(self, segment_idx: int) -> None:
+        """Write a sealed segment's missing index, unless the committer is about to. Raises LogError or OSError."""
+        if segment_idx < self._last_written:
+            write_file(self.disk, self.segments[segment_idx].index_path, encode_index(*self._load(segment_idx)))
+
     def _load(self, segment_idx: int) -> tuple[SegmentIndex, LogTable]:
         """Load a sealed segment's index. A missing index is rebuilt, starting from the nearest earlier one."""
         loaded = load_index(self.disk, self.segments[segment_idx])
@@ -394,6 +412,7 @@ class LogReader:
                 break
         index = SegmentIndex()
         for segment, following in pairwise(self.segments[start : segment_idx + 2]):
+            check_index_is_rebuildable(self.disk, segment)
             index = SegmentIndex()
             for offset, header, block in self._read(segment, segment.base, following.base):
                 runs = parse_runs(block, HEADER_SIZE) if header.record_count else []

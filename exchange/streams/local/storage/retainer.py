@@ -177,6 +177,8 @@ class Retainer:
         reader, now = self._log.reader, self._now()
         for index in range(self._processed, len(reader.segments) - 1):
             newest = last_time(reader.disk, reader.segments[index])
+            if newest is None:
+                reader.rebuild_index(index)  # for the next poll
             # A segment that ends in the future was written before venue time was set back. It expires with the next.
             if newest is None or newest <= now:
                 return newest is not None and newest <= now - self.retention.age_s * SECOND_NS

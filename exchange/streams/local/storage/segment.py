@@ -104,6 +104,11 @@ class SegmentBytes:
                 self._archive = Archive(self._disk, archive_path(self._path))
         return self._archive.size
 
+    @property
+    def is_removed(self) -> bool:
+        """Whether retention has removed any of the bytes."""
+        return self.size > 0 and self._archive is not None and not self._archive.complete
+
     def needs_archiving(self, removal: bool) -> bool:
         """Return whether the segment is not archived yet or, with `removal`, still has all its bytes."""
         return self.size > 0 and (self._archive is None or (removal and self._archive.complete))
@@ -246,7 +251,7 @@ def encode_index(index: SegmentIndex, table: LogTable) -> bytes:
 
 
 def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | None:
-    """Load a segment's index and final table. Return None if the file is missing or invalid; it can be rebuilt."""
+    """Load a segment's index and final table. Return None if the file is missing or invalid."""
     try:
         data = disk.read(segment.index_path)
     except FileNotFoundError:
@@ -255,11 +260,18 @@ def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | 
     if len(data) < _INDEX_CRC.size or _INDEX_CRC.unpack_from(data)[0] != zlib.crc32(body):
         return None
     version, index, table = msgpack.unpackb(body, strict_map_key=False)
-    if version < _INDEX_VERSION:
-        return None
-    if version > _INDEX_VERSION:
+    if version != _INDEX_VERSION:
         raise LogError(f"{segment.index_path}: index format version {version} is not {_INDEX_VERSION}")
     return SegmentIndex.from_fields(index), LogTable.from_fields(table)
+
+
+def check_index_is_rebuildable(disk: Disk, segment: Segment) -> None:
+    """Raise LogError if a segment without a valid index cannot be scanned, because retention has removed blocks."""
+    if SegmentBytes(disk, segment.path).is_removed:
+        raise LogError(
+            f"{segment.index_path}: missing or damaged, and it cannot be rebuilt because retention has removed "
+            "records of its segment; restore the file from a backup"
+        )
 
 
 class _Chunk(NamedTuple):
@@ -289,7 +301,8 @@ def write_archive(disk: Disk, source: SegmentBytes, target: Path, keep: Iterable
         for first, end in merge_ranges(keep):
             for start in range(first, min(end, source.size), CHUNK_BYTES):
                 raw = source.read(start, min(CHUNK_BYTES, end - start))
-                source.read(start + len(raw), min(1, end - start - len(raw)))  # raises if damage cut the read short
+                if len(raw) < min(CHUNK_BYTES, end - start):
+                    source.read(start + len(raw), 1)  # raises if damage cut the read short
                 data = zstandard.compress(raw, _LEVEL)
                 write_all(disk, descriptor, [data])
                 chunks.append(_Chunk(start, len(raw), offset, len(data), zlib.crc32(raw)))

@@ -11,10 +11,12 @@ from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import COMMITTED_1, HistoryRemovedError, LogError
 from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.history import LocalHistory
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.retainer import Retainer
 from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, SEGMENT_HEADER_SIZE, SegmentBytes, write_archive
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
+from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.storage.sealed_log import LIMITS, SEALED, files, read_all, retain, write
 from tests.kit.local_streams import Recorder, client, open_log, sequencer
@@ -186,3 +188,40 @@ async def test_segments_of_a_false_future_expire_with_the_next_one(tmp_path: Pat
         running_retainer = asyncio.ensure_future(retainer.run())
         await until(lambda: retainer.status().segments == len(running.log.reader.segments) - 1)
         running_retainer.cancel()
+
+
+async def test_missing_index_is_rebuilt_so_that_retention_continues(tmp_path: Path) -> None:
+    written = await write(tmp_path)
+    (tmp_path / "log/segment-00000001.index").unlink()
+    await retain(tmp_path, ARCHIVE, SEALED)
+    assert read_all(tmp_path) == written
+
+
+@pytest.mark.parametrize("number", [1, SEALED])
+async def test_missing_index_of_a_removed_segment_is_damage(tmp_path: Path, number: int) -> None:
+    await write(tmp_path)
+    await retain(tmp_path, REMOVE, SEALED)
+    (tmp_path / f"log/segment-0000000{number}.index").unlink()
+    for read in (lambda: list(open_log(tmp_path).stream_records("sym-1", "tape")), lambda: verify_logs(tmp_path)):
+        with pytest.raises(LogError, match=f"segment-0000000{number}.index: missing or damaged, and it cannot be"):
+            read()
+
+
+async def test_kept_records_are_read_across_removed_blocks(tmp_path: Path) -> None:
+    async def write_command(payload: bytes) -> None:
+        async with sequencer(tmp_path, LIMITS), client(tmp_path, "writer") as writer:
+            commands = writer.publication("command", "operator", None, from_end=True)
+            await commands.wait_open()
+            commands.stage([payload])
+            await commands.wait_settled()
+
+    await write_command(b"before")
+    await write(tmp_path)
+    await write_command(b"after")
+    await retain(tmp_path, REMOVE, SEALED)
+    history = LocalHistory([tmp_path / "log"])
+    assert [each.payload for each in history.records("command") if each.stream == "operator"] == [b"before", b"after"]
+    runs = history.runs("sym-1", Position(600), history.partitions["sym-1"].end, "tape".__eq__)
+    assert [run.payloads for run in runs] == [[b"60"], [b"100"]]
+    assert [each.stream_position for each in read_last(history, "sym-1", "orders/A/1", 2)] == [1438, 1439]
+    assert [each.stream_position for each in read_last(history, "sym-1", "orders/A/1", 1000)] == [*range(1404, 1440)]
