@@ -23,7 +23,8 @@ from tests.kit.configs import CLUSTER, CONFIGS, remove_opening_balances, replace
 from tests.kit.hosts import Host, bridged_hosts
 from tests.kit.program import ORDINAL
 
-RECOVERY_S = 90
+RECOVERY_S = 300
+"""NATS can take minutes to catch up a former leader that was cut off (docs/operators/cluster.md, "Failures")."""
 NODES = ("n1", "n2", "n3")
 
 

@@ -19,7 +19,7 @@ from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.storage.sealed_log import LIMITS, SEALED, files, read_all, retain, write
-from tests.kit.local_streams import Recorder, client, open_log, sequencer
+from tests.kit.local_streams import Recorder, append, client, open_log, sequencer
 from tests.kit.waiting import until
 
 
@@ -209,11 +209,10 @@ async def test_missing_index_of_a_removed_segment_is_damage(tmp_path: Path, numb
 
 async def test_kept_records_are_read_across_removed_blocks(tmp_path: Path) -> None:
     async def write_command(payload: bytes) -> None:
-        async with sequencer(tmp_path, LIMITS), client(tmp_path, "writer") as writer:
-            commands = writer.publication("command", "operator", None, from_end=True)
-            await commands.wait_open()
-            commands.stage([payload])
-            await commands.wait_settled()
+        access = (Access("writer", "command", ("*",), ("operator",)),)
+        running = sequencer(tmp_path, LIMITS, partitions=("sym-1", "command"), access=access)
+        async with running, client(tmp_path, "writer") as writer:
+            await append(writer, "command", "operator", [payload])
 
     await write_command(b"before")
     await write(tmp_path)
@@ -224,4 +223,4 @@ async def test_kept_records_are_read_across_removed_blocks(tmp_path: Path) -> No
     runs = history.runs("sym-1", Position(600), history.partitions["sym-1"].end, "tape".__eq__)
     assert [run.payloads for run in runs] == [[b"60"], [b"100"]]
     assert [each.stream_position for each in read_last(history, "sym-1", "orders/A/1", 2)] == [1438, 1439]
-    assert [each.stream_position for each in read_last(history, "sym-1", "orders/A/1", 1000)] == [*range(1404, 1440)]
+    assert [each.stream_position for each in read_last(history, "sym-1", "orders/A/1", 1000)] == [*range(1368, 1440)]
