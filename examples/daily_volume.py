@@ -25,6 +25,7 @@ ARCHIVE_ROW = struct.Struct("<QIQII")
 ARCHIVE_TRAILER = struct.Struct("<QIII8s")
 DIGEST_HEADER = struct.Struct("<QQqqI")
 STREAM_BOUND, TRADE, CALENDAR_SET, TRADE_AMENDED = 1, 42, 180, 221
+TAPE_KINDS = {*range(40, 58), 145, 150, 173, 182, 200, 201, 202, 213, 221}
 
 
 def require(condition, problem):
@@ -84,7 +85,10 @@ class Partition:
                 self.digest = sha256(self.digest + header + stream.encode() + payload).digest()
                 self.end += 1
                 if stream in ("streams", "refdata", "tape"):
-                    self.read_record(msgpack.unpackb(payload, strict_map_key=False))
+                    record = msgpack.unpackb(payload, strict_map_key=False)
+                    # A later release may add a kind that changes volumes.
+                    require(stream != "tape" or record[0] in TAPE_KINDS, f"{self.name}: unknown kind {record[0]}")
+                    self.read_record(record)
 
     def read_record(self, record):
         """Apply a record. docs/reference/records.md names the fields at these indexes."""

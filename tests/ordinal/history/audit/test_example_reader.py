@@ -1,13 +1,15 @@
 """examples/daily_volume.py reads a backup without Ordinal's code."""
 
+import runpy
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.hosting.local_storage import copy_logs
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
+from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
 from tests.ordinal.history.audit.outsider import READER, run_reader, select_lines
 from tests.ordinal.history.reporting.market import Market
 from tests.tidy.sources import imports, within
@@ -16,6 +18,10 @@ from tests.tidy.sources import imports, within
 def test_reader_is_short_and_imports_nothing_from_the_project() -> None:
     assert len(READER.read_text().splitlines()) < 150
     assert [name for name in imports(READER) if within(name, "ordinal", "exchange", "gateway", "tests")] == []
+
+
+def test_reader_knows_every_kind_on_the_tape() -> None:
+    assert runpy.run_path(str(READER))["TAPE_KINDS"] == {each.__struct_config__.tag for each in get_args(TapePayload)}
 
 
 async def amend(market: Market, partition: str, index: int, quantity: str) -> None:

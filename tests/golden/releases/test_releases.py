@@ -1,0 +1,118 @@
+"""The logs of all releases stay readable and usable (docs/reference/formats.md, "Compatibility").
+
+If one of these tests fails, change the code. A released file is never recorded again.
+"""
+
+import shutil
+import subprocess
+from datetime import timedelta
+from importlib.metadata import version
+from pathlib import Path
+
+import pytest
+
+from ordinal.exchange.hosting.engine import open_local_history
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.registry import decode_record
+from tests.golden.releases.recorder import DIRECTORY, buy, using
+from tests.kit.fake_clock import FakeClock, needs_libfaketime
+from tests.kit.fix_client import FixClient, values
+from tests.kit.program import assert_audit_passes, ordinal
+from tests.kit.running_venue import read_totals, running_venue
+from tests.kit.waiting import wait_until
+from tests.ordinal.history.audit.outsider import run_reader, select_lines
+from tests.tidy.sources import ROOT
+
+RELEASES = sorted(path.name.removesuffix(".tar.xz") for path in DIRECTORY.glob("*.tar.xz"))
+
+
+@pytest.fixture(params=RELEASES)
+def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    subprocess.run(["tar", "-xf", DIRECTORY / f"{request.param}.tar.xz", "-C", tmp_path], check=True)
+    return tmp_path
+
+
+def test_this_release_has_a_golden_log() -> None:
+    major, minor, _ = version("ordinal-exchange").split(".", 2)
+    assert f"{major}.{minor}.0" in RELEASES
+
+
+def read_tables(page: Path) -> dict[str, list[str]]:
+    """Return the table rows under each heading of the page of record schemas."""
+    sections = (section.splitlines() for section in page.read_text().split("\n### "))
+    return {lines[0]: [line for line in lines if line.startswith("|")] for lines in sections}
+
+
+def is_kept(released: str, current: str) -> bool:
+    """Return whether a table row is unchanged, except that its type may have gained alternatives."""
+    (*before, old_types), (*after, new_types) = (row.strip("| ").split(" | ") for row in (released, current))
+    return before == after and set(old_types.split(" or ")) <= set(new_types.split(" or "))
+
+
+def test_schemas_only_gain_kinds_options_and_enumeration_values(release: Path) -> None:
+    tables = read_tables(ROOT / "docs/reference/records.md")
+    for name, released in read_tables(release / "records.md").items():
+        current = tables.get(name, [])
+        assert [row for row in released if not any(is_kept(row, each) for each in current)] == [], name
+        if released[:1] == ["| Index | Field | Type |"]:
+            assert len(current) == len(released), f"{name} is an array, which cannot gain a field"
+
+
+def test_every_record_is_decoded_and_encoded_to_the_same_bytes(release: Path) -> None:
+    history = open_local_history(release / "backup")
+    for partition in ("sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "session"):
+        payloads = [record.payload for record in history.records(partition) if record.payload]
+        assert payloads
+        assert [encode(decode_record(payload)) for payload in payloads] == payloads
+
+
+def test_the_audit_reproduces_the_output_and_the_published_digests(release: Path) -> None:
+    audit = ordinal("audit", str(release / "backup"), "--verify", str(release / "digests.txt"))
+    assert audit.returncode == 0, audit.stdout + audit.stderr
+    assert select_lines(audit.stdout, "digest") == select_lines((release / "digests.txt").read_text(), "digest")
+
+
+def test_an_auditor_reads_it_without_our_code(release: Path) -> None:
+    output = run_reader(release / "backup").stdout
+    assert list((release / "backup/log").glob("*.archive"))
+    assert select_lines(output, "digest") == select_lines((release / "digests.txt").read_text(), "digest")
+    assert select_lines(output, "volume") == [
+        "volume 2031-03-05 ALFA 120",
+        "volume 2031-03-05 GAMA 7",
+        "volume 2031-03-05 RAIN 100",
+    ]
+
+
+@needs_libfaketime
+def test_the_backup_is_restored(release: Path) -> None:
+    config, clock = release / "backup/config/venue.toml", FakeClock(release)
+    clock.set_shift(timedelta(hours=1))
+    with using(clock):
+        restored = ordinal("restore", str(config), str(release / "backup"), "--data", str(release / "data"))
+    assert (restored.returncode, restored.stderr) == (0, "")
+    assert ": restored up to 2031-03-05T" in restored.stdout
+
+
+@pytest.mark.long
+@needs_libfaketime
+@pytest.mark.parametrize("backup", ["backup", "after-removal"])
+async def test_an_upgraded_venue_continues_with_its_sessions_orders_and_balances(release: Path, backup: str) -> None:
+    config, data, clock = release / backup / "config/venue.toml", release / "data", FakeClock(release)
+    has_history = backup == "backup"
+    shutil.copytree(release / backup / "log", data / "log")
+    clock.set_shift(timedelta(hours=1))
+    with using(clock), running_venue(data, config) as venue:
+        acme = await FixClient.connect(venue.order_entry_port, "ACME-1", 11)
+        await acme.log_on("98=0|108=30|554=demo|")
+        if has_history:
+            await acme.send(acme.frame("2", "7=2|16=3|"))
+            assert values(await acme.frames(3), 11) == ["ICEBERG", "STOP"]
+
+        await buy(await venue.logged_on("BOLT-1"), "AFTER-THE-UPGRADE", "10 ALFA 10.00")
+        fill = await acme.until("|32=10|")
+        assert values(fill, 11)[-1] == "ICEBERG"
+        totals = wait_until(lambda: read_totals(venue), lambda it: it["ALFA"] == 99_870)
+        assert [totals[asset] for asset in ("USD", "ALFA", "GAMA", "RAIN")] == [1_000_254_913, 99_870, 99_993, 0]
+    assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
+    if has_history:
+        assert_audit_passes(config, data)
