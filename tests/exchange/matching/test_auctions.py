@@ -153,3 +153,16 @@ def test_order_for_the_opening_ends_with_its_auction_without_a_restart() -> None
     venue.set_phase("OPENING_AUCTION")
     venue.order("A", BUY, 1, 100, OPENING)
     assert venue.set_phase("CONTINUOUS") == ["AUCTION_REMAINDER A", "CONTINUOUS"]
+
+
+def test_triggered_stop_that_is_increased_remains_a_market_order() -> None:
+    venue = Venue()
+    venue.set_phase("CLOSING_AUCTION")
+    venue.order("S", BUY, 1, None, GTC, stop_price=101)
+    venue.order("A", BUY, 1, 101)
+    venue.order("b", SELL, 1, 101)
+    venue.set_phase("CLOSED")
+    assert venue.set_phase("OPENING_AUCTION") == ["OPENING_AUCTION", "Triggered S"]
+    venue.replace("S", BUY, 1, GTC, 2, None)
+    venue.order("c", SELL, 2, 102)
+    assert venue.set_phase("CONTINUOUS") == ["AuctionTrade S+/c 2@102", "CONTINUOUS"]

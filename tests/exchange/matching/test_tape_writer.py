@@ -42,3 +42,14 @@ def test_accepted_orders_are_counted() -> None:
     for name in "ABB":
         partition.order("ACME-1", name, BUY, 1, 100)
     assert partition.matcher.activity.orders == {"ALFA": 2}
+
+
+def test_display_and_indication_take_no_ordinal() -> None:
+    instrument, order = TradedInstrument("ALFA", UNITS, 100, None), make_order("A", 7, 1)
+    tape = TapeWriter("sym-1", {"ALFA": instrument}, TradeHistory().window)
+    outputs = tape.begin(40, 1)
+    tape.write_phase(instrument)
+    tape.write_displayed(order)
+    tape.write_indicated("ALFA", None)
+    tape.write_canceled(order, CancelReason.OPERATOR, None, ends_event=True)
+    assert [decode_tape(payload).ordinal for _, payload in outputs] == [0, 1, 1, 1]

@@ -65,6 +65,7 @@ def test_128_bit_balance_can_be_moved() -> None:
         (call("credit", 3, 0, 1), "account index 3 is out of range; the call passed 3"),
         (call("debit", -1, 0, 1), "account index -1 is out of range; the call passed 3"),
         (call("get_balance", 0, 1), "asset index 1 is out of range; the call passed 1"),
+        (call("get_state", 0, 1, 0), "asset index 1 is out of range; the call passed 1"),
         (call("get_state", -2, 0, 0), "account index -2 is out of range; the call passed 3"),
         (call("credit", 0, 0, -1), "amount -1 is negative"),
         (call("debit_128", 0, 0, -2, -1), "amount -2 is negative"),
@@ -168,3 +169,8 @@ def test_calls_do_not_leak_without_the_garbage_collector(rounds: int) -> None:
         assert len(gc.get_objects()) <= objects
     finally:
         gc.enable()
+
+
+def test_lowest_64_bit_argument_is_passed() -> None:
+    _, host = run(Sandbox(build_module(call("set_state", 0, 0, 1, "(local.get 0)") + OK, parameters=1)), -(2**63))
+    assert list(host.writes.values()) == [-(2**63)]

@@ -48,6 +48,7 @@ def test_text_and_binary_give_the_same_module() -> None:
         ("(table 1 funcref) (func unreachable table.set)", "opcode 0x26"),
         ("(table 1 funcref) (elem (i32.const 0) $main)", "element segment"),
         ("(table 1 externref)", "table of funcref"),
+        ("(table 1 1 funcref) (table 2 funcref)", "2 table elements"),
         ("(table 1000000 funcref)", "1000000 table elements"),
         ("(func $f (loop br 0)) (start $f)", "start function"),
         ("(memory 1) (func i32.const 1 memory.grow drop)", "memory.grow"),
@@ -150,3 +151,11 @@ validate_function({load_example("tiered_fee")!r})
 assert len(os.listdir("/proc/self/task")) == 1
 """
     subprocess.run([sys.executable, "-c", script], check=True)
+
+
+def test_operands_are_not_read_as_instructions_or_definitions() -> None:
+    branch = "(func (block (block (block (br_table 2 2 (i32.const 0))))))"
+    globals_ = "(global (mut i32) (i32.const 1)) (global i64 (i64.const 2))"
+    data = '(memory 1 1) (data (i32.const 0) "ab") (data (i32.const 8) "c")'
+    binary = build_module(OK, branch + globals_ + data)
+    assert validate_function(binary) == binary

@@ -9,6 +9,7 @@ from ordinal.exchange.records.ledger.operations import (
     PlaceHold,
     PostHold,
     Submission,
+    Transfer,
     Withdrawal,
 )
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
@@ -115,3 +116,39 @@ def test_later_submission_ends_an_overdue_recall_without_a_tick() -> None:
     partition.now += 2 * SECOND
     transactions = partition.put(OPERATIONS, Submission(Deposit("ACME", "USD", 1)))
     assert [each.status.name for each in transactions] == ["INSUFFICIENT_FUNDS", "OK"]
+
+
+def test_transfer_between_existing_balances_leaves_the_budget_alone() -> None:
+    partition = funded(ACME=1000, BOLT=1)
+    request(partition, 1000)
+    partition.put(OPERATIONS, Submission(Transfer("ACME", "BOLT", "USD", 1)))
+    assert [each.status.name for each in partition.tick(2)] == ["INSUFFICIENT_FUNDS"]
+    assert partition.balance("ACME") == (1000, 0)
+
+
+def test_trade_between_existing_balances_spends_both_budgets() -> None:
+    partition = funded(ACME=5000, BOLT=1)
+    partition.submit(DefineAsset("ALFA", 0))
+    partition.submit(Deposit("ACME", "ALFA", 1))
+    partition.submit(Deposit("BOLT", "ALFA", 5))
+    request(partition, 5000)
+    partition.put(TRADES, BudgetRequested("BOLT", "ALFA", 1, exact(5, "ALFA")))
+    partition.trade()
+    state = partition.transactor.ledger.state
+    (bought,), (sold,) = state.list_budgets("ACME", "USD"), state.list_budgets("BOLT", "ALFA")
+    assert (bought.amount, sold.amount) == (exact(1850), exact(2, "ALFA"))
+
+
+def test_withdrawal_is_rejected_after_one_recall_that_returns_nothing() -> None:
+    partition = funded(ACME=1000)
+    request(partition, 1000)
+    (recall,) = partition.put(OPERATIONS, Submission(Withdrawal("ACME", "USD", 1)))
+    transactions = partition.put(TRADES, BudgetReturned("ACME", "USD", 0, exact(1000), recall.id))
+    assert [each.status.name for each in transactions] == ["OK", "INSUFFICIENT_FUNDS"]
+
+
+def test_opening_balance_is_deposited_only_once() -> None:
+    partition = funded()
+    for _ in range(2):
+        partition.put("refdata", participant_set("ACME", opening_balances={"USD": "5"}))
+        assert partition.balance("ACME") == (500, 0)

@@ -258,3 +258,11 @@ def test_largest_fee_fits_a_record() -> None:
     transaction = partition.trade(buyer="\U00010000" * 128, quote="\U00010001" * 128)
     assert len(transaction.details.effects) == 34
     assert len(encode(transaction)) < MAX_TRANSACTION_BYTES
+
+
+def test_existing_value_can_change_after_the_limit_has_been_lowered() -> None:
+    partition = with_function(ADD_TO_KEY)
+    partition.submit(add(1, 1))
+    partition.submit(add(2, 1))
+    partition.set_limit("function_values", 1)
+    assert [partition.submit(add(key, 1)).status.name for key in (1, 3)] == ["OK", "LIMIT_EXCEEDED"]

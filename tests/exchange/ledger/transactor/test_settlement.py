@@ -4,9 +4,18 @@ import pytest
 from msgspec.structs import astuple, replace
 
 from ordinal.exchange.ledger.transactor import transactor
-from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Operation, PlaceHold, Transfer, Withdrawal
+from ordinal.exchange.records.ledger.operations import (
+    DefineAsset,
+    Deposit,
+    Operation,
+    PlaceHold,
+    RegisterFunction,
+    Transfer,
+    Withdrawal,
+)
 from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Status
+from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amounts, funded
 from tests.kit.records import instrument_set
 
@@ -111,3 +120,17 @@ def test_one_record_converts_a_bounded_number_of_positions(monkeypatch: pytest.M
     partition.trade(buyer="CRUX")
     steps = partition.put(TRADES, SettleContract("ALFA", 1100, 2))[1:], partition.tick(), partition.tick()
     assert [[each.entries[0].account for each in step] for step in steps] == [["ACME", "BOLT"], ["CRUX"], []]
+
+
+def test_trade_after_the_settlement_is_converted_too_and_alerts_only_for_cash(partition: ClearingPartition) -> None:
+    partition.put(TRADES, SettleContract("ALFA", 12, 0))
+    trade, _ = partition.put(TRADES, replace(TRADE, quantity=10))
+    assert alerts(trade) == [("OVERDRAFT", "ACME", "USD")]
+    assert (totals(partition, "ALFA"), totals(partition, "USD")) == ([0, 0, 0, 0], [11_950, 8_050, 0, 0])
+
+
+def test_fee_function_cannot_move_a_contract(partition: ClearingPartition) -> None:
+    fee = build_module(call("debit", 0, 1, 1) + call("credit", 2, 1, 1) + OK, parameters=3)
+    assert partition.submit(RegisterFunction("trade_fee", fee)).status is Status.OK
+    assert partition.trade().details.alerts[0].text.startswith("CONTRACT_ASSET")
+    assert [partition.balance(account, "ALFA")[0] for account in ("ACME", "BOLT")] == [6, -6]

@@ -120,3 +120,19 @@ def test_instrument_with_delivery_is_no_contract() -> None:
     partition.put("refdata", DefineAsset("ALFA", 0))
     partition.put("refdata", instrument_set("ALFA"))
     assert partition.submit(Deposit("ACME", "ALFA", 1)).status is Status.OK
+
+
+@pytest.mark.parametrize(
+    ("price", "quantity", "cents"), [(12_100, 3, 36_300), (1, str(2**64), 2**64)], ids=["plain", "wide"]
+)
+def test_trade_between_existing_balances_moves_its_exact_value(price: int, quantity: int | str, cents: int) -> None:
+    partition = funded(ACME=10_000, BOLT=10_000)
+    partition.trade()
+    assert amounts(partition.trade(price=price, quantity=quantity))[2:] == [("ACME", -cents), ("BOLT", cents)]
+
+
+def test_hold_beyond_64_bits_blocks_a_transfer_from_a_smaller_balance() -> None:
+    partition = funded(ACME=2**63, BOLT=1)
+    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 2**63))
+    partition.trade()
+    assert partition.submit(Transfer("ACME", "BOLT", "USD", 1)).status is Status.INSUFFICIENT_FUNDS
