@@ -1,11 +1,12 @@
 """The booking rules, through the trade consumer and both databases."""
 
 import pytest
-from sqlalchemy import update
+from sqlalchemy import insert, update
 
+from ordinal.dropcopy.booking.queries import read_lost_fills
 from ordinal.dropcopy.consumers.loop import ConsumerLoop
 from ordinal.dropcopy.consumers.trades import TradeConsumer
-from ordinal.dropcopy.database.schema import source
+from ordinal.dropcopy.database.schema import holes, source
 from ordinal.times import SECOND_NS
 from tests.ordinal.dropcopy.booking.books import NEXT_WEEK, NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW, append
@@ -276,3 +277,23 @@ def test_late_fill_rewinds_the_checkpoints_of_its_own_account(database, monkeypa
     books.book(fill("A", 7, 50, "1=b"), *(fill(name, 1, 100, "1=a") for name in "BDF"))
     books.book(fill("C", 1, 100, "1=a"))
     assert books.book(fill("E", 1, 100, "1=a")) == ["a ALFA 5 100 0 0", "b ALFA 7 50 0 0"]
+
+
+def test_last_fills_are_merged_from_all_positions(database):
+    books = Books(database)
+    books.book(fill("A"), fill("B", extra="55=BETA"), fill("C"), fill("D"))
+    assert books.fills(limit=3) == ["B", "C", "D"]
+
+
+def test_corrections_that_refer_to_each_other_do_not_block_the_consumer(database):
+    books = Books(database, exec_ids_per_symbol=True)
+    books.book(correct("X", "Y", 1, 1), correct("Y", "X", 1, 1))
+    assert books.book(fill("X", extra="55=BETA")) == ["ACME BETA 10 100 0 0"]
+
+
+def test_lost_fills_of_a_hole_include_one_whose_time_is_truncated(database):
+    Books(database).book(fill("sym-1-4-1"), fill("sym-1-5-1"), fill("sym-2-5-1"))
+    detail = f"DATA_LOST: sym-1 lost positions 5 to 9 after {NOON}.500"
+    with database.write() as connection:
+        connection.execute(insert(holes).values(position=4, kind="gap_fill", epoch=1, detected_at=NOW, detail=detail))
+        assert [each["exec_id"] for each in read_lost_fills(connection, 1)] == ["sym-1-5-1"]

@@ -6,7 +6,7 @@ from sqlalchemy import insert, select
 from ordinal.dropcopy.booking.reconcile import TimeSpan, reconcile
 from ordinal.dropcopy.database.schema import holes, resolutions
 from ordinal.dropcopy.errors import IngestionError
-from tests.ordinal.dropcopy.booking.books import Books, fill, frame
+from tests.ordinal.dropcopy.booking.books import Books, bust, fill, frame
 from tests.ordinal.dropcopy.rig import NOW, append
 
 MINUTE = 60 * 10**9
@@ -17,6 +17,7 @@ TIMES = {
     "middle": "20260105-12:30:00",
     "late": "20260105-12:59:50",
     "after": "20260105-12:59:59",
+    "end": "20260105-13:00:00",
     "evening": "20260105-18:00:00",
 }
 
@@ -24,12 +25,12 @@ TIMES = {
 class Outage:
     """The feed is down from 12:00 to 13:00, and loses `missing` messages. ExecIDs are the keys of TIMES."""
 
-    def __init__(self, database, tmp_path, booked, recorded=(), missing=100):
+    def __init__(self, database, tmp_path, booked, recorded=(), missing=100, position=4):
         self.books, self.path = Books(database), tmp_path / "clearing.csv"
         self.books.book(fill(booked, time=TIMES[booked]), frame("35=0"))
         append(database, frame("35=A"), frame("35=4"), now=NOW + 60 * MINUTE)
         append(database, *(fill(name, time=TIMES[name]) for name in recorded), now=NOW + 60 * MINUTE)
-        hole = {"position": 4, "kind": "gap_fill", "epoch": 1, "first_seq_num": 3, "last_seq_num": 2 + missing}
+        hole = {"position": position, "kind": "gap_fill", "epoch": 1, "first_seq_num": 3, "last_seq_num": 2 + missing}
         with database.write() as connection:
             connection.execute(insert(holes).values(**hole, detected_at=NOW + 60 * MINUTE, detail="gap"))
 
@@ -81,3 +82,31 @@ def test_one_fill_for_each_missing_message_suffices(database, tmp_path):
     outage = Outage(database, tmp_path, "before", ["evening"], missing=2)
     outage.refuse("before early", "may be cut off")
     assert outage.reconcile("before early middle").resolved_holes == [1]
+
+
+def test_fill_at_the_very_end_of_the_hole_must_be_in_the_file(database, tmp_path):
+    Outage(database, tmp_path, "before", ["end"]).refuse("before late evening", "lacks ExecID end")
+
+
+def test_first_fill_that_the_consumer_has_not_reached_must_be_in_the_file(database, tmp_path):
+    outage = Outage(database, tmp_path, "before", ["after"], position=5)
+    assert outage.books.consume() == (4, "HOLE")
+    outage.refuse("before late evening", "lacks ExecID after")
+
+
+def test_fill_that_was_busted_after_the_hole_need_not_be_in_the_file(database, tmp_path):
+    outage = Outage(database, tmp_path, "before", ["after"])
+    append(database, bust("X", "after", time=TIMES["end"]), now=NOW + 60 * MINUTE)
+    assert outage.reconcile("before late").resolved_holes == [1]
+
+
+def test_hole_begins_at_the_last_message_in_sequence_that_is_no_part_of_a_reconnect(database, tmp_path):
+    for minute, msg_type in (-60, "0"), (0, "0"), (20, "5"), (59, "0"):
+        append(database, frame(f"35={msg_type}"), now=NOW + minute * MINUTE)
+    hole = {"position": 5, "kind": "gap_fill", "epoch": 1, "first_seq_num": 4, "last_seq_num": 9}
+    with database.write() as connection:
+        connection.execute(insert(holes).values(**hole, detected_at=NOW + 60 * MINUTE, detail="gap"))
+    path = tmp_path / "clearing.csv"
+    path.write_text("exec_id,transact_time,account,symbol,side,quantity,price")
+    with pytest.raises(IngestionError, match=r"hole 1 \(2026-01-05T12:00:00Z to 2026-01-05T13:00:00Z\)"):
+        reconcile(database, Books(database).config, path, [1], "ann", NOW + 90 * MINUTE)

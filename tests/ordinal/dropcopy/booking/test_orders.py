@@ -40,9 +40,9 @@ def start_log(database, time):
         connection.execute(insert(epochs).values(epoch=1, first_position=1, started_at=time, reason="first connection"))
 
 
-def reconcile_lines(books, tmp_path, *lines):
+def reconcile_lines(books, tmp_path, *lines, columns=""):
     path = tmp_path / "clearing.csv"
-    path.write_text("\n".join(["exec_id,transact_time,account,symbol,side,quantity,price,order_id", *lines]))
+    path.write_text("\n".join(["exec_id,transact_time,account,symbol,side,quantity,price,order_id" + columns, *lines]))
     reconcile(books.database, books.config, path, (), "ann", NOW)
 
 
@@ -103,6 +103,13 @@ COMPLETE = {
         correct("Y", "A", 4, 100, "14=4", at(3)),
         correct("X", "A", 8, 100, "14=8", at(2)),
     ],
+    "corrections of the original around a fill, reversed": [
+        trade("A", 5, 5, 1),
+        trade("B", 2, 10, 3),
+        correct("Y", "A", 4, 100, "14=6", at(4)),
+        correct("X", "A", 8, 100, "14=8", at(2)),
+    ],
+    "fractions": [trade("A", "0.5", "0.5", 1), trade("B", "0.25", "0.75", 2)],
     "replace": [trade("A", 3, 3, 1, "11=C1"), event("5", 3, 2, "11=C2|41=C1"), trade("B", 2, 5, 3, "11=C2")],
     "replace with a new OrderID": [
         trade("A", 3, 3, 1),
@@ -119,6 +126,10 @@ COMPLETE = {
         bust("X", "A", "37=O1|14=2", at(5)),
         event("5", 0, 6, "37=O4|11=C4|41=C3"),  # this one starts afresh
         trade("C", 1, 1, 7, "37=O4|11=C4"),
+    ],
+    "new OrderID whose first fill starts afresh": [
+        trade("A", 3, 3, 1, "11=C1"),
+        trade("B", 2, 2, 2, "37=O2|11=C2|41=C1"),
     ],
     "older GTC order": [trade("A", 3, 10, 1, "59=1"), trade("B", 2, 12, 2), event("4", 12, 3)],
     "both sides of a quote": [trade("A", 3, 3, 1), trade("B", -2, 2, 2)],
@@ -147,6 +158,15 @@ INCOMPLETE = {
     "CumQty is 4, but the books explain 3, so 1 is missing": [
         trade("A", 3, 3, 1, "11=C1"),
         event("5", 4, 3, "37=O2|11=C2|41=C1"),
+    ],
+    "CumQty is 5, but the books explain 3, so 2 is missing": [
+        event("5", 3, 2, "11=C2|41=C1"),
+        trade("A", 3, 3, 1, "11=C1"),  # this late report must not restore the old ClOrdID
+        event("5", 5, 3, "37=O2|11=C3|41=C2"),
+    ],
+    "CumQty is 11, but the books explain 3, so 8 is missing": [
+        trade("A", 3, 11, 1, "59=3"),
+        event("5", 11, 1, "59=3"),
     ],
     "CumQty is 9, but the books explain 3, so 6 is missing": [trade("A", 3, 9, 1, "59=3")],
     "CumQty is 8, but the books explain 3, so 5 is missing": [trade("A", 3, 3), trade("0", 5, 8, 1, "150=I")],
@@ -263,3 +283,57 @@ def test_mismatch_at_the_end_of_time_can_be_accepted(database):
     books = Books(database)
     books.book(event("0", 0), event("4", 5, extra="60=22620411-23:47:16"))
     assert accept_order(database, books.config, "O1", "ann", "wrong clock", NOW).endswith("5 is missing")
+
+
+@on_sqlite
+@pytest.mark.parametrize("problem", INCOMPLETE)
+def test_duplicates_do_not_hide_a_loss(database, problem):
+    books = Books(database)
+    books.book(*INCOMPLETE[problem] * 2)
+    assert books.mismatches() == [f"order O1 (buy ALFA): {problem}"]
+
+
+@on_sqlite
+def test_clearing_record_without_an_order_may_have_the_time_of_the_first_report(database, tmp_path):
+    books = Books(database)
+    books.book(trade("A", 3, 3, 1), trade("C", 3, 10, 1))
+    reconcile_lines(books, tmp_path, f"B,{at(1)},ACME,ALFA,buy,4,100,")
+    books.book(frame("35=0"))
+    assert books.mismatches() == []
+
+
+@on_sqlite
+def test_reconciled_fill_may_exceed_the_highest_reported_cum_qty(database, tmp_path):
+    books = Books(database)
+    books.book(trade("A", 3, 3, 1), bust("X", "A", time=at(2)))
+    reconcile_lines(books, tmp_path, f"B,{at(3)},ACME,ALFA,buy,4,100,O1")
+    assert (books.positions(), books.mismatches()) == (["ACME ALFA 4 100 0 0"], [])
+
+
+@on_sqlite
+def test_reconciled_bust_lowers_the_cum_qty_of_the_order_of_its_fill(database, tmp_path):
+    books = Books(database)
+    books.book(trade("A", 3, 3, 1), trade("B", 2, 5, 2))
+    reconcile_lines(books, tmp_path, f"X,{at(2)},ACME,ALFA,buy,,,CLEARING-7,bust,A", columns=",action,ref_exec_id")
+    assert books.mismatches() == []
+    assert (books.book(trade("C", 1, 3, 3)), books.mismatches()) == (["ACME ALFA 3 100 0 0"], [])
+
+
+@on_sqlite
+def test_partly_reconciled_order_is_accepted_at_its_highest_cum_qty(database, tmp_path):
+    books = Books(database)
+    books.book(trade("A", 3, 3, 1), trade("C", 3, 10, 3))
+    reconcile_lines(books, tmp_path, f"B,{at(3)},ACME,ALFA,buy,1,100,O1")
+    accept_order(database, books.config, "O1", "ann", "ticket 7", NOW)
+    books.book(trade("E", 1, 13, 4))
+    assert books.mismatches() == ["order O1 (buy ALFA): CumQty is 13, but the books explain 11, so 2 is missing"]
+
+
+@on_sqlite
+def test_accepted_spread_excuses_an_earlier_summary(database):
+    books = Books(database, legs_reported=True)
+    books.book(trade("S2", 1, 2, 5, "442=3|555=3"))
+    assert books.mismatches() == ["order O1 has a spread summary, but lacks 3 leg fills with its OrderID"]
+    accept_order(database, books.config, "all", "ann", "ticket 7", NOW)
+    books.book(trade("S1", 1, 1, 1, "442=3|555=3"))
+    assert books.mismatches() == []

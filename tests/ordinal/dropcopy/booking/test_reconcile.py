@@ -155,3 +155,9 @@ def test_bust_record_may_have_the_exec_id_of_its_fill(database, run):
     lines = record("A", "buy,10,100,,"), record("B", "buy,5,100,,"), record("A", "buy,10,100,bust,A")
     assert run(books, *lines, columns=",action,ref_exec_id").booked == 3
     assert books.positions() == ["ACME ALFA 5 100 0 0"]
+
+
+def test_waiting_correction_with_a_fee_matches_its_own_record(database, run):
+    books, line = Books(database), record("B", "buy,8,99,correction,A,2")
+    run(books, line, columns=",action,ref_exec_id,fee")
+    assert run(books, line, columns=",action,ref_exec_id,fee") == Reconciliation(matched=1)

@@ -4,6 +4,7 @@ import pytest
 
 from ordinal.dropcopy.booking.queries import read_fills, read_positions
 from tests.ordinal.dropcopy.booking.books import NEXT_WEEK, NOON, Books, bust, correct, fill, frame, wrap
+from tests.ordinal.dropcopy.rig import NOW
 
 ES = {"symbol": "ESZ6", "multiplier": 50}
 FUTURE, OPTION = "55=ES|48=11|167=FUT|200=202612", "55=ES|48=22|167=OPT|200=202703|201=1|202=6000.0"
@@ -191,3 +192,37 @@ def test_sending_time_stands_in_for_transact_time(database):
     repeated = fill("A", 5, 100, f"52={NEXT_WEEK}|97=Y", "")
     assert books.book(repeated, correct("C", "B", -5, 120, f"52={NEXT_WEEK}", "")) == ["ACME ALFA 0 0 100 0"]
     assert books.fills() == ["A", "C"]
+
+
+@on_sqlite
+def test_status_report_that_repeats_a_fill_without_cum_qty_books_nothing(database):
+    books = Books(database)
+    assert books.book(fill("A", 3), fill("S", 3, extra="150=I|14=3")) == ["ACME ALFA 3 100 0 0"]
+    assert (books.pending(), books.mismatches()) == (None, [])
+
+
+@on_sqlite
+def test_fill_in_a_status_report_needs_no_cum_qty(database):
+    assert Books(database, fills_in_status_reports=True).book(fill("A", 3, extra="150=I")) == ["ACME ALFA 3 100 0 0"]
+
+
+@on_sqlite
+def test_corrected_spread_summary_is_no_position(database):
+    frames = fill("S", 2, 5, "442=3"), correct("C", "S", 2, 6, "442=3", NEXT_WEEK)
+    assert Books(database, legs_reported=True).book(*frames) == []
+
+
+@on_sqlite
+def test_transact_time_of_a_duplicate_replaces_the_sending_time(database):
+    books = Books(database, transact_time_optional=True)
+    books.book(fill("A", extra=f"52={NEXT_WEEK}", time=""))
+    books.book(fill("A"))
+    assert books.fills("transact_time") == [str(NOW)]
+
+
+@on_sqlite
+@pytest.mark.parametrize(("first", "second"), [("12=3|15=USD", "12=3"), ("12=3", "12=3|15=USD")])
+def test_duplicate_may_omit_the_currency_of_its_fee(database, first, second):
+    books = Books(database)
+    books.book(fill("A", extra=first), fill("A", extra=second))
+    assert books.fills("exec_id fee") == ["A 3"]

@@ -11,7 +11,7 @@ from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.schema import fill_journal, resolutions
 from ordinal.dropcopy.errors import IngestionError
-from tests.ordinal.dropcopy.booking.books import NEXT_WEEK, NOON, Books, bust, fill
+from tests.ordinal.dropcopy.booking.books import NEXT_WEEK, NOON, Books, bust, fill, frame
 from tests.ordinal.dropcopy.rig import NOW, append, drain, make_config
 
 TIMES_50 = [{"symbol": "ALFA", "multiplier": 50}]
@@ -156,3 +156,36 @@ def test_pruned_log_refuses_a_rebuild_but_the_change_can_be_accepted(database):
     assert books.consume(fill("3"), fill("4", -10, 101)) == (2, "CONFIG_CHANGED")
     accept_config_change(database, books.config, "ann", "closed period", NOW)
     assert (books.consume(), totals(books)) == ((4, None), ["ACME ALFA 0 0 510"])
+
+
+def test_only_edits_that_change_reconciled_records_stop(database, csv):
+    book_records(Books(database), csv(f"R,{NOON},,ALFA,buy,1,100"))
+
+    def stop(profile=None, **booking):
+        config = make_config(profile={"name": "generic", **(profile or {})}, booking=booking)
+        append(database, frame("35=0"))
+        return drain(database, TradeConsumer(config))[1]
+
+    assert stop(default_account="B") == "CONFIG_CHANGED"
+    assert stop({"symbol_tag": 48}) == "CONFIG_CHANGED"
+    assert stop({"trade_capture_id_tag": 1003}) is None
+
+
+def test_placeholder_account_cannot_become_one_that_has_fills(database):
+    Books(database).book(fill("1", extra="1=desk"))
+    config = make_config(profile={"name": "generic"}, booking={"placeholder_account": "desk"})
+    assert drain(database, TradeConsumer(config)) == (1, "CONFIG_CHANGED")
+
+
+def test_new_terms_for_the_later_fills_of_a_closed_position_stop(database):
+    Books(database, instrument=TIMES_50).book(fill("1"), fill("2", -10, 101, time=NEXT_WEEK))
+    books = Books(database, instrument=[{"symbol": "ALFA", "multiplier": 5, "effective": "2026-01-10T00:00:00Z"}])
+    assert books.consume() == (2, "CONFIG_CHANGED")
+
+
+def test_log_that_is_pruned_only_before_its_first_fill_can_be_rebuilt(database):
+    append(database, frame("35=0"), now=NOW - 1)
+    Books(database).book(fill("1"), fill("2", -10, 101))
+    books = Books(database, instrument=TIMES_50)
+    prune(database, books.config, NOW, lambda done, total: None)
+    assert (run(books).swapped, totals(books)) == (True, ["ACME ALFA 0 0 500"])
