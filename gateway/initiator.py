@@ -26,7 +26,8 @@ class Initiator:
     """Runs one session over one connection at a time: call `connect`, then `run`, and repeat both to reconnect.
 
     Nothing is sent and no input is processed until `handler` returns. A handler that commits the events and sequence
-    numbers together can therefore resume from those `numbers` after a crash.
+    numbers together can therefore resume from those `numbers` after a crash. The latest `stored_messages` are kept for
+    resends.
     """
 
     def __init__(
@@ -34,9 +35,10 @@ class Initiator:
         settings: SessionSettings,
         handler: EventHandler,
         numbers: SequenceState = SequenceState(),  # noqa: B008
+        stored_messages: int = STORED_MESSAGES,
     ) -> None:
         self._session = Session(settings, numbers)
-        self._store = MemoryStore(self._session)
+        self._store = MemoryStore(self._session, stored_messages)
         self._limits = settings.limits
         self._handler = handler
         self._handled_numbers = numbers

@@ -19,6 +19,8 @@ from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
 
 _LOGOUT_TIMEOUT_S = 2
+_STORED_MESSAGES = 1_000
+"""Few are needed: each connection resets the sequence numbers, and TCP leaves no gaps within a connection."""
 _SILENT_DISCONNECT_HELP = (
     "the venue closed the connection without a reply. Possible causes: unknown --session or --target, wrong password, "
     "session already logged on, wrong port, or missing --tls or --certificate",
@@ -59,7 +61,7 @@ class ClientSession:
         comp_ids = logon.session.encode(), logon.target.encode()
         dictionary = DataDictionary(b"FIX.4.4", groups=groups or {})
         settings = SessionSettings(*comp_ids, dictionary, application_types, time_decimals=MICROSECOND_DECIMALS)
-        self._initiator = Initiator(settings, self._on_events)
+        self._initiator = Initiator(settings, self._on_events, stored_messages=_STORED_MESSAGES)
         self._changed = asyncio.Event()
         self._logout_text = ""
         self.has_logged_on = False

@@ -197,8 +197,11 @@ async def test_removed_history_is_reported_in_one_line(tmp_path: Path) -> None:
     await write(tmp_path)
     await retain(tmp_path, REMOVE, SEALED)
     done = ordinal("tail", str(DEMO), "sym-1", "--data", str(tmp_path))
-    removed = re.fullmatch(rf"{tmp_path}/log/segment-00000001\.archive: removed from byte \d+ on\n", done.stderr)
-    assert (done.returncode, removed is not None) == (1, True), done.stderr
+    assert done.returncode == 1
+    assert re.sub(r"byte \d+", "byte N", done.stderr) == (
+        f"part of this range is no longer in the log: {tmp_path}/log/segment-00000001.archive: "
+        "removed from byte N on; choose a later range, or pass a backup to --data\n"
+    )
 
 
 async def test_damage_after_the_last_record_is_reported(tmp_path: Path) -> None:
