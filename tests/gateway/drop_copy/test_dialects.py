@@ -1,8 +1,14 @@
 """Drop-copy dialects over real connections: resends keep the original dialect, and replay works by ApplSeqNum."""
 
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import groupby
 
+import pytest
+
 from ordinal.gateway.clock import instant
+from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.journal_reader import read_runs_from
 from tests.gateway.drop_copy.copies import HEADER, as_resent, trade
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
@@ -19,6 +25,20 @@ def send_feed_heartbeat(running: Venue) -> None:
     owned.handler._feed_heartbeat_at = 0
     owned.on_time(instant())
     owned.handler._feed_heartbeat_at = None
+
+
+@contextmanager
+def stalled_replay(running: Venue) -> Iterator[None]:
+    """Stall a replay to ACME-DC, once it has sent its acknowledgement and its first copies, until the block ends."""
+    replay, acknowledgement = ReportDelivery.replay, running.next_out("ACME-DC")
+
+    async def stall(*arguments: object) -> None:
+        has_begun = running.next_out("ACME-DC") not in (acknowledgement, acknowledgement + 1)
+        await (asyncio.sleep(0.01) if has_begun else replay(*arguments))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ReportDelivery, "replay", stall)
+        yield
 
 
 async def restart(running: Venue, options: dict[str, object], drop_copy: FixClient | None = None) -> FixClient:
@@ -124,16 +144,16 @@ async def test_burst_of_maximum_size_requests_is_answered(running: Venue) -> Non
 async def test_long_replay_does_not_delay_live_drop_copies(running: Venue) -> None:
     drop_copy = await restart(running, EXTENDED)
     acme = await running.logged_on()
-    orders = 3_000
+    orders = 300
     await acme.send(b"".join(acme.order_frame(f"A{number}", "buy 1 ALFA 9.90") for number in range(orders)))
     await drop_copy.until(f"|11=A{orders - 1}|")
     for attempt in range(3):
-        await drop_copy.send(drop_copy.frame("BW", f"1346=R{attempt}|1347=0|"))
-        await drop_copy.until("|1349=")
-        await acme.order(f"LIVE{attempt}", "buy 1 ALFA 9.90")
-        before = await drop_copy.until(f"|11=LIVE{attempt}|")
+        with stalled_replay(running):
+            await drop_copy.send(drop_copy.frame("BW", f"1346=R{attempt}|1347=0|"))
+            await drop_copy.until("|1349=")
+            await acme.order(f"LIVE{attempt}", "buy 1 ALFA 9.90")
+            before = await drop_copy.until(f"|11=LIVE{attempt}|")
         rest = await drop_copy.until("|1426=3|")
-        assert len(rest) > orders // 10, "the live drop copy must arrive during the replay"
         assert len(before) + len(rest) == orders + attempt + 2
         assert numbers(before + rest) == list(range(numbers(before)[0], numbers(rest)[-1] + 1))
     await until(lambda: running.is_live("ACME-DC"))
@@ -160,11 +180,12 @@ async def test_reset_in_mid_session_ends_a_replay(running: Venue) -> None:
     orders = 1_000
     await acme.send(b"".join(acme.order_frame(f"A{number}", "buy 1 ALFA 9.90") for number in range(orders)))
     await drop_copy.until(f"|11=A{orders - 1}|")
-    await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
-    await drop_copy.until("|1352=Y|")
-    drop_copy.number = 1
-    await drop_copy.log_on("98=0|108=30|141=Y|554=demo|")
-    assert "3" not in values(await drop_copy.until("35=A|"), 1426), "the reset must arrive during the replay"
+    with stalled_replay(running):
+        await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
+        await drop_copy.until("|1352=Y|")
+        drop_copy.number = 1
+        await drop_copy.log_on("98=0|108=30|141=Y|554=demo|")
+        assert "3" not in values(await drop_copy.until("35=A|"), 1426)
     await drop_copy.send(drop_copy.frame("BW", "1346=R2|1347=0|"))
     after = await drop_copy.until("|1426=3|")
     assert values(after, 1346) == ["R2", "R2"]
@@ -191,11 +212,12 @@ async def test_feed_heartbeats_continue_during_a_replay(running: Venue) -> None:
     orders = 1_000
     await acme.send(b"".join(acme.order_frame(f"A{number}", "buy 1 ALFA 9.90") for number in range(orders)))
     await drop_copy.until(f"|11=A{orders - 1}|")
-    await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
-    await drop_copy.until("|1349=1000|")
-    assert not running.is_live("ACME-DC")
-    send_feed_heartbeat(running)
-    before = await drop_copy.until("|1426=2|")
+    with stalled_replay(running):
+        await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
+        await drop_copy.until("|1349=1000|")
+        assert not running.is_live("ACME-DC")
+        send_feed_heartbeat(running)
+        before = await drop_copy.until("|1426=2|")
     rest = await drop_copy.until("|1426=3|")
     assert len(before) + len(rest) == orders + 2
     assert len(rest) > 1
