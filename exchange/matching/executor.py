@@ -87,7 +87,8 @@ class Executor:
             return
         if attributes.order_type != LIMIT:
             is_triggered = attributes.order_type == MARKET and attributes.options and attributes.options.stop_price
-            if limit is None and not is_triggered:  # a triggered stop keeps the bound at which it reserved credit
+            # A triggered stop and a replaced market order keep the bound at which they reserved credit.
+            if not order.price and not is_triggered:
                 order.price = find_price_bound(attributes, instrument) or 0
             limit = order.price or None
             if attributes.order_type in STOP_TYPES:
@@ -286,7 +287,7 @@ class Executor:
             side.reduce(order, order.leaves - leaves)
         else:
             side.remove(order)
-            order.price, order.leaves = attributes.price or 0, leaves
+            order.price, order.leaves = attributes.price or order.market_bound, leaves
         order.cl_ord_id, order.attributes = requester.cl_ord_id, attributes
         if keeps_priority and leaves:
             ids.add_live(order)

@@ -19,7 +19,14 @@ from itertools import chain, islice
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrdStatus, Route, Side
+from ordinal.exchange.records.trading.order_entry import (
+    OrderAttributes,
+    OrderOptions,
+    OrderType,
+    OrdStatus,
+    Route,
+    Side,
+)
 
 MAX_RUN_LENGTH = 512
 """The maximum number of prices in a ladder run before it is split. Bounds the cost of an insertion."""
@@ -72,6 +79,11 @@ class Order:
     def cum_qty(self) -> int:
         """The filled lots."""
         return self.attributes.quantity - self.leaves
+
+    @property
+    def market_bound(self) -> int:
+        """The price bound of a market order or a triggered stop, which a replace keeps. Otherwise 0."""
+        return self.price if self.attributes.order_type == OrderType.MARKET else 0
 
     @property
     def max_floor(self) -> int:

@@ -70,7 +70,9 @@ class CreditHandler:
         if replaced is not None and replaced.keeps_priority(attributes):
             return None  # it needs no more funds and takes no new place in the book
         lots = attributes.quantity - (0 if replaced is None else replaced.cum_qty)
-        least, wanted = self._find_costs(participant, attributes, lots)
+        least, wanted = self._find_costs(
+            participant, attributes, lots, 0 if replaced is None else replaced.market_bound
+        )
         budget, parked = self._funds.find_budget(participant, attributes), self._funds.credit[participant].parked
         available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
         asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
@@ -81,10 +83,12 @@ class CreditHandler:
             return MUST_WAIT  # so that a participant's orders execute in the order in which it sent them
         return None if least <= available else _build_reject(budget, asset, least, available)
 
-    def _find_costs(self, participant: str, attributes: OrderAttributes, lots: int) -> tuple[int, int | None]:
+    def _find_costs(
+        self, participant: str, attributes: OrderAttributes, lots: int, kept_bound: int
+    ) -> tuple[int, int | None]:
         """Return the funds without which an order is rejected, and those that it could use: None if any amount."""
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
-        price = attributes.price or find_price_bound(attributes, instrument)
+        price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
         if attributes.side is Side.BUY and _sweeps_book(attributes, instrument):
             min_qty = 0 if attributes.options is None else attributes.options.min_qty
             least_lots = lots if attributes.time_in_force == FILL_OR_KILL else max(1, min_qty)

@@ -583,8 +583,6 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if order.price is None:
             new.price = None
         if self.loses_priority(order, new):
-            new.book_price = None
-            new.stop_bound = None
             self.protect_stop(new)
         return new
 

@@ -205,7 +205,7 @@ class SlowCredit(SlowLimits):
             makers = [maker for maker in self.opposite(order) if order.accepts_price(maker.price, bound)]
             least = order.leaves if order.time_in_force == FILL_OR_KILL else order.terms.min_qty or 1
             return self.sweep_cost(order, makers, least), self.sweep_cost(order, makers, order.leaves)
-        price = order.price or order.stop_bound or self.estimate_price(order)
+        price = order.limit or order.stop_bound or self.estimate_price(order)
         if order.side == BUY and not price:
             return self.cost(order, 1, order.leaves), float("inf")
         return self.cost(order, price, order.leaves), self.cost(order, price, order.leaves)

@@ -111,6 +111,20 @@ def test_protected_market_order_keeps_its_bound_in_the_auction() -> None:
     assert venue.tick_at(2.1) == ["AuctionTrade c/A 1@113", "AUCTION_REMAINDER c", "CONTINUOUS"]
 
 
+@pytest.mark.parametrize("stop_price", [0, 102], ids=["market", "stop"])
+def test_replace_that_loses_priority_keeps_the_bound(stop_price: int) -> None:
+    venue = banded_venue(protection_ticks=10)
+    for name, price in (("A", 102), ("B", 112), ("C", 500)):
+        venue.order(name, SELL, 1, price)
+    if stop_price:
+        venue.order("d", BUY, 1, None, stop_price=stop_price)
+        venue.order("e", BUY, 1, 102)
+    else:
+        venue.order("d", BUY, 2, None)
+    assert venue.replace("d", BUY, OrderType.MARKET, DAY, 3, None)[0] == "Replaced d+"
+    assert venue.tick_at(2.1) == ["AuctionTrade d+/B 1@112", "AUCTION_REMAINDER d+", "CONTINUOUS"]
+
+
 def test_market_to_limit_iceberg_and_replaced_orders_join() -> None:
     venues = first, second, third = [banded_venue() for _ in range(3)]
     for venue in venues:
