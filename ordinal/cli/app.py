@@ -49,11 +49,12 @@ from ordinal.config.demo_credentials import check_demo_credentials
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes, run_dir
 from ordinal.config.venue import BOTS, Venue
-from ordinal.errors import NotProvedError, UsageError
+from ordinal.errors import CheckFailedError, NotProvedError, UsageError
 from ordinal.exchange.hosting.book_socket import BookView
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import record_to_json, record_to_line, record_to_raw_json
 from ordinal.exchange.records.positions import End, Record
+from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, plan_bots, write_plan
 from ordinal.gateway.sessions.credentials import hashed_password
@@ -162,7 +163,9 @@ def tail(
     ],
     first: Annotated[int, typer.Option("--from", min=0, help="The first position shown.")] = 0,
     end: Annotated[int | None, typer.Option("--to", min=0, help="The position to stop before.")] = None,
-    last: Annotated[int | None, typer.Option(min=1, metavar="N", help="Show only the last N records.")] = None,
+    last: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="Show only the last N records that remain.")
+    ] = None,
     stream: Annotated[
         str | None, typer.Option(help="Show this stream only, such as tape.", autocompletion=completion.streams)
     ] = None,
@@ -299,7 +302,7 @@ def audit(
         raise UsageError("--follow: not allowed with --verify or --continue-from, because it computes no digests")
     from_checkpoint = from_checkpoint or not has_all_history
     request = DigestRequest(load_digests(verify), load_digests(continue_from))
-    digests = DigestReport([], [], [])
+    digests = DigestReport([], [], [], [])
     proved: dict[str, End] = {}
     unproved: list[UnprovedRange] = []
     try:
@@ -316,6 +319,11 @@ def audit(
         if as_json:
             print(json.dumps({"difference": error.difference}))
         raise
+    except HistoryRemovedError as error:
+        if from_checkpoint or follow:
+            raise
+        remedy = "pass --from-checkpoint, or audit a backup that has them"
+        raise CheckFailedError(f"the first records are no longer in the log: {error}; {remedy}") from error
     if as_json:
         streams = [asdict(entry) for entry in audited]
         not_proved = [entry._asdict() for entry in unproved]
@@ -342,8 +350,12 @@ def _find_audited_venue(config: Path, data: Path | None, port_base: int | None) 
 def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: bool) -> None:
     for entry in audited:
         print(format_audit_result(entry))
-    for digest in digests.verified:
-        print(f"{digest.partition}: the records below {digest.end} match the published digest")
+    trusted_ends = {digest.partition: digest.end for digest in digests.trusted}
+    for partition, end in trusted_ends.items():
+        print(f"{partition}: the records below {end} are trusted, not verified")
+    for partition, end, _ in digests.verified:
+        records = f"from {trusted_ends[partition]} to {end}" if partition in trusted_ends else f"below {end}"
+        print(f"{partition}: the records {records} match the published digest")
     for line in (*digests.digests, *(f"no digest: {reason}" for reason in digests.no_digest)):
         print(line)
     suffix = " since the latest checkpoints; earlier records were not checked" if quick else ""

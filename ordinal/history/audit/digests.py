@@ -45,10 +45,11 @@ class DigestRequest(NamedTuple):
 
 
 class DigestReport(NamedTuple):
-    """The present digests, the published ones that match, and the reason for each missing digest."""
+    """The present digests, the published ones that match, those continued from, and why any digest is missing."""
 
     digests: list[Digest]
     verified: list[Digest]
+    trusted: list[Digest]
     no_digest: list[str]
 
     def to_json(self) -> dict[str, object]:
@@ -56,6 +57,7 @@ class DigestReport(NamedTuple):
         return {
             "digests": [digest._asdict() for digest in self.digests],
             "verified": [digest._asdict() for digest in self.verified],
+            "trusted": [digest._asdict() for digest in self.trusted],
             "no_digest": self.no_digest,
         }
 
@@ -91,7 +93,7 @@ def digest_venue(
     if only is not None:
         check_partition(venue, only)
     observer = observer_config(venue, data_dir)
-    report = DigestReport([], [], [])
+    report = DigestReport([], [], [], [])
     try:
         settled = (
             None if select_engine(observer).stores_only_settled else uvloop.run(fetch_settled_ends(venue, data_dir))
@@ -117,12 +119,15 @@ def digest_venue(
             reason = f"{partition}: {error}; use a backup that has these records, or --continue-from a later digest"
             if named:
                 raise CheckFailedError(reason) from error
-            return DigestReport([], [], [reason])
+            return DigestReport([], [], [], [reason])
 
     for part in map_partitions(digest_partition, partitions, progress, jobs):
         report.digests.extend(part.digests)
         report.verified.extend(part.verified)
+        report.trusted.extend(part.trusted)
         report.no_digest.extend(part.no_digest)
+    if request.published and report.trusted and not any(digest.end for digest in report.verified):
+        raise UsageError("--verify: no digest ends after that of --continue-from; continue from an earlier digest")
     return report
 
 
@@ -132,6 +137,7 @@ def _follow_chain(
     """Follow one partition's chain through the published digests, and on to `settled` if that is known."""
     origin = Digest(partition, 0, sha256(partition.encode()).hexdigest())
     current = max((digest for digest in request.trusted if digest.partition == partition), default=origin)
+    trusted = [current] if current.end else []
     published = sorted({digest for digest in request.published if digest.partition == partition})
     if published and published[0].end < current.end:
         problem = f"{partition} ends at {published[0].end}, before that of --continue-from at {current.end}"
@@ -148,10 +154,11 @@ def _follow_chain(
         if current != digest:
             problem = f"{partition}: the records from {first} to {digest.end} are not those of the published digest"
             raise CheckFailedError((problem, f"  published: {digest.value}", f"  computed:  {current.value}"))
+    verified = [digest for digest in published if digest not in trusted]
     if settled is None:
-        return DigestReport([], published, [])
+        return DigestReport([], verified, trusted, [])
     end = End(max(current.end, min(settled, stored.end)))
-    return DigestReport([extend_digest(log, current, end, progress)], published, [])
+    return DigestReport([extend_digest(log, current, end, progress)], verified, trusted, [])
 
 
 def extend_digest(log: History, start: Digest, end: End, progress: Progress) -> Digest:

@@ -82,6 +82,22 @@ def test_longer_log_matches_earlier_digests(ordinal: Command) -> None:
     assert select_lines(ordinal("audit --from-checkpoint")[1], "digest") == []
 
 
+def test_trusted_records_are_not_reported_as_verified(ordinal: Command) -> None:
+    append_journal(b"later")
+    Path("tuesday").write_text(ordinal("audit")[1])
+    append_journal(b"later", b"still later")
+    Path("wednesday").write_text(ordinal("audit")[1])
+    code, output = ordinal("audit --continue-from tuesday --verify wednesday")
+    assert (code, select_lines(output, "sym-1:"), select_lines(output, "session:")) == (
+        0,
+        ["sym-1: the records below 13 are trusted, not verified"],
+        [
+            "session: the records below 2 are trusted, not verified",
+            "session: the records from 2 to 3 match the published digest",
+        ],
+    )
+
+
 def test_consistent_rewrite_passes_the_replay_but_not_the_digests(ordinal: Command) -> None:
     data = SEGMENT.read_bytes()[: written_size(SEGMENT)]
     forged = [
@@ -160,6 +176,8 @@ def test_archives_keep_the_digests_and_removal_needs_a_later_one(ordinal: Comman
     assert (report.digests, "removed from byte" in report.no_digest[0]) == ([], True)
     code, output = ordinal("audit sym-1 --from-checkpoint --verify tuesday")
     assert (code, output.endswith("or --continue-from a later digest\n")) == (1, True), output
+    code, output = ordinal("audit sym-1")
+    assert (code, output.endswith("pass --from-checkpoint, or audit a backup that has them\n")) == (1, True), output
 
 
 @pytest.mark.parametrize(
@@ -170,6 +188,7 @@ def test_archives_keep_the_digests_and_removal_needs_a_later_one(ordinal: Comman
         ("", "--continue-from absent", "absent: no such file or directory"),
         (f"digest sym-1 13 {'0' * 64}", "sym-2 --verify file", "--verify: has no digest of sym-2"),
         (f"digest sym-1 12 {'0' * 64}", "--verify file --continue-from monday", "--verify: the digest of sym-1 ends"),
+        ("", "sym-1 --verify monday --continue-from monday", "--verify: no digest ends after that of --continue-from"),
         ("", "--verify monday --follow", "--follow: not allowed with --verify"),
     ],
 )
