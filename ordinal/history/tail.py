@@ -11,7 +11,16 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.records.positions import End, Position, Record, StreamEnd
-from ordinal.exchange.streams.api import SEQUENCED, History, ReadRun, StreamClientError, level_name, parse_level
+from ordinal.exchange.streams.api import (
+    SEQUENCED,
+    History,
+    HistoryRemovedError,
+    ReadRun,
+    StreamClientError,
+    level_name,
+    parse_level,
+)
+from ordinal.exchange.streams.search import find_first, read_last
 from ordinal.history.venue_log import (
     check_partition,
     fetch_partitions,
@@ -63,19 +72,19 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
             f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
         )
     if status is None:
-        log = read_log(observer)
-        if query.last is not None:
-            query = replace(query, first=_find_start_of_last(log, query, query.last))
-        _show_from_log(log, query, None, show)
+        _show_from_log(read_log(observer), query, None, show)
         return
     stop = level_end(venue, status, query.partition, query.level)
     if query.last is not None:
         end = stop if query.end is None else min(stop, query.end)
-        for record in await _fetch_last(venue, data_dir, query, query.last, level, End(end)):
-            show(record)
+        try:
+            for record in await _fetch_last(venue, data_dir, query, query.last, level, End(end)):
+                show(record)
+        except CheckFailedError:  # the sequencer refuses to read across removed history
+            _show_from_log(read_log(observer), query, stop, show)
         if not query.follow:
             return
-        query = replace(query, first=end)
+        query = replace(query, first=end, last=None)
     if query.follow or level == SEQUENCED:
         # Records at the live edge may not be on disk yet, so read them from the sequencer.
         await _Follower(venue, data_dir, query, level, None if query.follow else stop, show).run()
@@ -88,7 +97,7 @@ async def _fetch_last(
 ) -> Sequence[Record]:
     """Fetch the last selected records below `end` from the sequencer, which has them indexed.
 
-    Opening the log directly would require a scan of the active segment. Searches backwards like `_find_start_of_last`.
+    Opening the log directly would require a scan of the active segment. Searches backwards like `_read_last`.
     """
     lookback = last
     while True:
@@ -100,21 +109,37 @@ async def _fetch_last(
         lookback *= _LOOKBACK_FACTOR
 
 
-def _find_start_of_last(log: History, query: TailQuery, last: int) -> int:
-    """Return the position at which the `last` latest selected records start, or `query.first` if there are fewer.
+def _read_last(log: History, query: TailQuery, last: int, end: End) -> Sequence[Record]:
+    """Return the last selected records below `end`, or as many as retention has left.
 
     Searches backwards in growing steps, to find the latest records of a busy stream without reading all history.
     """
-    if query.partition not in log.partitions:
-        return query.first
-    end = min(end for end in (query.end, log.partitions[query.partition].end) if end is not None)
     lookback = last
     while True:
-        first = max(query.first, end - lookback)
-        found = [record.position for record in _read_selected(log, replace(query, first=first), End(end))]
-        if len(found) >= last or first == query.first:
-            return found[-last] if len(found) >= last else query.first
+        window = replace(query, first=max(query.first, end - lookback))
+        try:
+            found = deque(_read_selected(log, window, end), maxlen=last)
+        except HistoryRemovedError:
+            return deque(_read_remaining(log, query, last, end), maxlen=last)
+        if len(found) == last or window.first == query.first:
+            return found
         lookback *= _LOOKBACK_FACTOR
+
+
+def _read_remaining(log: History, query: TailQuery, last: int, end: End) -> Iterator[Record]:
+    """Yield the selected records that retention has left, including the `last` latest below `end`."""
+    if query.stream is not None:
+        later = log.partitions[query.partition].end - end
+        records = read_last(log, query.partition, query.stream, last + later)
+        return (record for record in records if query.first <= record.position < end)
+
+    def is_complete_from(position: int) -> bool:
+        if position < max(query.first, end - last):
+            return False
+        deque(log.records(query.partition, Position(position), end), maxlen=0)  # raises at a gap
+        return True
+
+    return log.records(query.partition, Position(find_first(end, is_complete_from)), end)
 
 
 def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show) -> None:
@@ -122,7 +147,8 @@ def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show)
         return  # the partition is configured but still empty
     _check_stream(query, log)
     ends = (stop, query.end, log.partitions[query.partition].end)
-    for record in _read_selected(log, query, End(min(end for end in ends if end is not None))):
+    end = End(min(end for end in ends if end is not None))
+    for record in _read_selected(log, query, end) if query.last is None else _read_last(log, query, query.last, end):
         show(record)
 
 

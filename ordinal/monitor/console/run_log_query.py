@@ -24,7 +24,7 @@ from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
-from ordinal.exchange.streams.api import History, LogError
+from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -204,7 +204,9 @@ def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | Orde
         raise ApiError("invalid_request", printable(str(error))) from error
     except UnreachableError as error:
         raise ApiError("not_ready", str(error)) from error
-    except (CheckFailedError, LogError) as error:  # no such order, or removed or damaged history
+    except HistoryRemovedError as error:
+        raise ApiError("not_found", "retention has removed this history; ask the operator for a backup") from error
+    except (CheckFailedError, LogError) as error:  # no such order, or damaged history
         is_temporary = isinstance(error, LogError) and error.retryable
         raise ApiError("not_ready" if is_temporary else "not_found", printable(reason_of(error))) from error
 

@@ -204,6 +204,18 @@ async def test_removed_history_is_reported_in_one_line(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.parametrize("stream", [None, "orders/A/1", "tape"])
+async def test_tail_last_shows_what_retention_has_left(tmp_path: Path, stream: str | None) -> None:
+    written = [record.position for record in await write(tmp_path) if stream in (None, record.stream)]
+    await retain(tmp_path, REMOVE, SEALED)
+    selection = ("--stream", stream) if stream else ()
+    done = ordinal("tail", str(DEMO), "sym-1", "--data", str(tmp_path), "--json", "--last", "100000", *selection)
+    shown = [json.loads(line)["position"] for line in done.stdout.splitlines()]
+    assert (done.returncode, done.stderr) == (0, "")
+    assert shown == written[-len(shown) :]
+    assert (shown == written) == (stream == "tape")  # which retention keeps
+
+
 async def test_damage_after_the_last_record_is_reported(tmp_path: Path) -> None:
     await write_log(tmp_path, await sequence_trade(tmp_path))
     log = open_local_history(tmp_path)
