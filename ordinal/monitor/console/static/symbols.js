@@ -28,6 +28,7 @@ export function symbolInput(value, onDefault, signal) {
     const first = busiest?.instruments[0] ?? listed[0];
     if (input.value || !first || signal.aborted) return;
     input.value = first.symbol;
+    if (document.activeElement === input) input.select(); // so that typing replaces it
     onDefault();
   }
 

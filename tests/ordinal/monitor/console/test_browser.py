@@ -307,6 +307,19 @@ async def test_member_trades_and_operator_halts_and_busts(
     failed_requests.clear()
 
 
+async def test_typing_replaces_a_default_symbol_that_arrives_late(page: Page, traded: TradedVenue) -> None:
+    await sign_in(page, traded, "operator", "operator")
+    held: asyncio.Queue[Route] = asyncio.Queue()
+    await page.route(re.compile(r"sort=trades&limit=1$"), lambda route: held.put_nowait(route))
+    await page.get_by_role("link", name="Trades").click()
+    symbol = page.get_by_label("Symbol")
+    await symbol.focus()
+    await (await held.get()).continue_()
+    await expect(symbol).not_to_be_empty()
+    await page.keyboard.type("GAMA")
+    await expect(symbol).to_have_value("GAMA")
+
+
 async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     page: Page, traded: TradedVenue, failed_requests: list[str]
 ) -> None:
