@@ -310,7 +310,7 @@ async def test_member_trades_and_operator_halts_and_busts(
 async def test_typing_replaces_a_default_symbol_that_arrives_late(page: Page, traded: TradedVenue) -> None:
     await sign_in(page, traded, "operator", "operator")
     held: asyncio.Queue[Route] = asyncio.Queue()
-    await page.route(re.compile(r"sort=trades&limit=1$"), lambda route: held.put_nowait(route))
+    await page.route(re.compile(r"sort=trades&limit=1$"), held.put_nowait)
     await page.get_by_role("link", name="Trades").click()
     symbol = page.get_by_label("Symbol")
     await symbol.focus()
