@@ -128,6 +128,8 @@ class SlowOrder:
     """The price bound with which a market order has joined an auction."""
     stop_bound: int | None = None
     """The bound that price protection gave to a stop order when it was entered or replaced."""
+    entry_bound: int | None = None
+    """The price bound with which it last traded as the incoming order."""
     estimate: int = 0
     """The price at which it reserves credit if it has neither a limit nor a bound."""
     fills: list[tuple[int, int]] = field(default_factory=list)

@@ -124,9 +124,10 @@ class SlowCredit(SlowLimits):
         unused = self.unused(order.participant, self.spent_asset(order))
         if not is_incoming:
             return unused - self.cost(order, order.limit or order.estimate, lots)
-        if order.leaves and not order.limit:
+        limit = order.limit or order.entry_bound
+        if order.leaves and not limit:
             return Fraction()
-        return unused - worth - self.cost(order, order.limit or 0, order.leaves)
+        return unused - worth - self.cost(order, limit or 0, order.leaves)
 
     # Reservations
 

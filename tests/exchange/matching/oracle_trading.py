@@ -97,7 +97,7 @@ class SlowTrading(SlowCredit):
         """Match an incoming order, and rest or cancel its remainder."""
         instrument = self.instruments[order.symbol]
         band = instrument.band if instrument.options.volatility_auction_s else None
-        order.place, filled_before = Place.INCOMING, order.cum_qty
+        order.place, order.entry_bound, filled_before = Place.INCOMING, bound, order.cum_qty
         is_fill_or_kill = order.time_in_force == FILL_OR_KILL
         minimum = order.leaves if is_fill_or_kill else min(order.terms.min_qty, order.leaves)
         in_auction = instrument.phase != TradingPhase.CONTINUOUS

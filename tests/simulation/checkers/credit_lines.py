@@ -10,7 +10,6 @@ The balances checker allows a revocation only of funds that are gone, and requir
 """
 
 from collections import Counter
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import NamedTuple
@@ -76,24 +75,12 @@ def list_checked_fills(evidence: Evidence) -> dict[tuple[str, int, int], list[Ch
     fills: dict[tuple[str, int, int], list[CheckedFill]] = {}
     for partition in evidence.symbol_partitions():
         budgets = _Budgets()
-        for position, record in _order_by_effect(evidence.list_events(partition)):
+        for position, record in evidence.list_events(partition):
             if isinstance(record, Trade):
                 fills[partition, record.cause, record.number] = budgets.spend(record)
             else:
                 budgets.apply(position, record)
     return fills
-
-
-def _order_by_effect(events: Iterable[tuple[int, object]]) -> list[tuple[int, object]]:
-    """Move each revocation behind the uncross that was due at its record, because a deadline comes first."""
-    ordered: list[tuple[int, object]] = []
-    for position, record in events:
-        ordered.append((position, record))
-        if isinstance(record, Trade) and record.is_auction:
-            last = ordered[-2][1]
-            if ordered[-2][0] == position and isinstance(last, RevokeBudget):
-                ordered[-2:] = reversed(ordered[-2:])
-    return ordered
 
 
 class _Budgets:

@@ -15,7 +15,7 @@ from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.credit import CREDIT
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
-from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape
+from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.segment import read_blocks
@@ -77,11 +77,16 @@ class Evidence:
         return {(record.stream, record.stream_position): record for record in self.records[CLEARING]}
 
     def list_events(self, partition: str) -> list[tuple[int, Any]]:
-        """Return the reference data, budget instructions and tape, each with the position at which it took effect."""
+        """Return the reference data, budget instructions and tape, each with the position at which it took effect.
+
+        An input follows the trades of an uncross that was due at its record, because a deadline comes first.
+        """
         inputs = (each for each in self.records[partition] if each.stream in (REFERENCE_DATA, CREDIT))
-        events = [(record.position, decode_record(record.payload)) for record in inputs]
-        events += ((output.cause, output) for _, output in self.tape(partition))
-        return sorted(events, key=lambda event: event[0])
+        outputs = [output for _, output in self.tape(partition)]
+        last_uncrossed = {it.cause: it.ordinal for it in outputs if isinstance(it, Trade) and it.is_auction}
+        events: list[tuple[int, int, Any]] = [(output.cause, output.ordinal, output) for output in outputs]
+        events += ((it.position, last_uncrossed.get(it.position, -1), decode_record(it.payload)) for it in inputs)
+        return [(position, event) for position, _, event in sorted(events, key=lambda it: it[:2])]
 
     def tape(self, partition: str) -> list[tuple[Record, TapePayload]]:
         """Return the trade tape's records with their decoded payloads."""
