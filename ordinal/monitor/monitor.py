@@ -17,7 +17,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
-from ordinal.exchange.telemetry.status import OK, Health, MonitorStatus, NodeStatus
+from ordinal.exchange.telemetry.status import FAILED, OK, Check, Health, MonitorStatus, NodeStatus
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.tokens import Tokens
 from ordinal.gateway.plan_log_reader import PlanLogReader
@@ -32,6 +32,7 @@ log = logger()
 _RETRY_S = 5.0
 _TRANSITION_S = 30.0
 """How long a start or an orderly stop may affect health before that is logged."""
+_TOKENS_UNREAD = Check("tokens", False, False, False, 0.0, "the monitor has not read the plan log yet")
 
 
 class HealthLog:
@@ -85,8 +86,7 @@ class Monitor:
         self._collector = VenueCollector(config)
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
-        self.health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
-        """The latest health result."""
+        self._evaluated = self._evaluator.evaluate(self._poller.latest, time.monotonic())
         self._health_log = HealthLog(time.monotonic())
         self._metrics: dict[bool, bytes] = {}
         self.disconnects = Disconnects()
@@ -134,13 +134,20 @@ class Monitor:
 
     def _observe(self) -> None:
         now = time.monotonic()
-        health = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
+        self._evaluated = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
+        health = self.health
         supervisors = select_statuses(self.polled, NodeStatus)
         self._health_log.observe(health, {name for name, status in supervisors.items() if not status.open}, now)
-        self.health = health
         self._collector.observe(self._poller.latest, health)
         self._metrics.clear()
         self.pipeline = self._observer.observe(self.config, self.polled, health, datetime.now(UTC))
+
+    @property
+    def health(self) -> Health:
+        """The latest health result. It is `failed` until the plan log has been read, as every token is rejected."""
+        if self.tokens is not None:
+            return self._evaluated
+        return Health(FAILED, (*self._evaluated.checks, _TOKENS_UNREAD), self._evaluated.state_differences)
 
     @property
     def polled(self) -> Mapping[str, PollResult]:

@@ -50,3 +50,10 @@ async def test_invalid_status_fails_health_with_a_reason(tmp_path: Path, documen
         assert (await ready.json())["checks"][0] == {
             "name": "sym-1", "connected": False, "caught_up": False, "current": False, "age_s": 0.0, "reason": reason,
         }  # fmt: skip
+
+
+async def test_the_monitor_is_not_ready_before_it_has_read_the_tokens(tmp_path: Path) -> None:
+    health = Monitor(monitor_config(), StatusClient(tmp_path), dict).health
+    assert (health.status, health.checks[-1].name, health.checks[-1].reason) == (
+        "failed", "tokens", "the monitor has not read the plan log yet",
+    )  # fmt: skip

@@ -52,7 +52,9 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
     with running_venue(data, SINGLE) as venue:
         venue.stop(signal.SIGINT)
     ends = {name: partition.end for name, partition in open_log(data).partitions.items()}
+    ticking = ends.keys() - VENUE_PARTITIONS
     with running_venue(data, SINGLE) as venue:
+        wait_until(lambda: all(open_log(data).partitions[name].end > ends[name] for name in ticking))
         venue.stop()
         published = venue.events("reference data published")
     assert [bool(event["records"]) for event in published] == [True, False]
@@ -60,7 +62,6 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
     assert {name: partition.epochs for name, partition in continued.items()} == {
         name: [(1, 0), (2, end)] for name, end in ends.items()
     }
-    assert all(continued[name].end > end for name, end in ends.items() if name not in VENUE_PARTITIONS)
 
 
 def test_start_keeps_the_published_settings_and_says_how_the_config_differs(tmp_path: Path) -> None:
