@@ -17,7 +17,6 @@ TABLE = Table("Title", ["Measure", "a", "b"], [["Rate", 12_791.4, None], ["Time"
 PART = Part(RUN, 60, 0.0, [TABLE])
 
 
-@pytest.mark.skipif(not PUBLISHED.exists(), reason="no figures are published yet; run: make bench figures")
 def test_the_published_figures_are_up_to_date() -> None:
     assert [path for path, text in performance_pages().items() if path.read_text() != text] == [], "run: make docs"
 
