@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import shutil
+import signal
 import tempfile
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -80,6 +81,15 @@ def restore_logging() -> Iterator[None]:
     """Restore the logging config, which commands change when they run in the test process."""
     yield
     structlog.reset_defaults()
+
+
+@pytest.fixture(autouse=True)
+def restore_signal_handlers() -> Iterator[None]:
+    """Restore the handlers of the stop signals. A closed uvloop leaves its own, and a forked child inherits them."""
+    handlers = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)}
+    yield
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
 
 
 @pytest.fixture
