@@ -84,12 +84,13 @@ def restore_logging() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
-def restore_signal_handlers() -> Iterator[None]:
-    """Restore the handlers of the stop signals. A closed uvloop leaves its own, and a forked child inherits them."""
-    handlers = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)}
-    yield
-    for number, handler in handlers.items():
-        signal.signal(number, handler)
+def reset_signal_handlers() -> None:
+    """Start each test with the default handlers of the stop signals, so that its child processes obey them.
+
+    A closed uvloop leaves its own handlers behind, and a shell's background job ignores SIGINT.
+    """
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture
