@@ -38,6 +38,7 @@ from ordinal.exchange.records.trading.credit import (
     RevokeBudget,
 )
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.times import SECOND_NS, UtcNs
 
 STATE_PART = "state"
@@ -115,6 +116,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """The exact amounts by account and asset, unless they are 0."""
     lost_ids: list[tuple[int, int]] = []
     """The half-open ranges of ids that accepted losses have skipped, in ascending order."""
+    rules: int = Rules.RELEASE_1_0
 
     @property
     def count(self) -> int:
@@ -161,8 +163,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self._limit_holds(transaction.time)
         elif type(transaction.operation) is BudgetsClosed:
             self._close_budgets(transaction.operation.account, transaction.source.removeprefix(TRADES_PREFIX))
-        elif type(transaction.operation) is LimitSet and transaction.operation.name == "remembered_reversals":
-            self.reversals.limit = transaction.operation.value
+        elif type(transaction.operation) is LimitSet:
+            self._apply_limit(transaction.operation)
         if transaction.previous_use is not None:
             self.last_uses[hash_reference(transaction.reference)] = transaction.id
         details = transaction.details
@@ -183,6 +185,12 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if not is_trading and entry.amount:
                 deposits = account.net_deposits
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
+
+    def _apply_limit(self, limit: LimitSet) -> None:
+        if limit.name == "remembered_reversals":
+            self.reversals.limit = limit.value
+        elif limit.name == RULES:
+            self.rules = limit.value
 
     def _close_budgets(self, account: str, partition: str) -> None:
         partitions = self.budgets.get(account, {})

@@ -34,6 +34,7 @@ from ordinal.exchange.records.trading.reference_data import (
     RefdataRecord,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase
 from ordinal.times import MILLISECOND_NS, UtcNs
 
@@ -125,6 +126,7 @@ class Market:
     """Everything that a matcher remembers between input records. `snapshot.py` must save every attribute."""
 
     def __init__(self) -> None:
+        self.rules: int = Rules.RELEASE_1_0
         self.instruments: dict[str, TradedInstrument] = {}
         """By symbol, in creation order, including the delisted ones."""
         self.participants: dict[str, ClOrdIds] = {}
@@ -170,6 +172,8 @@ class Market:
                 self.accounts.add(record.account.name, record.account.participant)
             case CalendarSet():
                 self.day.set(record, now)
+            case LimitSet() if record.name == RULES:
+                self.rules = record.value
             case LimitSet(name=reference_data.REMEMBERED_ORDERS):
                 self.remembered_orders = record.value
             case LimitSet(name=reference_data.MAX_OPEN_ORDERS):

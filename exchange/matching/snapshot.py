@@ -23,6 +23,7 @@ from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase
 from ordinal.times import UtcNs
@@ -107,6 +108,8 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
     """Those of the older and of the younger generation, for each participant that has any."""
     schedule: tuple[Schedule, ScheduledPhase] | None
+    rules: int = Rules.RELEASE_1_0
+    """Like every later field, it has a default because the snapshots of release 1.0 lack it."""
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -133,7 +136,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
     market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
-    market.schedule = state.schedule
+    market.schedule, market.rules = state.schedule, state.rules
     market.limits, market.fees.overrides = state.limits, state.fees.overrides
     market.fees.carried = state.fees.carried
     for account, participant in state.account_owners.items():
@@ -167,6 +170,7 @@ def _encode_state(market: Market) -> bytes:
         adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
         kill_switches=list(market.kill_switches.values()),
         schedule=market.schedule,
+        rules=market.rules,
         limits=market.limits,
         fees=market.fees,
         trades=market.trades.state(),

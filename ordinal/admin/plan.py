@@ -47,6 +47,7 @@ from ordinal.exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
+from ordinal.exchange.records.trading.rules import RULES
 from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, VenueState
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.times import UtcSeconds
@@ -54,8 +55,8 @@ from ordinal.times import UtcSeconds
 _ABSENT = "none"
 _NO_PASSWORD = "missing; a new session needs one, or its hash in [passwords] (ordinal hash-password makes one)"
 _NEED_HALT = ("partition", "tick", "lot")
-_MATCHER_LIMITS = frozenset(each.name for each in fields(MatcherLimits))
-_LEDGER_LIMITS = frozenset((REMEMBERED_TRADES, *(each.name for each in fields(LedgerLimits))))
+_MATCHER_LIMITS = frozenset((RULES, *(each.name for each in fields(MatcherLimits))))
+_LEDGER_LIMITS = frozenset((RULES, REMEMBERED_TRADES, *(each.name for each in fields(LedgerLimits))))
 _Record = TypeVar("_Record", bound=RefdataRecord)
 
 

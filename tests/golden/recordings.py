@@ -66,18 +66,18 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
 """The input name and the decoder of each golden file."""
 
 
-def path_of(name: str) -> Path:
-    return DIRECTORY / f"{name}.msgpack.xz"
+def path_of(name: str, directory: Path = DIRECTORY) -> Path:
+    return directory / f"{name}.msgpack.xz"
 
 
-def load(name: str) -> Any:
-    return msgpack.unpackb(lzma.decompress(path_of(name).read_bytes()), use_list=False)
+def load(name: str, directory: Path = DIRECTORY) -> Any:
+    return msgpack.unpackb(lzma.decompress(path_of(name, directory).read_bytes()), use_list=False)
 
 
-def load_inputs() -> Inputs:
+def load_inputs(directory: Path = DIRECTORY) -> Inputs:
     """Return the inputs in the file `inputs`, and those that have a file `input-NAME` of their own."""
-    files = (path.name.partition(".")[0] for path in DIRECTORY.glob("input-*.xz"))
-    return load("inputs") | {name.removeprefix("input-"): load(name) for name in files}
+    files = (path.name.partition(".")[0] for path in directory.glob("input-*.xz"))
+    return load("inputs", directory) | {name.removeprefix("input-"): load(name, directory) for name in files}
 
 
 def save(name: str, content: object) -> None:
@@ -88,10 +88,11 @@ def replay(name: str, inputs: Inputs) -> dict[str, Any]:
     """Run a case with the installed code and return the content of its golden file."""
     source, make = CASES[name]
     decoder = make()
-    return {"version": decoder.version, "events": tuple(_run(decoder, [Record(*row) for row in inputs[source]]))}
+    return {"version": decoder.version, "events": tuple(run_decoder(decoder, [Record(*row) for row in inputs[source]]))}
 
 
-def _run(decoder: Decoder, records: Sequence[Record]) -> Iterator[tuple[Any, ...]]:
+def run_decoder(decoder: Decoder, records: Sequence[Record]) -> Iterator[tuple[Any, ...]]:
+    """Yield the events of a recording: outputs, the rejects of a quarantine, and snapshot parts."""
     for record in records:
         if decoder.reads(record.stream):
             if record.position % QUARANTINE_INTERVAL == 0:

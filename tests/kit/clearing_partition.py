@@ -22,6 +22,7 @@ from ordinal.exchange.records.ledger.transactions import Status, Transaction, de
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 
 SECOND = 1_000_000_000
 START_TIME = 1_767_603_600 * SECOND
@@ -35,8 +36,9 @@ TRADE = TradeExecuted(7, 1, START_TIME, "ALFA", "ALFA", "USD", 1050, 2, 3, 0, "A
 class ClearingPartition:
     """Sequences records, and checks that each transaction has the next id and sums to zero."""
 
-    def __init__(self) -> None:
+    def __init__(self, rules: int = LATEST_RULES) -> None:
         self.transactor = Transactor("clearing")
+        self.transactor.ledger.state.rules = rules  # without a record, so that a test's first transaction has id 1
         self.now = START_TIME
         self.records: list[Record] = []
         self.transactions: list[Transaction] = []

@@ -24,6 +24,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.exchange.records.trading.trade_tape import BudgetReported, Trade, decode_tape
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, instrument_set, participant_set
@@ -53,6 +54,11 @@ class EmptyPartition:
         self.reports: list[Any] = []
         """The budget reports that the last `put` has caused."""
         self._stream_ends: Counter[str] = Counter()
+        self.set_rules(LATEST_RULES)
+
+    def set_rules(self, rules: int) -> None:
+        """Select the rules without using a position."""
+        self.matcher.apply(self.next_position, "refdata", 0, self.now, self.now, encode(LimitSet(RULES, rules)))
 
     @property
     def now(self) -> int:

@@ -53,6 +53,7 @@ from ordinal.exchange.records.positions import skip_lost
 from ordinal.exchange.records.trading.credit import ParticipantChanged
 from ordinal.exchange.records.trading.entities import Instrument, Participant, parse_decimal
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES, InstrumentSet, ParticipantSet
+from ordinal.exchange.records.trading.rules import RULES
 from ordinal.times import SECOND_NS
 
 _LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
@@ -114,7 +115,7 @@ def execute_refdata(builder: TransactionBuilder, record: LedgerRefdata) -> None:
         _define_contract(builder, record.instrument)
     elif record.name in _LIMIT_NAMES:
         builder.ledger.set_limit(record.name, record.value)
-    else:
+    elif record.name != RULES:  # LedgerState applies that one
         raise RejectedError(Status.INVALID_NAME, f"{record.name!a:.128} is not a limit of the ledger")
 
 

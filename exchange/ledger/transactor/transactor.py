@@ -57,7 +57,7 @@ from ordinal.exchange.records.trading.credit import BudgetReport
 from ordinal.exchange.records.trading.reference_data import ParticipantSet
 from ordinal.times import UtcNs
 
-VERSION = 7
+VERSION = 8
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
 
 _Record = TypeVar("_Record")

@@ -24,6 +24,8 @@ from ordinal.exchange.records.trading.order_entry import (
     OrderAttributes,
     ReplaceOrder,
 )
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from tests.kit.records import instrument_set, participant_set
 
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")
@@ -98,6 +100,8 @@ class CreditVenue:
         self.stages = {f"{kind}:{name}": Stage(kind, name, self.logs[name]) for kind, name in roles}
         self.requests = 0
         self.orders: list[tuple[str, NewOrder]] = []
+        for partition in self.logs:
+            self.put(partition, "refdata", LimitSet(RULES, LATEST_RULES))
         for asset, scale in ASSETS.items():
             self.put("clearing", "refdata", DefineAsset(asset, scale))
         for symbol, (partition, units, options) in INSTRUMENTS.items():

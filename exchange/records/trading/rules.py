@@ -1,0 +1,21 @@
+"""The rules that a partition's decoders follow (decision 157).
+
+A release that corrects a rule must still reproduce the output of older logs. Its decoders therefore keep the old rule
+until they read a LimitSet named `rules`, which the venue publishes once every process can read what the new rules
+write. A log without that record follows the rules of release 1.0.
+"""
+
+from enum import IntEnum
+
+RULES = "rules"
+"""The name of the LimitSet that selects the rules."""
+
+
+class Rules(IntEnum):
+    """The values of that LimitSet. Each includes the changes of the earlier ones."""
+
+    RELEASE_1_0 = 1
+    RELEASE_1_1 = 2
+
+
+LATEST_RULES = max(Rules)
