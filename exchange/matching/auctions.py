@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import BookSide, Order
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING, MARKET
@@ -57,11 +58,11 @@ def _choose_price(candidates: list[tuple[int, int]], reference: int | None) -> i
     return (low + high) // 2 if reference is None else min(max(reference, low), high)
 
 
-def uncross(market: Market, instrument: TradedInstrument, executor: Executor) -> int | None:
+def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, executor: Executor) -> int | None:
     """Execute the collected orders and cancel those that cannot rest. Return the price, or None if nothing traded."""
     book, waiting = instrument.book, instrument.waiting
     outcome, has_two_parties = _find_outcome(instrument), False
-    while outcome is not None and market.credit and _cancel_unfunded(market, instrument, outcome.price, executor):
+    while outcome is not None and market.credit and _cancel_unfunded(market, instrument, outcome.price, live):
         outcome = _find_outcome(instrument)
     if outcome is not None:
         price, volume, _ = outcome
@@ -75,24 +76,31 @@ def uncross(market: Market, instrument: TradedInstrument, executor: Executor) ->
             volume -= lots
     update_bars(market, instrument, has_two_parties)
     for order in _list_collected(instrument):
-        executor.cancel(order, CancelReason.AUCTION_REMAINDER)
+        live.cancel(order, CancelReason.AUCTION_REMAINDER)
     instrument.has_auction_orders = False
     return None if outcome is None else outcome.price
 
 
-def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, executor: Executor) -> bool:
+def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, live: LiveOrders) -> bool:
     """Cancel the market buys that their participants cannot pay for at `price`. Return whether there were any."""
-    unfunded = [order for order in instrument.waiting.market_buys.orders() if not market.funds.reserve_at(order, price)]
+    funds, unfunded = market.funds, []
+    for order in instrument.waiting.market_buys.orders():
+        if order.participant not in market.credit:
+            continue
+        if funds.find_increase(order, price) > funds.find_budget(order.participant, order.attributes).unused:
+            unfunded.append(order)
+        else:
+            funds.reprice(order, price)
     for order in unfunded:
-        executor.cancel(order, CancelReason.INSUFFICIENT_CREDIT)
+        live.cancel(order, CancelReason.INSUFFICIENT_CREDIT)
     return bool(unfunded)
 
 
-def cancel_collected(instrument: TradedInstrument, time_in_force: int, executor: Executor) -> None:
+def cancel_collected(instrument: TradedInstrument, time_in_force: int, live: LiveOrders) -> None:
     """Cancel the at-the-opening or at-the-close orders that were collected for an auction that had no uncross."""
     for order in _list_collected(instrument):
         if order.attributes.time_in_force == time_in_force:
-            executor.cancel(order, CancelReason.AUCTION_REMAINDER)
+            live.cancel(order, CancelReason.AUCTION_REMAINDER)
 
 
 def indicate(instrument: TradedInstrument, tape: TapeWriter) -> None:

@@ -61,12 +61,14 @@ class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
 class Credit:
     """One participant's budgets by asset, and its parked requests. Its check was turned on at position `since`."""
 
-    __slots__ = ("_ids", "budgets", "estimates", "parked", "since")
+    __slots__ = ("_ids", "budgets", "estimates", "parked", "reservations", "since")
 
     def __init__(self, since: int, ids: ClOrdIds) -> None:
         self._ids = ids
         self.since = since
         self.budgets: dict[str, Budget] = {}
+        self.reservations: dict[int, int] = {}
+        """What each live order reserves of its budget, by order position."""
         self.estimates: dict[int, int] = {}
         """The price in ticks at which each live buy order without a limit is reserved, by order position."""
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()

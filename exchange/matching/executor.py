@@ -1,4 +1,4 @@
-"""The life cycle of a valid order: matching, resting, replacement, cancellation and expiry.
+"""Matches valid orders that are new, triggered or replaced.
 
 Orders match in price-time priority and trade at the resting order's price. The full rules are in docs/members/rules.md.
 """
@@ -9,6 +9,7 @@ from msgspec import structs
 
 from ordinal.exchange.matching.fee_rates import NO_FEES
 from ordinal.exchange.matching.instrument import NO_RATES, TradedInstrument, find_price_bound
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import BookSide, MakerFill, Order, OrderQueue
 from ordinal.exchange.matching.order_types import (
@@ -18,11 +19,8 @@ from ordinal.exchange.matching.order_types import (
     IMMEDIATE_OR_CANCEL,
     LIMIT,
     MARKET,
-    OVERNIGHT,
-    STOP,
     STOP_TYPES,
 )
-from ordinal.exchange.matching.order_validation import validate_halt_and_band
 from ordinal.exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
 from ordinal.exchange.matching.self_trade import (
     FILL_OR_KILL_ORDERS,
@@ -40,16 +38,10 @@ from ordinal.exchange.matching.volatility import (
     start_auction,
 )
 from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus, SelfTradeMode, Side
+from ordinal.exchange.records.trading.fees import Fee
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, SelfTradeMode, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
-from ordinal.times import UtcNs
-
-MAX_STOPS_PER_RECORD = 1_000
-"""The maximum number of triggered stops that one input record executes. The rest stay queued."""
-
-SCANNING_STOP_WEIGHT = 20
-"""The number of stops that one counts as if its self-trade prevention may visit every resting order."""
 
 SHORT_SEARCH = VISITS_PER_RECORD
 """The orders or price levels that a search may visit while its participant's quota for searches is used up."""
@@ -64,26 +56,27 @@ _CONTINUOUS = TradingPhase.CONTINUOUS
 
 
 class Executor:
-    """Makes every change to an order, and keeps the book, ClOrdIDs, budgets and the tape consistent."""
+    """Makes every trade, and hands what remains of an order to LiveOrders."""
 
-    def __init__(self, market: Market, tape: TapeWriter) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders) -> None:
         self._market = market
         self._tape = tape
+        self._live = live
         self._cause = -1
-        self._stops = self._refills = 0
-        """The stops and refills that the input record at position `_cause` has caused."""
+        self._refills = 0
+        """The refills that the input record at position `_cause` has caused."""
 
     def execute(self, order: Order) -> None:
         """Match an order, then rest or cancel its remainder. An order that cannot trade yet only rests.
 
         The order is new, triggered, or was replaced and lost time priority. It is neither in the book nor registered as
-        live. The caller must call `run_stops` afterwards.
+        live. The caller must run the stops afterwards.
         """
         attributes = order.attributes
         instrument = self._market.instruments[attributes.symbol]
         limit, time_in_force = attributes.price, attributes.time_in_force
         if attributes.options is not None and attributes.options.is_scripted:
-            self.rest(instrument, order)
+            self._live.rest(instrument, order)
             return
         if attributes.order_type != LIMIT:
             is_triggered = attributes.order_type == MARKET and attributes.options and attributes.options.stop_price
@@ -92,13 +85,13 @@ class Executor:
                 order.price = find_price_bound(attributes, instrument) or 0
             limit = order.price or None
             if attributes.order_type in STOP_TYPES:
-                self.rest(instrument, order)
+                self._live.rest(instrument, order)
                 return
         if instrument.phase is not _CONTINUOUS or time_in_force == AT_THE_CLOSE:
             if _can_join_auction(attributes):
-                self.rest(instrument, order)
+                self._live.rest(instrument, order)
             else:  # a triggered stop, because such an order is otherwise rejected
-                self._cancel_remainder(order, _find_shortfall_reason(attributes))
+                self._live.cancel_remainder(order, _find_shortfall_reason(attributes))
             return
         _, opposite = instrument.sides[attributes.side]
         band_limit = limit
@@ -127,11 +120,11 @@ class Executor:
         if interrupts and not self._interrupt_if_crossing(instrument, order, opposite, limit, is_limited):
             return
         if attributes.order_type == MARKET and instrument.phase is _CONTINUOUS:
-            self._cancel_remainder(order, CancelReason.MARKET_REMAINDER)
+            self._live.cancel_remainder(order, CancelReason.MARKET_REMAINDER)
         elif time_in_force == IMMEDIATE_OR_CANCEL:
-            self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
+            self._live.cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
         else:
-            self.rest(instrument, order, traded)
+            self._live.rest(instrument, order, traded)
 
     def enter_plain(self, instrument: TradedInstrument, order: Order, request: NewOrder) -> None:
         """Accept and execute a new plain order. This is `write_accepted` and `execute`, but faster."""
@@ -145,56 +138,16 @@ class Executor:
         is_immediate = attributes.time_in_force == IMMEDIATE_OR_CANCEL
         if not fills and not is_immediate:
             self._tape.write_accepted(order, request, (order.price, order.leaves))
-            self._register(order)
+            self._live.register(order)
             own.add(order)
             return
         self._tape.write_accepted(order, request)
         if fills:
             self._apply_fills(instrument, order, fills)
         if order.leaves and is_immediate:
-            self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
+            self._live.cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
         elif order.leaves:
-            self.rest(instrument, order)
-
-    def rest(self, instrument: TradedInstrument, order: Order, traded: int = 0) -> None:
-        """Make an incoming order live, `place` it and end its event."""
-        self._register(order)
-        self.place(instrument, order, traded)
-        self._tape.end_entry(order)
-
-    def place(self, instrument: TradedInstrument, order: Order, traded: int = 0) -> None:
-        """Add a live order that is in no queue to the back of the one that its attributes and the phase select.
-
-        `traded` is the lots that it has just traded on entry, which count against an iceberg's peak.
-        """
-        attributes = order.attributes
-        if attributes.options is not None and attributes.options.is_scripted:
-            instrument.waiting.scripted.append(order)
-        elif attributes.order_type in STOP_TYPES:
-            instrument.waiting.add_stop(order)
-            instrument.has_stops = True
-        elif attributes.time_in_force == AT_THE_CLOSE and instrument.phase is not TradingPhase.CLOSING_AUCTION:
-            instrument.waiting.at_the_close.append(order)
-        elif not order.price:
-            instrument.waiting.add_market_order(order)
-        else:
-            if attributes.order_type == MARKET:  # it joins an auction with its price bound as its limit
-                instrument.has_auction_orders = True
-            side, _ = instrument.sides[attributes.side]
-            side.add(order)
-            if attributes.options is not None and (max_floor := attributes.options.max_floor):
-                side.show(order, max_floor - traded % max_floor)
-
-    def park(self, order: Order) -> None:
-        """Make a new order live without a report, a reservation or a place in the book."""
-        order.set_overrides(b"", OrdStatus.PENDING_NEW)
-        self._market.participants[order.participant].add_live(order)
-        self._market.instruments[order.attributes.symbol].waiting.parked.append(order)
-
-    def unpark(self, order: Order) -> None:
-        """Undo `park`, so that the order's request can be handled again."""
-        order.level.side.remove(order)
-        self._market.participants[order.participant].remove_live(order)
+            self._live.rest(instrument, order)
 
     def find_sweep_cost(
         self, participant: str, attributes: OrderAttributes, limit: int | None, lots: int
@@ -217,11 +170,7 @@ class Executor:
         fees = market.funds.charge(instrument, buy, sell, price, lots, is_auction=True)
         trade = self._tape.write_trade(fill, sell, instrument.units, fees, is_auction=True)
         for order, fee in zip((buy, sell), fees, strict=True):
-            if market.credit:
-                market.funds.reserve(order, order.leaves + lots, order.leaves)
-                market.funds.spend(order, price, lots, fee)
-            if not order.leaves:
-                market.participants[order.participant].retire(order, trade, market.remembered_orders)
+            self._finish_fill(order, price, lots, fee, trade)
 
     def trade_with(self, order: Order, other: Order) -> None:
         """Trade a live order with `other`, which a sandbox has filled already. No price moves and no stop triggers."""
@@ -230,43 +179,7 @@ class Executor:
         instrument = market.instruments[order.attributes.symbol]
         fees = market.funds.charge(instrument, order, other, price, lots)
         trade = self._tape.write_trade(fill, other, instrument.units, fees)
-        market.funds.reserve(order, order.leaves + lots, order.leaves)
-        market.funds.spend(order, price, lots, fees[0])
-        if not order.leaves:
-            market.participants[order.participant].retire(order, trade, market.remembered_orders)
-
-    def revise(self, order: Order, attributes: OrderAttributes, returned: int = 0) -> None:
-        """Give a scripted order new attributes, and `returned` lots of busted fills. A filled one is live again."""
-        ids, leaves = self._market.participants[order.participant], attributes.quantity - order.cum_qty + returned
-        if order.position in ids.live_positions:
-            order.level.side.remove(order)
-            self._market.funds.reserve(order, order.leaves, 0)
-            ids.remove_live(order)
-        else:
-            ids.reopen(order.position)
-        order.attributes, order.price, order.leaves = attributes, attributes.price or 0, leaves
-        self._register(order)
-        self.place(self._market.instruments[attributes.symbol], order)
-
-    def run_stops(self, instrument: TradedInstrument) -> None:
-        """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""
-        if instrument.phase is not _CONTINUOUS and instrument.auction is None:
-            return
-        self._reset_counts()
-        triggered = instrument.waiting.triggered
-        while self._stops < MAX_STOPS_PER_RECORD and (order := triggered.first()) is not None:
-            self._stops += SCANNING_STOP_WEIGHT if _scans_orders(order, instrument) else 1
-            triggered.remove(order)
-            self._market.funds.reserve(order, order.leaves, 0)
-            self._market.participants[order.participant].remove_live(order)
-            order_type = MARKET if order.attributes.order_type == STOP else LIMIT
-            order.attributes = structs.replace(order.attributes, order_type=order_type)
-            self._tape.write_triggered(order)
-            if instrument.auction is not None or validate_halt_and_band(order.attributes.price, instrument) is None:
-                self.execute(order)
-            else:
-                self._cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
-        instrument.has_stops = instrument.waiting.has_stops()
+        self._finish_fill(order, price, lots, fees[0], trade)
 
     def replace(self, order: Order, attributes: OrderAttributes, requester: Requester, is_plain: bool) -> None:
         """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills.
@@ -281,15 +194,12 @@ class Executor:
         if instrument.auction is not None:
             note_replace(instrument.auction, order)
         ids.retire(order, None, self._market.remembered_orders)
-        if self._market.credit:
-            self._market.funds.reserve(order, order.leaves, leaves if keeps_priority else 0)
-        if keeps_priority and leaves:
-            side.reduce(order, order.leaves - leaves)
-        else:
-            side.remove(order)
+        stays_in_place = keeps_priority and leaves > 0
+        self._live.set_open_quantity(order, leaves if stays_in_place else 0)
+        if not stays_in_place:
             order.price, order.leaves = attributes.price or order.market_bound, leaves
         order.cl_ord_id, order.attributes = requester.cl_ord_id, attributes
-        if keeps_priority and leaves:
+        if stays_in_place:
             ids.add_live(order)
             if attributes.options is not None:
                 self._market.track_expiry(order)
@@ -298,74 +208,14 @@ class Executor:
         enters_anew = not keeps_priority
         if enters_anew and is_plain and not instrument.sides[attributes.side][1].is_marketable(order.price):
             # The order cannot trade. Resting it before the report saves `end_entry` from encoding that again.
-            self._register(order)
+            self._live.register(order)
             side.add(order)
             enters_anew = False
         report = self._tape.write_replaced(order, requester, orig_cl_ord_id, keeps_priority, enters_anew)
         if not leaves:
-            self._remember(order, report)
+            self._live.remember(order, report)
         elif enters_anew:
             self.execute(order)
-
-    def cancel(
-        self, order: Order, reason: CancelReason, requester: Requester | None = None, ends_event: bool = False
-    ) -> None:
-        """Cancel a live order. `requester` is None for an unsolicited cancel.
-
-        Unless `ends_event` is set, the caller must go on to write a record that ends the event, such as a response.
-        """
-        if self._market.credit:
-            self._accept_if_parked(order)
-        self._remove(order, self._tape.write_canceled(order, reason, requester, ends_event))
-
-    def expire(self, orders: Sequence[Order]) -> None:
-        """Expire live orders, in one event."""
-        for order in orders:
-            if self._market.credit:
-                self._accept_if_parked(order)
-            self._remove(order, self._tape.write_expired(order, ends_event=order is orders[-1]))
-
-    def expire_good_till_date(self, now: UtcNs) -> None:
-        """Expire the GTD orders that are due."""
-        self.expire(self._market.pop_expired_orders(now))
-
-    def end_day(self) -> None:
-        """Expire the orders that end with the day, then restate the orders that carry over."""
-        past_dates = self._market.pop_past_dates(self._tape.now)
-        ending = [
-            order
-            for order in self._market.live_orders()
-            if order.attributes.time_in_force not in OVERNIGHT or order.position in past_dates
-        ]
-        self.expire(ending)
-        for order in self._market.live_orders():
-            if not (self._market.credit and self._market.is_parked(order)):
-                self._tape.write_restated(order)
-
-    def _accept_if_parked(self, order: Order) -> None:
-        """Acknowledge an order that ends while it waits for funds, so that its reports are the usual ones."""
-        if self._market.is_parked(order):
-            request = self._market.credit[order.participant].unpark(order.position).request
-            assert isinstance(request, NewOrder)
-            order.attributes = structs.replace(order.attributes, options=request.attributes.options)
-            self._tape.write_accepted(order, request)
-            self._market.funds.reserve(order, 0, order.leaves)  # which its end releases
-
-    def _register(self, order: Order) -> None:
-        """Make an incoming order live, reserve its credit and track its expiry."""
-        market = self._market
-        market.participants[order.participant].add_live(order)
-        if market.is_large:
-            market.share_values(order)
-        if market.credit:
-            market.funds.reserve(order, 0, order.leaves)
-        if order.attributes.options is not None:
-            market.track_expiry(order)
-
-    def _reset_counts(self) -> None:
-        """Start the counts of stops and refills again if this is a new input record."""
-        if self._cause != self._tape.cause:
-            self._cause, self._stops, self._refills = self._tape.cause, 0, 0
 
     def _cancel_through_band(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
@@ -385,7 +235,7 @@ class Executor:
                 can_start = _can_join_auction(attributes) and may_start_auction(market, instrument, taker, now)
                 if can_start and not is_barred(market, instrument, maker, now):
                     break
-            self.cancel(maker, CancelReason.THROUGH_BAND)
+            self._live.cancel(maker, CancelReason.THROUGH_BAND)
 
     def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
         """Cancel an order that cannot trade `lots` at once. Return whether it was canceled."""
@@ -395,7 +245,7 @@ class Executor:
             return False
         self._charge_search(taker.participant, visits)
         was_cut_short = visits == max_visits == SHORT_SEARCH
-        self._cancel_remainder(
+        self._live.cancel_remainder(
             taker, CancelReason.THROTTLED if was_cut_short else _find_shortfall_reason(taker.attributes)
         )
         return True
@@ -432,7 +282,8 @@ class Executor:
 
         With `is_limited`, the order ends when its participant's budget is used up.
         """
-        self._reset_counts()
+        if self._cause != self._tape.cause:
+            self._cause, self._refills = self._tape.cause, 0
         mode = find_mode(taker)
         lowest, highest = 1, MAX_INT
         if instrument.volatility_auction_s:  # the band as it is now, because each trade moves it
@@ -447,7 +298,7 @@ class Executor:
             displayed = maker.displayed
             lots = min(taker.leaves, maker.leaves)
             if is_limited and not (lots := min(lots, self._market.funds.count_affordable(taker, maker.price))):
-                self._cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
+                self._live.cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
                 return False
             if displayed < lots and self._admit_refill(maker):
                 lots = displayed
@@ -457,7 +308,7 @@ class Executor:
                 if maker.peak <= 0:
                     self._refills += 1
                     opposite.remove(maker)
-                    self.place(instrument, maker)
+                    self._live.place(instrument, maker)
             self._apply_fills(instrument, taker, (fill,))
         return True
 
@@ -469,19 +320,19 @@ class Executor:
         if maker is None or not opposite.is_within(maker.price, limit):
             return True
         if not may_start_auction(self._market, instrument, taker, self._tape.now):
-            self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
+            self._live.cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
             return False
         # With a bound it would rest like a limit order. Without one, its funds are checked again at the uncross.
         price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
         if is_limited and self._market.funds.count_affordable(taker, price) < lots:
-            self._cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
+            self._live.cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
             return False
         if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade
             max_visits = self._find_search_limit(taker.participant)
             own_orders, visits = list_own_orders(taker, opposite, limit, max_visits)
             self._charge_search(taker.participant, visits)
             if visits == max_visits == SHORT_SEARCH:
-                self._cancel_remainder(taker, CancelReason.THROTTLED)
+                self._live.cancel_remainder(taker, CancelReason.THROTTLED)
                 return False
             for own, ahead in own_orders:
                 if ahead < taker.leaves and not self._prevent_self_trade(taker, own, mode):
@@ -493,16 +344,15 @@ class Executor:
         """Cancel or decrement the orders, the resting one first. Return whether the incoming order remains."""
         lots = min(taker.leaves, maker.leaves)
         if mode is SelfTradeMode.DECREMENT and lots < maker.leaves:
-            self._market.funds.reserve(maker, maker.leaves, maker.leaves - lots)
-            maker.level.side.reduce(maker, lots)
+            self._live.set_open_quantity(maker, maker.leaves - lots)
             self._report_decrement(maker, lots, is_resting=True)
         elif mode is not SelfTradeMode.CANCEL_NEWEST:
-            self.cancel(maker, CancelReason.SELF_TRADE)
+            self._live.cancel(maker, CancelReason.SELF_TRADE)
         if mode is SelfTradeMode.DECREMENT and lots < taker.leaves:
             taker.leaves -= lots
             self._report_decrement(taker, lots, is_resting=False)
         elif mode is not SelfTradeMode.CANCEL_OLDEST:
-            self._cancel_remainder(taker, CancelReason.SELF_TRADE)
+            self._live.cancel_remainder(taker, CancelReason.SELF_TRADE)
             return False
         return True
 
@@ -515,48 +365,31 @@ class Executor:
         market = self._market
         price, fees = 0, NO_FEES
         for fill in fills:
-            maker, price, lots, maker_leaves, _ = fill
+            maker, price, lots, _, _ = fill
             taker.leaves -= lots
             taker.notional += price * lots
             if market.fees.overrides or instrument.fee_rates != NO_RATES:
                 fees = market.funds.charge(instrument, maker, taker, price, lots)
             trade = self._tape.write_trade(fill, taker, instrument.units, fees)
-            if market.credit:
-                market.funds.reserve(maker, maker_leaves + lots, maker_leaves)
-                market.funds.spend(maker, price, lots, fees[0])
+            self._finish_fill(maker, price, lots, fees[0], trade)
+            if taker.participant in market.credit:
                 market.funds.spend(taker, price, lots, fees[1])
-            if not maker_leaves:
-                market.participants[maker.participant].retire(maker, trade, market.remembered_orders)
             if not taker.leaves:
-                self._remember(taker, trade)
+                self._live.remember(taker, trade)
             if instrument.has_stops:
                 instrument.waiting.trigger(price)
         instrument.last_trade_price = price
         if instrument.price_band is not None:
             instrument.move_band(price)
 
-    def _cancel_remainder(self, order: Order, reason: CancelReason) -> None:
-        self._remember(order, self._tape.write_canceled(order, reason, None, ends_event=True))
-
-    def _remove(self, order: Order, terminal_record: bytes) -> None:
-        """Move a resting order from the book to the history."""
-        order.level.side.remove(order)
-        if self._market.credit:
-            self._market.funds.reserve(order, order.leaves, 0)
-        self._market.participants[order.participant].retire(order, terminal_record, self._market.remembered_orders)
-
-    def _remember(self, order: Order, terminal_record: bytes) -> None:
-        """Add an order that is not resting to the history."""
-        ids = self._market.participants[order.participant]
-        ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
-
-
-def _scans_orders(order: Order, instrument: TradedInstrument) -> bool:
-    """Return whether self-trade prevention may check ahead, for a minimum quantity or for a volatility auction."""
-    options = order.attributes.options
-    has_minimum = order.attributes.time_in_force == FILL_OR_KILL or (options is not None and options.min_qty > 0)
-    may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
-    return (has_minimum or may_interrupt) and find_mode(order) is not None
+    def _finish_fill(self, order: Order, price: int, lots: int, fee: Fee | None, trade: bytes) -> None:
+        """Pay for a fill that the book has given a live order. Move the order to the history if it is filled."""
+        market = self._market
+        if order.participant in market.credit:
+            self._live.set_open_quantity(order, order.leaves)
+            market.funds.spend(order, price, lots, fee)
+        if not order.leaves:
+            market.participants[order.participant].retire(order, trade, market.remembered_orders)
 
 
 def _can_join_auction(attributes: OrderAttributes) -> bool:

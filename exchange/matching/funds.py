@@ -44,36 +44,41 @@ class Funds:
 
     def find_reservation(self, order: Order) -> int:
         """Return what a checked participant's live order reserves."""
-        price = order.price or self.credit[order.participant].estimates.get(order.position, 0)
-        return self.find_cost(order.participant, order.attributes, price, order.leaves)
+        return self.credit[order.participant].reservations.get(order.position, 0)
 
-    def reserve(self, order: Order, old_lots: int, new_lots: int) -> None:
-        """Adjust the reservation to a change of an order's live quantity."""
-        if (credit := self.credit.get(order.participant)) is None:
-            return
-        attributes, price = order.attributes, order.price
+    def reserve(self, order: Order, lots: int) -> None:
+        """Make a checked participant's order reserve the present cost of `lots`, in place of what it has reserved.
+
+        For a change of quantity, call LiveOrders.set_open_quantity, which also changes the order.
+        """
+        credit, attributes, price = self.credit[order.participant], order.attributes, order.price
         instrument = self._instruments[attributes.symbol]
+        asset = find_spent_asset(instrument, attributes.side)
+        budget = credit.open_budget(asset)
+        budget.reserved -= credit.reservations.pop(order.position, 0)
+        self.changed[order.participant, asset] = None
+        if not lots:
+            credit.estimates.pop(order.position, None)
+            return
         if not price and attributes.side is Side.BUY:
             price = credit.estimates.setdefault(order.position, estimate_price(attributes, instrument))
-            if not new_lots:
-                del credit.estimates[order.position]
-        asset = find_spent_asset(instrument, attributes.side)
-        credit.open_budget(asset).reserved += self.find_cost(order.participant, attributes, price, new_lots - old_lots)
-        self.changed[order.participant, asset] = None
+        cost = credit.reservations[order.position] = self.find_cost(order.participant, attributes, price, lots)
+        budget.reserved += cost
 
-    def reserve_at(self, order: Order, price: int) -> bool:
-        """Reserve a live market buy at an auction's price. Return False, and change nothing, if funds are lacking."""
-        if (credit := self.credit.get(order.participant)) is None:
-            return True
-        increase = self.find_cost(order.participant, order.attributes, price, order.leaves) - self.find_reservation(
-            order
-        )
-        if increase > self.find_budget(order.participant, order.attributes).unused:
-            return False
-        self.reserve(order, order.leaves, 0)
-        credit.estimates[order.position] = price
-        self.reserve(order, 0, order.leaves)
-        return True
+    def reprice(self, order: Order, estimate: int | None = None) -> None:
+        """Reserve a checked participant's live order again, at the present fee rates.
+
+        A buy without a limit is reserved at `estimate` ticks, or else at a new estimate.
+        """
+        estimates = self.credit[order.participant].estimates
+        estimates.pop(order.position, None)
+        if estimate is not None:
+            estimates[order.position] = estimate
+        self.reserve(order, order.leaves)
+
+    def find_increase(self, order: Order, price: int) -> int:
+        """Return what a checked participant's live order would cost at `price` ticks, beyond its reservation."""
+        return self.find_cost(order.participant, order.attributes, price, order.leaves) - self.find_reservation(order)
 
     def charge(
         self, instrument: TradedInstrument, maker: Order, taker: Order, price: int, lots: int, is_auction: bool = False

@@ -1,7 +1,8 @@
 """The matcher: reads a symbol partition's orders and requests and writes its trade tape.
 
-This module decodes each record and passes it to a handler. Handlers validate, the Executor changes orders, and the
-TapeWriter collects the output. All state is in the Market (docs/decisions/0046-matcher-structure.md).
+This module decodes each record and passes it to a handler. Handlers validate, the Executor matches orders,
+LiveOrders rests and ends them, and the TapeWriter collects the output. All state is in the Market
+(docs/decisions/0046-matcher-structure.md).
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,7 +22,9 @@ from ordinal.exchange.matching.handlers.operator_commands import AmendmentHandle
 from ordinal.exchange.matching.handlers.orders import OrderHandler, OrdersInScope
 from ordinal.exchange.matching.handlers.phases import PhaseHandler
 from ordinal.exchange.matching.handlers.scripts import ScriptHandler
+from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.shared_values import LARGE_ORDERS
 from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
@@ -95,16 +98,18 @@ class Matcher:
         self._to_heartbeats = (partition, clock.HEARTBEAT_STREAM)
         self._market = market = Market()
         self._tape = tape = TapeWriter(partition, market.instruments, market.trades.window)
-        self._executor = executor = Executor(market, tape)
-        self._credit = CreditHandler(market, tape, executor)
-        self._orders = OrderHandler(market, tape, executor, self._credit)
-        self._mass_requests = MassRequestHandler(market, tape, executor)
-        self._connections = ConnectionStateHandler(market, tape, executor)
-        self._amendments = AmendmentHandler(partition, market, tape, executor)
-        self._phases = PhaseHandler(market, tape, executor)
-        self._operator = OperatorHandler(market, tape, executor, self._phases)
-        self._listings = ListingHandler(market, tape, executor, self._credit)
-        self._scripts = ScriptHandler(market, tape, executor, self._orders, self._mass_requests, self._amendments)
+        live = LiveOrders(market, tape)
+        executor = Executor(market, tape, live)
+        self._credit = CreditHandler(market, tape, live, executor)
+        self._stops = StopHandler(market, tape, live, executor)
+        self._orders = OrderHandler(market, tape, live, executor, self._stops, self._credit)
+        self._mass_requests = MassRequestHandler(market, tape, live)
+        self._connections = ConnectionStateHandler(market, tape, live)
+        self._amendments = AmendmentHandler(partition, market, tape, live)
+        self._phases = PhaseHandler(market, tape, live, executor, self._stops)
+        self._operator = OperatorHandler(market, tape, live, self._phases)
+        self._listings = ListingHandler(market, tape, live, self._credit)
+        self._scripts = ScriptHandler(market, tape, live, executor, self._orders, self._mass_requests, self._amendments)
         # A cache keyed by stream name. It is derived data, so snapshots omit it.
         self._sources: dict[str, OrderSource] = {}
 
@@ -221,7 +226,7 @@ class Matcher:
                 self._orders.release(participant, credit)
         for instrument in self._market.instruments.values():
             if instrument.has_stops:
-                self._executor.run_stops(instrument)
+                self._stops.run(instrument)
         for instrument in self._market.instruments.values():
             if instrument.auction is not None:
                 indicate(instrument, self._tape)

@@ -267,7 +267,10 @@ def _restore_order(market: Market, saved: OrderSnapshot, share_name: _ShareName)
     order.price, order.leaves, order.notional = saved.price, saved.leaves, int(saved.notional)
     market.share_values(order)
     market.participants[order.participant].add_live(order)
-    if participant not in market.credit or order.position not in market.credit[participant].parked:
-        market.funds.reserve(order, 0, order.leaves)
-        market.track_expiry(order)
+    credit = market.credit.get(participant)
+    if credit is not None and order.position in credit.parked:
+        return order
+    if credit is not None:
+        market.funds.reserve(order, order.leaves)
+    market.track_expiry(order)
     return order

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ordinal.exchange.matching.connection_tracker import DueCancel
-from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -15,10 +15,10 @@ from ordinal.times import UtcNs
 class ConnectionStateHandler:
     """Carries out the decisions of the ConnectionTracker, and reports each session's resulting state."""
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders) -> None:
         self._market = market
         self._tape = tape
-        self._executor = executor
+        self._live = live
 
     def on_record(
         self,
@@ -61,7 +61,7 @@ class ConnectionStateHandler:
             and (due.good_till_cancel or order.attributes.time_in_force not in OVERNIGHT)
         )
         for order in orders:
-            self._executor.cancel(order, CancelReason.CANCEL_ON_DISCONNECT)
+            self._live.cancel(order, CancelReason.CANCEL_ON_DISCONNECT)
 
     def _report(self, participant: str, session: str) -> None:
         self._tape.write_connection_state(participant, session, self._market.connections.state_of(participant, session))

@@ -1,8 +1,7 @@
 """Checks orders against budgets, parks those that must wait, and deals with the ledger (docs/internals/credit.md)."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from enum import Enum, auto
 from operator import attrgetter
 from typing import Final
@@ -11,6 +10,7 @@ from ordinal.exchange.matching.budgets import Budget, Credit, ParkedRequest, fin
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.funds import estimate_price
 from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET
@@ -52,12 +52,13 @@ MUST_WAIT: Final = Wait.FOR_FUNDS
 
 
 class CreditHandler:
-    """Requests, receives and returns budgets. The Executor reserves and spends them."""
+    """Requests, receives and returns budgets. LiveOrders reserves them, and the Executor spends them."""
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders, executor: Executor) -> None:
         self._market = market
         self._funds = market.funds
         self._tape = tape
+        self._live = live
         self._executor = executor
 
     def check(
@@ -108,7 +109,7 @@ class CreditHandler:
             return _TOO_MANY_PARKED
         credit.park(parked)
         if order is not None:
-            self._executor.park(order)
+            self._live.park(order)
         return None
 
     def check_wait(self, since: UtcNs) -> Reject | None:
@@ -123,29 +124,34 @@ class CreditHandler:
     def on_participant(self, participant: Participant) -> Credit | None:
         """Apply a participant's fee rates, and turn its check on or off. Return its state if that has just ended."""
         name, credit, ended = participant.name, self._funds.credit, None
-        is_affected = participant.credit_check or name in credit
-        with self.changing_costs(self._market.participants[name].live_positions.values() if is_affected else ()):
-            self._market.fees.set_participant(participant)
-            if participant.credit_check and name not in credit:
-                credit[name] = Credit(self._tape.cause, self._market.participants[name])
-            elif not participant.credit_check and name in credit:
-                ended = credit.pop(name)
-                for asset in ended.budgets:
-                    self._funds.changed.pop((name, asset), None)
-                self._tape.write_budget_report(BudgetsClosed(name))
+        self._market.fees.set_participant(participant)
+        if not participant.credit_check and name not in credit:
+            return None
+        if name not in credit:
+            credit[name] = Credit(self._tape.cause, self._market.participants[name])
+        elif not participant.credit_check:
+            ended = self._close_budgets(name)
+        self.reprice(self._market.participants[name].live_positions.values())
         return ended
 
-    @contextmanager
-    def changing_costs(self, orders: Iterable[Order]) -> Iterator[None]:
-        """Reserve live orders again after the block has changed their cost, and request any funds that they lack."""
+    def _close_budgets(self, participant: str) -> Credit:
+        """Drop a participant's budgets, here and in the ledger, and return its last state."""
+        ended = self._funds.credit.pop(participant)
+        for asset in ended.budgets:
+            self._funds.changed.pop((participant, asset), None)
+        self._tape.write_budget_report(BudgetsClosed(participant))
+        return ended
+
+    def reprice(self, orders: Iterable[Order]) -> None:
+        """Reserve live orders again after their cost has changed, and request any funds that they lack."""
         funds = self._funds
         affected = sorted((each for each in orders if not self._market.is_parked(each)), key=attrgetter("position"))
+        if not affected:
+            return
         for order in affected:
-            funds.reserve(order, order.leaves, 0)
-        yield
-        for order in affected:
-            funds.reserve(order, 0, order.leaves)
-        for participant, asset in funds.changed if affected else ():
+            if order.participant in funds.credit:
+                funds.reprice(order)
+        for participant, asset in funds.changed:
             self._request_deficit(participant, asset)
 
     def on_instruction(self, payload: bytes) -> str | None:
@@ -188,8 +194,7 @@ class CreditHandler:
         funds, increases = self._funds, Counter[str]()
         for order in instrument.waiting.market_buys.orders():
             if order.participant in funds.credit:
-                cost = funds.find_cost(order.participant, order.attributes, price, order.leaves)
-                increases[order.participant] += cost - funds.find_reservation(order)
+                increases[order.participant] += funds.find_increase(order, price)
         for participant, increase in increases.items():
             if (lacking := increase - funds.credit[participant].open_budget(instrument.quote_asset).unused) > 0:
                 self._request(participant, instrument.quote_asset, lacking)
@@ -221,7 +226,7 @@ class CreditHandler:
                 return
             spent = find_spent_asset(market.instruments[order.attributes.symbol], order.attributes.side)
             if spent == asset and not market.is_parked(order):
-                self._executor.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
+                self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
 
     def _request_deficit(self, participant: str, asset: str) -> None:
         budget = self._funds.credit[participant].budgets[asset]

@@ -1,9 +1,9 @@
 """Handles the records that change, delist or move an instrument (docs/decisions/0078, 0079)."""
 
 from ordinal.exchange.matching.cl_ord_ids import MOVED_ORDER
-from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import try_decode
@@ -23,10 +23,10 @@ class ListingHandler:
     each order and trade before the change of its units. The exception is a first listing that does not start halted.
     """
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor, credit: CreditHandler) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders, credit: CreditHandler) -> None:
         self._market = market
         self._tape = tape
-        self._executor = executor
+        self._live = live
         self._credit = credit
 
     def on_set(self, record: InstrumentSet) -> None:
@@ -83,10 +83,11 @@ class ListingHandler:
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_CHANGED)
             instrument.clear_prices(self._tape.cause)
         is_affected = self._market.credit and instrument.fee_rates != listing.fee_rates
-        with self._credit.changing_costs(instrument.orders() if is_affected else ()):
-            instrument.apply_listing(listing, self._tape.cause)
+        instrument.apply_listing(listing, self._tape.cause)
+        if is_affected:
+            self._credit.reprice(instrument.orders())
         self._tape.write_listing(instrument, listing)
 
     def _cancel_orders(self, instrument: TradedInstrument, reason: CancelReason) -> None:
         for order in list(instrument.orders()):
-            self._executor.cancel(order, reason)
+            self._live.cancel(order, reason)

@@ -1,7 +1,7 @@
 """Handles mass cancels and mass status requests."""
 
-from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.orders import OrdersInScope
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.quotas import VISITS_PER_RECORD, Work
@@ -22,10 +22,10 @@ _MASS_CANCEL = CancelReason.MASS_CANCEL
 class MassRequestHandler:
     """Writes one report for each selected order, then a response with their count."""
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders) -> None:
         self._market = market
         self._tape = tape
-        self._executor = executor
+        self._live = live
 
     def on_cancel(self, source: OrderSource, request: MassCancel) -> None:
         """Cancel the selected orders, or reject the request."""
@@ -34,7 +34,7 @@ class MassRequestHandler:
         orders = [] if reject else self._market.sort_for_reporting(self._select(source, request))
         requester = Requester(source.session, request.sequence_index, request.msg_seq_num, request.request_id)
         for order in orders:
-            self._executor.cancel(order, _MASS_CANCEL, requester)
+            self._live.cancel(order, _MASS_CANCEL, requester)
         self._tape.write_mass_response(source, request, len(orders), reject)
 
     def on_status(self, source: OrderSource, request: MassStatusRequest, scope: OrdersInScope | None = None) -> None:

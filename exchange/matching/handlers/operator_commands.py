@@ -5,8 +5,8 @@ from fractions import Fraction
 from msgspec import structs
 
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ResolvedOrder, resolve_last_report, resolve_order
-from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.phases import PhaseHandler
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import MAX_INT
@@ -32,10 +32,10 @@ from ordinal.exchange.records.trading.trade_tape import CancelReason, Trade, Tra
 class OperatorHandler:
     """Applies operator commands and writes each outcome to the tape."""
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor, phases: PhaseHandler) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders, phases: PhaseHandler) -> None:
         self._market = market
         self._tape = tape
-        self._executor = executor
+        self._live = live
         self._phases = phases
 
     def on_command(self, command: OperatorCommand) -> None:
@@ -58,7 +58,7 @@ class OperatorHandler:
                 instrument.enter_phase(TradingPhase.HALTED)
                 self._tape.write_phase(instrument)
         for order in list(self._market.live_orders()):
-            self._executor.cancel(order, CancelReason.DATA_LOST, ends_event=True)
+            self._live.cancel(order, CancelReason.DATA_LOST, ends_event=True)
 
     def _change_phase(self, command: InstrumentHalted | InstrumentResumed | PhaseSet) -> None:
         symbol = command.symbol
@@ -96,7 +96,7 @@ class OperatorHandler:
                 if command.covers(order.participant, order.session)
             )
             for order in orders:
-                self._executor.cancel(order, CancelReason.KILL_SWITCH)
+                self._live.cancel(order, CancelReason.KILL_SWITCH)
             self._tape.write_kill_switch(command, len(orders))
         else:
             del switches[command.target]
@@ -107,7 +107,7 @@ class OperatorHandler:
         for ids in self._market.participants.values():
             order = ids.live_positions.get(order_position)
             if order is not None:
-                self._executor.cancel(order, CancelReason.OPERATOR, ends_event=True)
+                self._live.cancel(order, CancelReason.OPERATOR, ends_event=True)
                 return
             if ids.find_terminal_record(order_position) is not None:
                 reason = RejectReason.ORDER_ENDED
@@ -120,8 +120,8 @@ class AmendmentHandler:
     Only a sandbox's scripted order gets the busted quantity back, as in the order state matrices of FIX 4.4.
     """
 
-    def __init__(self, partition: str, market: Market, tape: TapeWriter, executor: Executor) -> None:
-        self._executor = executor
+    def __init__(self, partition: str, market: Market, tape: TapeWriter, live: LiveOrders) -> None:
+        self._live = live
         self._partition = partition
         self._market = market
         self._tape = tape
@@ -194,7 +194,7 @@ class AmendmentHandler:
         notional = pack_notional(order.notional)
         if removed and order.is_scripted and self._can_reopen(target):
             order.set_overrides(b"", scripted_status)
-            self._executor.revise(order, order.attributes, removed)
+            self._live.revise(order, order.attributes, removed)
             leaves, status = order.leaves, ResolvedOrder(order).ord_status
         elif status is None:
             order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - removed)

@@ -11,7 +11,9 @@ from ordinal.exchange.matching.budgets import Credit, ParkedRequest
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, resolve_order
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.credit import MUST_WAIT, CreditHandler, Wait
+from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import (
@@ -88,10 +90,20 @@ class OrderHandler:
     is a resent request that is too old to execute. `parked` is given when a request that has waited is handled again.
     """
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor, credit: CreditHandler) -> None:
+    def __init__(
+        self,
+        market: Market,
+        tape: TapeWriter,
+        live: LiveOrders,
+        executor: Executor,
+        stops: StopHandler,
+        credit: CreditHandler,
+    ) -> None:
         self._market = market
         self._tape = tape
+        self._live = live
         self._executor = executor
+        self._stops = stops
         self._credit = credit
 
     def on_new_order(
@@ -133,7 +145,7 @@ class OrderHandler:
             self._tape.write_accepted(order, request)
             self._executor.execute(order)
         if instrument.has_stops:
-            self._executor.run_stops(instrument)
+            self._stops.run(instrument)
 
     def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
         """Cancel an order, or reject the request. A cancel is never late or stale."""
@@ -147,7 +159,7 @@ class OrderHandler:
         assert source.ids is not None and target is not None
         order = target.order
         source.ids.remember(request.cl_ord_id, order.position, None, self._market.remembered_orders)
-        self._executor.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order), ends_event=True)
+        self._live.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order), ends_event=True)
 
     def on_replace(
         self,
@@ -181,7 +193,7 @@ class OrderHandler:
             parked = credit.unpark(next(iter(credit.parked)))
             source, request = OrderSource(participant, parked.session, ids), parked.request
             if isinstance(request, NewOrder):
-                self._executor.unpark(ids.live_positions[parked.position])
+                self._live.unpark(ids.live_positions[parked.position])
             if reject := self._credit.check_wait(parked.time):  # the market may have moved, so even funds come too late
                 self.reject(source, request, reject, parked)
             elif isinstance(request, NewOrder):
@@ -272,7 +284,7 @@ class OrderHandler:
         if obstacle is None:
             self._executor.replace(order, attributes, _accept_change(source, request, order), is_plain)
             if instrument.has_stops:
-                self._executor.run_stops(instrument)
+                self._stops.run(instrument)
         return obstacle
 
     def _build_parked(

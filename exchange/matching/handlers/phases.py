@@ -5,7 +5,9 @@ It also applies the other deadlines, the expiry of orders, because their order m
 
 from ordinal.exchange.matching.auctions import cancel_collected, uncross
 from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -21,10 +23,14 @@ _SUSPENDED = (TradingPhase.HALTED, TradingPhase.DELISTED)
 class PhaseHandler:
     """Applies the phase rules of docs/members/rules.md."""
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+    def __init__(
+        self, market: Market, tape: TapeWriter, live: LiveOrders, executor: Executor, stops: StopHandler
+    ) -> None:
         self._market = market
         self._tape = tape
+        self._live = live
         self._executor = executor
+        self._stops = stops
 
     def on_schedule(self, schedule: Schedule | None) -> None:
         """Set or remove the schedule. The operator's phases stay unless the scheduled phase changes."""
@@ -75,9 +81,9 @@ class PhaseHandler:
         Orders expire before phases change, so that an uncross fills no order after its expiry.
         """
         market, now = self._market, self._tape.now
-        self._executor.expire_good_till_date(now)
+        self._live.expire_good_till_date(now)
         if market.day.roll_over(now):
-            self._executor.end_day()
+            self._live.end_day()
         self._apply_due_changes(now)
         market.next_deadline = market.find_next_deadline(now)
 
@@ -95,15 +101,15 @@ class PhaseHandler:
 
     def _change(self, instrument: TradedInstrument, phase: TradingPhase, end: UtcNs | None = None) -> None:
         """Take an instrument to a phase, with any uncross. `end` is an auction's time limit."""
-        executor, price = self._executor, None
+        price = None
         if instrument.phase is TradingPhase.HALTED:
             # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
             instrument.lift_band(self._tape.cause)
         if phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction):
-            price = uncross(self._market, instrument, executor)
+            price = uncross(self._market, instrument, self._live, self._executor)
         elif phase.is_auction:
             is_closing = phase is TradingPhase.CLOSING_AUCTION
-            cancel_collected(instrument, AT_THE_OPENING if is_closing else AT_THE_CLOSE, executor)
+            cancel_collected(instrument, AT_THE_OPENING if is_closing else AT_THE_CLOSE, self._live)
         instrument.enter_phase(phase, end)
         self._tape.write_phase(instrument)
         if price is not None:
@@ -114,13 +120,13 @@ class PhaseHandler:
         if phase is TradingPhase.CLOSING_AUCTION:
             while (order := waiting.at_the_close.first()) is not None:
                 waiting.at_the_close.remove(order)
-                executor.place(instrument, order)
+                self._live.place(instrument, order)
                 if order.price:
                     self._tape.write_displayed(order)
         if instrument.has_stops:
             if price is not None:
                 waiting.trigger(price)
-            executor.run_stops(instrument)
+            self._stops.run(instrument)
 
     def _enter_scheduled_phase(self) -> None:
         phase = self._market.scheduled_phase

@@ -7,6 +7,7 @@ from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.mass_requests import MassRequestHandler
 from ordinal.exchange.matching.handlers.operator_commands import AmendmentHandler
 from ordinal.exchange.matching.handlers.orders import OrderHandler
+from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import IMMEDIATE_OR_CANCEL, LIMIT
@@ -46,6 +47,7 @@ class ScriptHandler:
         self,
         market: Market,
         tape: TapeWriter,
+        live: LiveOrders,
         executor: Executor,
         orders: OrderHandler,
         mass_requests: MassRequestHandler,
@@ -53,6 +55,7 @@ class ScriptHandler:
     ) -> None:
         self._market = market
         self._tape = tape
+        self._live = live
         self._executor = executor
         self._orders = orders
         self._mass_requests = mass_requests
@@ -147,7 +150,7 @@ class ScriptHandler:
                 return Reject(RejectReason.UNSUPPORTED_TERM, "the order is in the book, or has no price to change")
             if quantity <= order.cum_qty:
                 return Reject(RejectReason.QUANTITY_MALFORMED, "the new quantity must exceed the filled quantity")
-            self._executor.revise(
+            self._live.revise(
                 order, structs.replace(attributes, quantity=quantity, price=step.price or attributes.price)
             )
         self._tape.write_restated(order)
@@ -155,9 +158,9 @@ class ScriptHandler:
 
     def _end(self, order: Order, status: OrdStatus) -> None:
         if status is OrdStatus.EXPIRED:
-            self._executor.expire([order])
+            self._live.expire([order])
             return
-        self._executor.cancel(order, CancelReason.SCRIPTED, ends_event=True)
+        self._live.cancel(order, CancelReason.SCRIPTED, ends_event=True)
         if status is not OrdStatus.CANCELED:
             self._amend_totals(order, status)
 

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ordinal.exchange.matching import connection_tracker, executor, self_trade
-from ordinal.exchange.matching.handlers import credit
+from ordinal.exchange.matching.handlers import credit, stops
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.credit import (
     BudgetReturned,
@@ -43,7 +43,7 @@ BOUNDS = [
         (self_trade, "FILL_OR_KILL_LEVELS"),
         (executor, "FILL_OR_KILL_ORDERS"),
         (executor, "MAX_REFILLS"),
-        (executor, "MAX_STOPS_PER_RECORD"),
+        (stops, "MAX_STOPS_PER_RECORD"),
     )
 ]
 KINDS = (

@@ -1,0 +1,164 @@
+"""The orders that are live: how they become so, how their open quantity changes, and how they end.
+
+A live order is in three places: in a queue of its instrument, in its participant's ClOrdIDs, and, if the participant
+is credit-checked, in a reservation of its budget. LiveOrders changes them together, so that the code that matches
+orders never deals with reservations. An incoming order is in none of them until it rests.
+"""
+
+from collections.abc import Sequence
+
+from msgspec import structs
+
+from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET, OVERNIGHT, STOP_TYPES
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
+from ordinal.times import UtcNs
+
+
+class LiveOrders:
+    """Rests, reduces, cancels and expires orders, and keeps the book, ClOrdIDs, budgets and the tape consistent."""
+
+    def __init__(self, market: Market, tape: TapeWriter) -> None:
+        self._market = market
+        self._tape = tape
+
+    def set_open_quantity(self, order: Order, lots: int) -> None:
+        """Leave `lots` of a live order open, and reserve funds for exactly these.
+
+        An order that is reduced keeps its time priority. With 0 it leaves its queue, and keeps `leaves` for its report.
+        """
+        if not lots and order.leaves:
+            order.level.side.remove(order)
+        elif lots < order.leaves:
+            order.level.side.reduce(order, order.leaves - lots)
+        if order.participant in self._market.credit:
+            self._market.funds.reserve(order, lots)
+
+    def register(self, order: Order) -> None:
+        """Make an incoming order live, and track its expiry. The caller must add it to a queue."""
+        market = self._market
+        market.participants[order.participant].add_live(order)
+        if market.is_large:
+            market.share_values(order)
+        if market.credit:
+            self.set_open_quantity(order, order.leaves)
+        if order.attributes.options is not None:
+            market.track_expiry(order)
+
+    def take_out(self, order: Order) -> None:
+        """Make a live order an incoming one again, without a report."""
+        self.set_open_quantity(order, 0)
+        self._market.participants[order.participant].remove_live(order)
+
+    def rest(self, instrument: TradedInstrument, order: Order, traded: int = 0) -> None:
+        """Make an incoming order live, `place` it and end its event."""
+        self.register(order)
+        self.place(instrument, order, traded)
+        self._tape.end_entry(order)
+
+    def place(self, instrument: TradedInstrument, order: Order, traded: int = 0) -> None:
+        """Add a live order that is in no queue to the back of the one that its attributes and the phase select.
+
+        `traded` is the lots that it has just traded on entry, which count against an iceberg's peak.
+        """
+        attributes = order.attributes
+        if attributes.options is not None and attributes.options.is_scripted:
+            instrument.waiting.scripted.append(order)
+        elif attributes.order_type in STOP_TYPES:
+            instrument.waiting.add_stop(order)
+            instrument.has_stops = True
+        elif attributes.time_in_force == AT_THE_CLOSE and instrument.phase is not TradingPhase.CLOSING_AUCTION:
+            instrument.waiting.at_the_close.append(order)
+        elif not order.price:
+            instrument.waiting.add_market_order(order)
+        else:
+            if attributes.order_type == MARKET:  # it joins an auction with its price bound as its limit
+                instrument.has_auction_orders = True
+            side, _ = instrument.sides[attributes.side]
+            side.add(order)
+            if attributes.options is not None and (max_floor := attributes.options.max_floor):
+                side.show(order, max_floor - traded % max_floor)
+
+    def park(self, order: Order) -> None:
+        """Make a new order live without a report, a reservation or a place in the book."""
+        order.set_overrides(b"", OrdStatus.PENDING_NEW)
+        self._market.participants[order.participant].add_live(order)
+        self._market.instruments[order.attributes.symbol].waiting.parked.append(order)
+
+    def unpark(self, order: Order) -> None:
+        """Undo `park`, so that the order's request can be handled again."""
+        order.level.side.remove(order)
+        self._market.participants[order.participant].remove_live(order)
+
+    def revise(self, order: Order, attributes: OrderAttributes, returned: int = 0) -> None:
+        """Give a scripted order new attributes, and `returned` lots of busted fills. A filled one is live again."""
+        ids, leaves = self._market.participants[order.participant], attributes.quantity - order.cum_qty + returned
+        if order.position in ids.live_positions:
+            self.take_out(order)
+        else:
+            ids.reopen(order.position)
+        order.attributes, order.price, order.leaves = attributes, attributes.price or 0, leaves
+        self.register(order)
+        self.place(self._market.instruments[attributes.symbol], order)
+
+    def cancel(
+        self, order: Order, reason: CancelReason, requester: Requester | None = None, ends_event: bool = False
+    ) -> None:
+        """Cancel a live order. `requester` is None for an unsolicited cancel.
+
+        Unless `ends_event` is set, the caller must go on to write a record that ends the event, such as a response.
+        """
+        if self._market.credit:
+            self._accept_if_parked(order)
+        self._end(order, self._tape.write_canceled(order, reason, requester, ends_event))
+
+    def cancel_remainder(self, order: Order, reason: CancelReason) -> None:
+        """Cancel what is left of an incoming order, and end its event."""
+        self.remember(order, self._tape.write_canceled(order, reason, None, ends_event=True))
+
+    def expire(self, orders: Sequence[Order]) -> None:
+        """Expire live orders, in one event."""
+        for order in orders:
+            if self._market.credit:
+                self._accept_if_parked(order)
+            self._end(order, self._tape.write_expired(order, ends_event=order is orders[-1]))
+
+    def expire_good_till_date(self, now: UtcNs) -> None:
+        """Expire the GTD orders that are due."""
+        self.expire(self._market.pop_expired_orders(now))
+
+    def end_day(self) -> None:
+        """Expire the orders that end with the day, then restate the orders that carry over."""
+        past_dates = self._market.pop_past_dates(self._tape.now)
+        ending = [
+            order
+            for order in self._market.live_orders()
+            if order.attributes.time_in_force not in OVERNIGHT or order.position in past_dates
+        ]
+        self.expire(ending)
+        for order in self._market.live_orders():
+            if not (self._market.credit and self._market.is_parked(order)):
+                self._tape.write_restated(order)
+
+    def remember(self, order: Order, terminal_record: bytes) -> None:
+        """Add an order that is not live to the history."""
+        ids = self._market.participants[order.participant]
+        ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
+
+    def _accept_if_parked(self, order: Order) -> None:
+        """Acknowledge an order that ends while it waits for funds, so that its reports are the usual ones."""
+        if self._market.is_parked(order):
+            request = self._market.credit[order.participant].unpark(order.position).request
+            assert isinstance(request, NewOrder)
+            order.attributes = structs.replace(order.attributes, options=request.attributes.options)
+            self._tape.write_accepted(order, request)
+
+    def _end(self, order: Order, terminal_record: bytes) -> None:
+        """Move a live order to the history."""
+        self.set_open_quantity(order, 0)
+        self._market.participants[order.participant].retire(order, terminal_record, self._market.remembered_orders)
