@@ -85,7 +85,7 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     starter: Starter | None
 
 
-class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True):
+class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """The changing state; see Market. `participants` holds the older and the younger generation of ClOrdIDs."""
 
     instruments: list[InstrumentSnapshot]
