@@ -36,6 +36,7 @@ class Kind(IntEnum):
     ACCOUNT_SET = 31
     TOKEN_SET = 34
     TOKEN_REVOKED = 35
+    RULES_SET = 39
 
     ORDER_ACCEPTED = 40
     ORDER_REJECTED = 41

@@ -15,12 +15,14 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     RefdataRecord,
+    RulesSet,
     SessionDisabled,
     SessionRemoved,
     SessionSet,
     TokenRevoked,
     TokenSet,
 )
+from ordinal.exchange.records.trading.rules import RULES, Rules
 
 DEFAULT_CALENDAR = CalendarSet(Calendar(), UTC)
 """What applies until a calendar is set."""
@@ -65,6 +67,11 @@ class VenueState:
     def is_new(self) -> bool:
         """Whether no start has published anything yet. Each first start publishes the limits."""
         return not self.limits
+
+    @property
+    def rules(self) -> Rules:
+        """The rules that the decoders follow (decision 157)."""
+        return Rules(self.limits[RULES].value) if RULES in self.limits else Rules.RELEASE_1_0
 
     def is_withdrawn(self, token_hash: str) -> bool:
         """Return whether a token's secret was revoked or replaced."""
@@ -113,6 +120,8 @@ class VenueState:
                 self.tokens.pop(record.name, None)
             case LimitSet():
                 self.limits[record.name] = record
+            case RulesSet():
+                self.limits[RULES] = LimitSet(RULES, record.rules.value, record.who, record.why)
             case CalendarSet():
                 self.calendar = record
 

@@ -495,6 +495,8 @@ class HostStatus(ProcessStatus, tag="host"):
 
     services: dict[str, ServiceStatus]
     failures: dict[str, ServiceFailure] = {}
+    known_rules: int = 1
+    """The latest rules whose records the process can read (decision 157). Release 1.0 does not report this."""
 
 
 StatusDocument = HostStatus | NodeStatus

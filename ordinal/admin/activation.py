@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.replicas import RunningReplica, fetch_replica_status, poll_replica_status
+from ordinal.admin.rules import adopt_latest_rules
+from ordinal.admin.writer import VenueWriter
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
@@ -55,7 +57,7 @@ class ReplicaPair(NamedTuple):
 
 
 async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = False) -> None:
-    """Activate every installed decoder version that is not active yet, and wait until the records are settled.
+    """Activate every installed decoder version that is not active yet, and then the latest rules if they can apply.
 
     With `only_new`, activate only decoders that have never had an active version. Raises CheckFailedError if another
     version is running, or if a version cannot take over.
@@ -87,14 +89,16 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
                     raise CheckFailedError(f"{running[0]} {message}")
                 activated.append(await _build_activation(venue, data_dir, pair, CONFIG, "installed"))
         await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
-    for activation in activated:
-        log.info(
-            "version activated",
-            decoder=activation.decoder,
-            partition=activation.partition,
-            position=activation.position,
-            version=activation.version,
-        )
+        for activation in activated:
+            log.info(
+                "version activated",
+                decoder=activation.decoder,
+                partition=activation.partition,
+                position=activation.position,
+                version=activation.version,
+            )
+        if reason := await adopt_latest_rules(peer, VenueWriter(venue, data_dir)):
+            log.warning("earlier rules apply", reason=reason)
 
 
 def check_input_retained(venue: Venue, data_dir: Path) -> None:
@@ -168,6 +172,7 @@ async def activate(peer: OperatorPeer, pair: ReplicaPair, version: str, who: str
     """
     venue, data_dir = peer.venue, peer.data_dir
     pairs = _affected_pairs(venue, pair, version)
+    await VenueWriter(venue, data_dir).log.update(peer)  # fails if the venue has rules that this release does not know
     await peer.open(COMMAND, STREAM)  # locks out other operators
     decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
     before = {affected: decisions_about(*affected, decision_records) for affected in pairs}

@@ -41,13 +41,14 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     RefdataRecord,
+    RulesSet,
     SessionDisabled,
     SessionRemoved,
     SessionSet,
     TokenRevoked,
     TokenSet,
 )
-from ordinal.exchange.records.trading.rules import RULES
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, VenueState
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.times import UtcSeconds
@@ -80,6 +81,8 @@ class Wanted:
     """Whether to publish a settlement again if the contract is already settled."""
     removed_sessions: tuple[str, ...] = ()
     revoked_tokens: tuple[str, ...] = ()
+    rules: Rules = Rules.RELEASE_1_0
+    """The rules to adopt, unless the venue has these or later ones."""
 
 
 class Change(NamedTuple):
@@ -143,6 +146,8 @@ class _Planner:
 
     def build(self, now: UtcSeconds) -> Plan:
         wanted, entities = self._wanted, self._wanted.entities
+        if wanted.rules > self._state.rules:
+            self._set_rules(wanted.rules)
         for name, value in wanted.limits.items():
             self._set_limit(name, value)
         if entities.calendar is not None:
@@ -186,6 +191,14 @@ class _Planner:
         if old != new:
             message = f"changed to {_format(new)}; must keep the published value {_format(old)}{remedy}"
             self._problems.append(Problem(key, message, is_conflict=True))
+
+    def _set_rules(self, rules: Rules) -> None:
+        """Set the rules, and publish the checked participants again: the ledger of release 1.0 did not note them.
+
+        A partition receives only records that differ from those it has, so the plan needs a `why` of its own.
+        """
+        self._add(RulesSet(rules), [Change("rules", "changed", self._state.rules.release, rules.release)])
+        self._plan.records += (it for it in self._state.participants.values() if it.participant.credit_check)
 
     def _set_limit(self, name: str, value: int) -> None:
         old = self._state.limits.get(name)

@@ -98,7 +98,8 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
         path = admin_socket(Path(config.data_dir), config.name)
         stack.push_async_callback(HttpListener(bind_unix(path), local, limits, None, monitor.disconnects).close)
         stack.callback(path.unlink, missing_ok=True)
-        work = (monitor.watch(), source.run(), members.run(), operator.complete_plans(monitor.plan_committed))
+        work = [monitor.watch(), source.run(), members.run()]
+        work += (operator.complete_plans(monitor.plan_committed), operator.adopt_rules(monitor))
         tasks: list[asyncio.Future[None]] = [*map(asyncio.create_task, work)]
         stack.push_async_callback(asyncio.wait, tasks)
         for task in tasks:

@@ -10,6 +10,7 @@ from ordinal.admin.context import Context
 from ordinal.admin.entity_routes import ENTITY_ROUTES
 from ordinal.admin.idempotency import RequestJournal
 from ordinal.admin.list_routes import LIST_ROUTES
+from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.writer import VenueWriter
 from ordinal.client.admin_messages import AdminCall
 from ordinal.config.deployment import Deployment
@@ -21,6 +22,7 @@ from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
+from ordinal.monitor.monitor import Monitor
 
 log = logger()
 
@@ -29,6 +31,7 @@ ADMIN_ROUTES = (*LIST_ROUTES, *ENTITY_ROUTES, *COMMAND_ROUTES)
 _ROUTES = {(route.method, route.path): route for route in ADMIN_ROUTES}
 _PATIENCE_S = 0.5
 """How long a plan is left to its own writer."""
+_RULES_INTERVAL_S = 1.0
 
 
 class OperatorService:
@@ -82,6 +85,17 @@ class OperatorService:
                 if logged != reason_of(error):
                     logged = reason_of(error)
                     log.info("plan not completed yet", reason=logged)
+
+    async def adopt_rules(self, monitor: Monitor) -> None:
+        """Adopt the latest rules as soon as they can apply, and until then tell `monitor` why not. Never returns."""
+        while True:
+            if monitor.has_earlier_rules:
+                try:
+                    async with self._context.connect() as peer:
+                        monitor.rules_reason = await adopt_latest_rules(peer, self._writer)
+                except (CommandError, ForeignRecordsError, LogError) as error:
+                    monitor.rules_reason = f"the latest rules could not be adopted: {reason_of(error)}"
+            await asyncio.sleep(_RULES_INTERVAL_S)
 
 
 @contextmanager

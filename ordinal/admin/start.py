@@ -17,7 +17,7 @@ from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS
 from ordinal.exchange.records.trading.reference_data import CONFIG
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
 
@@ -92,8 +92,9 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
         replace(venue.entities if is_new else held, tokens=tokens),
         venue.password_hashes,
         {name: sha256 for name, sha256 in token_hashes.items() if name in from_file or name not in state.tokens},
-        {RULES: LATEST_RULES.value, **select_decoder_limits(venue)},
+        select_decoder_limits(venue),
         revoked_tokens=tuple(name for name in from_file if name not in token_hashes),
+        rules=LATEST_RULES if is_new else state.rules,  # an existing venue adopts them once every process can
     )
 
 

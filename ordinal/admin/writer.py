@@ -74,7 +74,8 @@ class StreamFold:
     def _apply(self, payload: bytes) -> None:
         record = self._decode(payload)
         if record is None:
-            raise CheckFailedError(f"{self._partition} holds reference data that this version cannot read")
+            problem = f"{self._partition} holds reference data that this version cannot read"
+            raise CheckFailedError(f"{problem}; install the latest release that has run this venue")
         if self._stream == plans.STREAM:
             assert not isinstance(record, DefineAsset)
             for committed in self._buffer.add(record):

@@ -13,11 +13,12 @@ from prometheus_client import CollectorRegistry, generate_latest
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.partitions import COMMAND, PartitionKind
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
-from ordinal.exchange.telemetry.status import FAILED, OK, Check, Health, MonitorStatus, NodeStatus
+from ordinal.exchange.telemetry.status import DEGRADED, FAILED, OK, Check, Health, MonitorStatus, NodeStatus
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.tokens import Tokens
 from ordinal.gateway.plan_log_reader import PlanLogReader
@@ -74,6 +75,8 @@ class Monitor:
         self.tokens: Tokens | None = None
         """None until the plan log has been read. They stay valid while it is unreachable."""
         self.entities = VenueState()
+        self.rules_reason = ""
+        """What the latest rules wait for, while the venue has earlier ones. The operator service sets it."""
         self.on_tokens: list[Callable[[], None]] = []
         """Called whenever `tokens` may have changed."""
         self.plan_committed = asyncio.Event()
@@ -143,11 +146,21 @@ class Monitor:
         self.pipeline = self._observer.observe(self.config, self.polled, health, datetime.now(UTC))
 
     @property
+    def has_earlier_rules(self) -> bool:
+        """Whether the venue still follows the rules of an earlier release."""
+        return not self.entities.is_new and self.entities.rules < LATEST_RULES
+
+    @property
     def health(self) -> Health:
         """The latest health result. It is `failed` until the plan log has been read, as every token is rejected."""
-        if self.tokens is not None:
-            return self._evaluated
-        return Health(FAILED, (*self._evaluated.checks, _TOKENS_UNREAD), self._evaluated.state_differences)
+        health = self._evaluated
+        if self.tokens is None:
+            return Health(FAILED, (*health.checks, _TOKENS_UNREAD), health.state_differences)
+        if self.has_earlier_rules:
+            reason = self.rules_reason or f"the rules of release {self.entities.rules.release} still apply"
+            checks = (*health.checks, Check("rules", True, True, False, 0.0, reason))
+            return Health(DEGRADED if health.status == OK else health.status, checks, health.state_differences)
+        return health
 
     @property
     def polled(self) -> Mapping[str, PollResult]:

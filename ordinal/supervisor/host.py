@@ -23,6 +23,7 @@ from ordinal.exchange.hosting.process_config import (
 )
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART, Body, Process, Service
 from ordinal.exchange.hosting.termination import STOP_GATEWAY, exit_with_supervisor, handle_stop_signals
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.telemetry.log import last_error, logger, set_up_logging
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import HostStatus, ServiceFailure
@@ -191,6 +192,7 @@ class Host:
             sequencers=dict(links) | {name: link for name, link in links if not link.connected},
             services=running,
             failures=failures,
+            known_rules=LATEST_RULES,
         )
 
 

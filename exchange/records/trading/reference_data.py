@@ -25,6 +25,7 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.exchange.records.trading.phases import Schedule, ZoneOffsets
+from ordinal.exchange.records.trading.rules import Rules
 
 STREAM = "refdata"
 
@@ -123,6 +124,17 @@ class LimitSet(Payload, frozen=True, tag=Kind.LIMIT_SET.value):
     why: str = ""
 
 
+class RulesSet(Payload, frozen=True, tag=Kind.RULES_SET.value):
+    """Selects the rules of the whole venue. Each partition receives it as a LimitSet named `rules`.
+
+    A release that does not know these rules cannot decode this record, and therefore refuses to start the venue.
+    """
+
+    rules: Rules
+    who: str = CONFIG
+    why: str = ""
+
+
 class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
     """Sets the calendar from this record's sequencing time on (ordinal.exchange.reference.trading_calendar).
 
@@ -215,6 +227,7 @@ RefdataRecord = (
     | AccountSet
     | AssetSet
     | LimitSet
+    | RulesSet
     | CalendarSet
     | SessionSet
     | SessionRemoved
@@ -222,7 +235,7 @@ RefdataRecord = (
     | TokenSet
     | TokenRevoked
 )
-"""Any record of this module. Symbol partitions receive no assets and no tokens."""
+"""Any record of this module. Symbol partitions receive no assets, no tokens and no RulesSet."""
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode
 

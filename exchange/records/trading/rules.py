@@ -17,5 +17,10 @@ class Rules(IntEnum):
     RELEASE_1_0 = 1
     RELEASE_1_1 = 2
 
+    @property
+    def release(self) -> str:
+        """The release that introduced these rules, such as `1.1`."""
+        return self.name.removeprefix("RELEASE_").replace("_", ".")
+
 
 LATEST_RULES = max(Rules)

@@ -2,18 +2,21 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgpack
 import pytest
 from msgspec import structs
 
 from ordinal.admin import operator_peer as peers
+from ordinal.admin import start as starts
 from ordinal.admin.operator_peer import Confirmation, OperatorPeer, operator_peer
 from ordinal.admin.plan import Wanted
+from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
 from ordinal.admin.writer import VenueWriter
@@ -23,10 +26,14 @@ from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OPERATOR, access_table, peer_config
 from ordinal.errors import CheckFailedError, ConfigError, UnreachableError
 from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
-from ordinal.exchange.records.trading.reference_data import decode_reference_data
+from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantSet, decode_reference_data
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.telemetry.status import HostStatus
+from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.gateway.http.tokens import hash_token
 from tests.kit.configs import PASSWORD_HASH, demo_venue
 from tests.kit.local_streams import address, sequencer
@@ -130,6 +137,67 @@ async def test_concurrent_writers_take_turns(engine: str, tmp_path: Path, monkey
         assert sorted(await asyncio.gather(*(publish_reference_data(VENUE, tmp_path) for _ in "ab"))) == [False, True]
         await asyncio.gather(*(change(tmp_path, onboarding(name)) for name in "ABC"))
         assert [await find(tmp_path, name) for name in "ABC"] == [[True] * 4] * 3
+
+
+async def activate(peer: OperatorPeer, matcher_version: str | None = None) -> None:
+    """Activate the installed version of every decoder, or the given one for the matchers."""
+    await peer.open("command", "operator")
+    for kind, partition in VENUE.decoder_pairs:
+        installed = VENUE.decoders[kind].factory(partition).version
+        version = matcher_version if matcher_version and kind == "matcher" else installed
+        await peer.publish("command", "operator", [encode(DecoderActivated(kind, partition, 0, version, "", "", ""))])
+
+
+async def test_new_venue_has_the_latest_rules_before_anything_else(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 2)
+
+
+async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dune, run = Participant(name="DUNE", credit_check=True), tmp_path / "run"
+    writer = VenueWriter(VENUE, tmp_path)
+    run.mkdir(exist_ok=True)
+    async with running("local", tmp_path, monkeypatch), operator_peer(VENUE, tmp_path) as peer:
+        with monkeypatch.context() as patch:
+            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
+            await publish_reference_data(VENUE, tmp_path)
+        await publish_reference_data(VENUE, tmp_path)  # a start of this release, which must not set them yet
+        await writer.claim(peer)
+        await writer.commit(peer, [ParticipantSet(dune)])
+        await writer.reconcile(peer)
+        before = len(await peer.read("sym-1", "refdata"))
+        adopt = partial(adopt_latest_rules, peer, writer)
+        old_status = partial(HostStatus, ready=True, services={})
+        waiting = "the rules of release 1.0 still apply; those of 1.1 follow once you "
+
+        with closing(await serve_status(run / "sequencer.sock", "sequencer", old_status)):
+            await activate(peer, matcher_version="11")
+            version = VENUE.decoders["matcher"].factory("sym-1").version
+            assert await adopt() == waiting + ", ".join(f"activate matcher sym-{n} --version {version}" for n in (1, 2))
+            await activate(peer)
+            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", old_status)):
+                assert await adopt() == waiting + "restart gateway-1"
+            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=2))):
+                assert [await adopt(), await adopt()] == ["", ""]
+        published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
+    why = "rules of release 1.1"
+    assert published == [LimitSet("rules", 2, why=why), ParticipantSet(dune, why=why)]
+
+
+async def test_start_refuses_the_rules_of_a_later_release(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            await peer.claim("command", "venue")
+            await peer.publish("command", "venue", [msgpack.packb([39, 99, "config", ""]), msgpack.packb([187, 1])])
+        with pytest.raises(CheckFailedError, match="cannot read; install the latest release that has run this venue"):
+            await publish_reference_data(VENUE, tmp_path)
 
 
 async def test_listing_that_a_start_completes_after_a_loss_is_halted(

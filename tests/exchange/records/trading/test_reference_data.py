@@ -12,12 +12,14 @@ from ordinal.exchange.records.trading.phases import UTC, Schedule
 from ordinal.exchange.records.trading.reference_data import (
     AssetSet,
     LimitSet,
+    RulesSet,
     SessionDisabled,
     SessionRemoved,
     TokenRevoked,
     TokenSet,
     decode_reference_data,
 )
+from ordinal.exchange.records.trading.rules import Rules
 from tests.kit.records import account_set, calendar_set, instrument_set, participant_set, session_set
 
 ALFA = instrument_set("ALFA", name="Alfa plc", identifiers={"isin": "GB00BH4HKS39"})
@@ -27,7 +29,7 @@ CALENDAR = calendar_set(86_399, schedule=Schedule(None, 100, None, 200, UTC, (0,
 WELL_FORMED = [
     ALFA, COPY, TOKEN, CALENDAR, participant_set("ACME"), account_set("A-17", "ACME"), LimitSet("remembered_orders", 1),
     AssetSet(Asset(name="USD", scale=2)), SessionRemoved("ACME-3", "jane", "ticket 8"), SessionDisabled("ACME-3", True),
-    TokenRevoked("ops"),
+    TokenRevoked("ops"), RulesSet(Rules.RELEASE_1_1),
 ]  # fmt: skip
 
 

@@ -1,0 +1,204 @@
+"""Upgrades a venue that release 1.0.0 itself has written. The test takes that release from the git history."""
+
+import compileall
+import json
+import signal
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.kit.configs import DISTANT_DAY_END, replace_once
+from tests.kit.fix_client import FixClient, values
+from tests.kit.program import environment, ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S, wait_until
+from tests.tidy.sources import ROOT
+
+pytestmark = pytest.mark.long
+
+RELEASE_1_0_0 = "00a2e504d79c65744214fe150d4f9b2d02c81896"
+WITHDRAWAL = {
+    "reference": "wire-7",
+    "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
+}
+
+
+@pytest.fixture(scope="module")
+def old_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a directory with the sources and configs of release 1.0.0."""
+    directory = tmp_path_factory.mktemp("release")
+    command = ["git", "-C", str(ROOT), "archive", RELEASE_1_0_0, "config", "exchange", "gateway", "ordinal"]
+    archive = subprocess.run(command, capture_output=True, check=False)
+    if archive.returncode:
+        remedy = "run the test in a clone with the whole history (git fetch --unshallow)"
+        pytest.fail(f"git has no release 1.0.0 (commit {RELEASE_1_0_0}); {remedy}: {archive.stderr.decode()}")
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    compileall.compile_dir(directory, quiet=1)  # once instead of in every process
+    probe = [sys.executable, "-P", "-c", "from ordinal.exchange.matching import matcher; print(matcher.VERSION)"]
+    assert subprocess.check_output(probe, env=environment(directory), text=True) == "11\n"
+    return directory
+
+
+def write_config(old_release: Path, directory: Path, name: str = "demo") -> Path:
+    """Write a config of release 1.0.0 with fees, which the upgrade leaves as it is."""
+    text = replace_once(
+        (old_release / f"config/{name}.toml").read_text(),
+        DISTANT_DAY_END,
+        *((f'symbol = "{it}"\n', f'symbol = "{it}"\ntaker_fee = "1"\n') for it in ("ALFA", "BETA")),
+    )
+    credentials = f"{name}.credentials.toml"
+    (directory / credentials).write_text((old_release / "config" / credentials).read_text())
+    (directory / "venue.toml").write_text(f"{text}\n[limits]\ntick_interval_ms = 100\n")
+    return directory / "venue.toml"
+
+
+def call(url: str, token: str, body: object = None) -> tuple[int, Any]:
+    """Send a GET, or a POST if there is a body, and return the status and the JSON of the reply."""
+    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers)
+    try:
+        with urllib.request.urlopen(request, timeout=DEADLINE_S) as reply:
+            return reply.status, json.load(reply)
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, json.load(error)
+
+
+def wait_for_totals(venue: RunningVenue, token: str, **totals: str) -> None:
+    """Wait until DUNE has exactly these balances."""
+
+    def read() -> dict[str, str]:
+        _, reply = call(f"{venue.ledger_url}/v1/accounts/DUNE/balances", token)
+        return {asset: balance["total"] for asset, balance in reply.get("balances", {}).items()}
+
+    wait_until(read, lambda found: found == totals)
+
+
+async def rest(client: FixClient, cl_ord_id: str, terms: str) -> str:
+    """Send an order, and return its first report."""
+    await client.order(cl_ord_id, terms)
+    return (await client.until(f"|11={cl_ord_id}|"))[-1]
+
+
+async def fill(client: FixClient, cl_ord_id: str, terms: str) -> None:
+    """Send an order that fills at once."""
+    assert "|150=0|" in await rest(client, cl_ord_id, terms)
+    await client.until("|39=2|")
+
+
+@dataclass
+class History:
+    """What the members and the operator have kept from the time of release 1.0.0."""
+
+    dune: FixClient
+    bolt: FixClient
+    tokens: dict[str, str]
+    withdrawal: int
+    """The id of its transaction."""
+    digests: Path
+
+
+async def write_history(venue: RunningVenue, sources: Path) -> History:
+    """Leave DUNE with a short position on a line, a carried fee, and open orders with budgets in both partitions."""
+
+    def admin(*arguments: str, stdin: str | None = None) -> str:
+        return venue.output("admin", *arguments, stdin=stdin, sources=sources)
+
+    admin("participant", "add", "DUNE", "--credit-check")
+    admin("participant", "change", "DUNE", "--set", "credit_lines.ALFA=100")
+    admin("session", "add", "DUNE-1", "--participant", "DUNE", stdin="demo\n")
+    roles = {"treasury": ["treasury"], "revoked": ["treasury"], "member": ["trader", "--participant", "DUNE"]}
+    tokens = {name: admin("token", "add", name, "--role", *role).split()[-1] for name, role in roles.items()}
+    admin("token", "revoke", "revoked")
+    venue.output("ledger", "deposit", "DUNE", "1000", "USD", sources=sources)
+
+    dune, bolt = await venue.logged_on("DUNE-1"), await venue.logged_on("BOLT-1")
+    await rest(bolt, "BID", "buy 40 ALFA 10.00")
+    await fill(dune, "SHORT", "sell 40 ALFA 10.00")
+    await rest(bolt, "OFFER", "sell 100 BETA 0.49")
+    await fill(dune, "SMALL-1", "buy 2 BETA 0.49")  # its fee of 0.0098 is carried
+    assert "|150=0|" in await rest(dune, "OLD-SELL", "sell 30 ALFA 11.00")
+    assert "|150=0|" in await rest(dune, "OLD-BUY", "buy 10 GAMA 20.00")
+    _, paid = call(f"{venue.ledger_url}/v1/operations", tokens["treasury"], WITHDRAWAL)
+    wait_for_totals(venue, tokens["treasury"], USD="1295.02", ALFA="-40", BETA="2")
+    await bolt.until("|32=2|")
+
+    digests = venue.config.with_name("digests.txt")
+    audit = venue.output("audit", sources=sources).splitlines(keepends=True)
+    digests.write_text("".join(line for line in audit if line.startswith("digest ")))
+    return History(dune, bolt, tokens, paid["transaction"], digests)
+
+
+async def continue_history(venue: RunningVenue, history: History) -> None:
+    """Check that the members continue where they were, and that the rules are those of this release."""
+    venue.wait_until_healthy()
+    assert len(venue.events("rules adopted")) <= 1
+    treasury, operations = history.tokens["treasury"], f"{venue.ledger_url}/v1/operations"
+    _, repeated = call(operations, treasury, WITHDRAWAL)
+    assert (repeated["transaction"], repeated["status"], repeated["duplicate"]) == (history.withdrawal, "ok", True)
+    assert call(operations, history.tokens["revoked"], WITHDRAWAL)[0] == 401
+    orders = f"http://{venue.host}:{venue.http_port}/api/v1/orders"
+    _, listed = wait_until(lambda: call(orders, history.tokens["member"]), lambda reply: reply[0] == 200)
+    assert sorted(order["client_order_id"] for order in listed["orders"]) == ["OLD-BUY", "OLD-SELL"]
+
+    dune, bolt = await venue.logged_on_again(history.dune), await venue.logged_on_again(history.bolt)
+    assert "DUPLICATE" in await rest(dune, "SHORT", "sell 1 ALFA 12.00")
+    assert "(required 31 ALFA, available 30 ALFA)" in await rest(dune, "BEYOND-THE-LINE", "sell 31 ALFA 12.00")
+    await fill(bolt, "LIFT", "buy 30 ALFA 11.00")
+    assert values(await dune.until("|39=2|"), 11) == ["OLD-SELL"]
+    await fill(bolt, "HIT", "sell 10 GAMA 20.00")
+    assert values(await dune.until("|39=2|"), 11) == ["OLD-BUY"]
+    await fill(dune, "SMALL-2", "buy 1 BETA 0.49")  # its fee of 0.0049 completes a cent
+    wait_for_totals(venue, treasury, USD="1424.52", ALFA="-70", BETA="3", GAMA="10")
+
+    assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
+    audit = venue.output("audit", "--verify", str(history.digests))
+    assert "NOT PROVED" not in audit
+
+
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
+async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: signal.Signals) -> None:
+    config, data = write_config(old_release, tmp_path), tmp_path / "data"
+    with running_venue(data, config, old_release) as venue:
+        history = await write_history(venue, old_release)
+        processes = [Path(f"/proc/{pid}/cwd") for pid in venue.pids().values()]
+        venue.stop(stop)
+        wait_until(lambda: not any(process.exists() for process in processes))
+
+    with running_venue(data, config) as venue:
+        events = [event["event"] for event in venue.events() if event["event"] in ("rules adopted", "venue open")]
+        assert events == ["venue open", "rules adopted", "venue open"]
+        await continue_history(venue, history)
+
+    port_base = str(venue.port_base)
+    downgrade = ordinal("run", str(config), "--data", str(data), "--port-base", port_base, sources=old_release)
+    assert downgrade.returncode == 1
+    assert "command holds reference data that this version cannot read" in downgrade.stderr
+    venue.output("audit", "--verify", str(history.digests))
+
+
+async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None:
+    installed = tmp_path / "installed"
+    installed.symlink_to(old_release)
+    with running_venue(tmp_path / "data", write_config(old_release, tmp_path), installed) as venue:
+        history = await write_history(venue, old_release)
+        installed.unlink()
+        installed.symlink_to(ROOT)
+        venue.kill("services")
+        wait_until(lambda: venue.http("/health/ready")[1], lambda it: "activate matcher sym-1" in it)
+
+        for decoder, partition in (("matcher", "sym-1"), ("transactor", "clearing")):
+            version = venue.report("status")["installed_versions"][decoder]
+            venue.output("admin", "activate", decoder, partition, "--version", version, "--why", "upgrade")
+        awaited = "the rules of release 1.0 still apply; those of 1.1 follow once you restart gateway-1"
+        wait_until(lambda: venue.reasons()["rules"], lambda reason: reason == awaited)
+        assert venue.health()["status"] == "degraded"
+
+        venue.kill("gateway-1")
+        await continue_history(venue, history)
