@@ -225,7 +225,7 @@ def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
     refdata = venue.run("tail", "sym-1", "--stream", "refdata", "--json").stdout.splitlines()
     kinds = [json.loads(line)["kind"] for line in refdata]
     assert kinds == [
-        *["limit_set"] * 6,
+        *["limit_set"] * 7,
         "calendar_set",
         *["participant_set"] * 3,
         *["instrument_set"] * 2,
@@ -241,7 +241,7 @@ def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
         return [json.loads(line)["position"] for line in done.stdout.splitlines()]
 
     refdata = positions("--stream", "refdata")
-    assert len(refdata) == 17
+    assert len(refdata) == 18
     assert positions("--stream", "refdata", "--last", "3") == refdata[-3:]
     assert positions("--stream", "refdata", "--last", "19") == refdata
     assert positions("--stream", "refdata", "--last", "16", "--from", str(refdata[5])) == refdata[5:]
