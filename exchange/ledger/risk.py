@@ -14,7 +14,7 @@ from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.trading.credit import CREDIT, BudgetInstruction
 from ordinal.times import UtcNs
 
-VERSION = 4
+VERSION = 5
 """Increment when the output or snapshot bytes of the risk decoder change (docs/internals/decoder-versions.md)."""
 
 _OWN_SOURCE = OWN_SOURCE.encode()

@@ -1,7 +1,7 @@
 """The ledger's tables, which the transactor and the view both maintain by applying transactions. Sans-I/O."""
 
 from bisect import insort
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from typing import assert_never
 from zlib import crc32
 
@@ -30,6 +30,7 @@ from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.positions import skip_lost
 from ordinal.exchange.records.trading.credit import (
+    BlockOrders,
     BudgetChanged,
     BudgetsClosed,
     GrantBudget,
@@ -37,7 +38,8 @@ from ordinal.exchange.records.trading.credit import (
     RecallBudget,
     RevokeBudget,
 )
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantSet
 from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.times import SECOND_NS, UtcNs
 
@@ -117,6 +119,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     lost_ids: list[tuple[int, int]] = []
     """The half-open ranges of ids that accepted losses have skipped, in ascending order."""
     rules: int = Rules.RELEASE_1_0
+    checked: dict[str, None] = {}
+    """The credit-checked participants. It is empty under the rules of release 1.0, which block no overdrawn account."""
+    overdrawn: dict[str, int] = {}
+    """Those that are beyond a line, each with the id of the transaction since which it has been."""
 
     @property
     def count(self) -> int:
@@ -151,6 +157,34 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         budgeted = sum(max(0, int(budget.amount)) for budget in self.list_budgets(account, asset))
         return to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0)) - budgeted
 
+    def find_overdrafts(self, account: str, pending: Mapping[str, tuple[int, int]] | None = None) -> dict[str, int]:
+        """Return the minor units by which a checked participant is beyond its line, for each asset in which it is.
+
+        `pending` has any (total, held) that replace the stored ones. A position in a settled contract counts as the
+        cash to which it is about to be converted.
+        """
+        if account not in self.checked:
+            return {}
+        balances = {**self.accounts[account].balances, **(pending or {})}
+        available = {asset: int(total) - int(held) for asset, (total, held) in balances.items()}
+        proceeds: dict[str, int] = {}
+        for asset in balances:
+            contract = self.contracts.get(asset)
+            if contract is not None and contract.settlement is not None:
+                value = available.pop(asset) * self.find_settlement_value(contract)
+                proceeds[contract.quote] = proceeds.get(contract.quote, 0) + value
+        for asset, exact in proceeds.items():
+            cash = (exact + int(self.remainders.get((account, asset), 0))) // to_exact(1, self.assets[asset])
+            available[asset] = available.get(asset, 0) + cash
+        excess = {asset: -amount - self.find_credit_line(account, asset) for asset, amount in available.items()}
+        return {asset: amount for asset, amount in sorted(excess.items()) if amount > 0}
+
+    def find_settlement_value(self, contract: Contract) -> int:
+        """Return the exact cash that one minor unit of a settled contract is worth."""
+        terms = contract.settlement
+        assert terms is not None
+        return to_exact(int(terms.price), terms.price_decimals + self.assets[contract.asset])
+
     def count_alerts(self) -> dict[str, int]:
         """Return the number of alerts ever raised, by the lowercase name of every reason."""
         return {reason.name.lower(): self.alert_counts.get(reason, 0) for reason in AlertReason}
@@ -171,11 +205,13 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         for effect in details.effects:
             self._apply_effect(effect, transaction.id)
         self.apply_entries(transaction.id, transaction.entries, isinstance(transaction.operation, _TRADING))
+        if type(transaction.operation) is ParticipantSet and self.rules >= Rules.RELEASE_1_1:
+            self._set_check(transaction.operation.participant)
         for alert in details.alerts:
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
             self.last_alert = transaction.id
 
-    def apply_entries(self, transaction_id: int, entries: Iterable[Entry], is_trading: bool = False) -> None:
+    def apply_entries(self, transaction_id: int, entries: Sequence[Entry], is_trading: bool = False) -> None:
         """Apply the next transaction, if it consists only of entries."""
         self.last_id = transaction_id
         for entry in entries:
@@ -185,6 +221,27 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if not is_trading and entry.amount:
                 deposits = account.net_deposits
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
+        if self.checked:
+            for entry in entries:
+                if entry.account in self.checked:
+                    deficit = int(entry.held) - int(entry.total)
+                    is_beyond_line = deficit > 0 and deficit > self.find_credit_line(entry.account, entry.asset)
+                    if is_beyond_line or entry.account in self.overdrawn:
+                        self._review(entry.account)
+
+    def _set_check(self, participant: Participant) -> None:
+        if participant.credit_check and participant.name in self.accounts:
+            self.checked[participant.name] = None
+        else:
+            self.checked.pop(participant.name, None)
+        self._review(participant.name)
+
+    def _review(self, account: str) -> None:
+        """Bring `overdrawn` up to date for one account."""
+        if self.find_overdrafts(account):
+            self.overdrawn.setdefault(account, self.last_id)
+        else:
+            self.overdrawn.pop(account, None)
 
     def _apply_limit(self, limit: LimitSet) -> None:
         if limit.name == "remembered_reversals":
@@ -232,7 +289,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 self.remainders[effect.account, effect.asset] = effect.amount
             case Remainder():
                 del self.remainders[effect.account, effect.asset]
-            case GrantBudget() | RevokeBudget() | RecallBudget():
+            case GrantBudget() | RevokeBudget() | RecallBudget() | BlockOrders():
                 pass
             case TransactionReversed():
                 self.reversals.add(effect.transaction, transaction_id)

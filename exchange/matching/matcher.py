@@ -41,7 +41,7 @@ from ordinal.exchange.records.trading import (
     scripts,
     trade_tape,
 )
-from ordinal.exchange.records.trading.credit import CREDIT
+from ordinal.exchange.records.trading.credit import CREDIT, BlockOrders
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, KillSwitchSet, decode_operator_command
@@ -251,8 +251,9 @@ class Matcher:
             self._listings.on_moved_orders(payload)
         elif stream == CREDIT:
             self._apply_due_deadlines()
-            if participant := self._credit.on_instruction(payload):
-                self._orders.release(participant, self._market.credit[participant])
+            if instruction := self._credit.on_instruction(payload):
+                block = instruction if isinstance(instruction, BlockOrders) else None
+                self._orders.release(instruction.account, self._market.credit[instruction.account], block)
         elif operator_commands.is_command_stream(stream):
             command = decode_operator_command(payload)
             if isinstance(command, AmendTrade):

@@ -180,3 +180,7 @@ class Kind(IntEnum):
     END_ORDER = 263
     RESTATE_ORDER = 264
     AMEND_FILL = 265
+
+    FORCED = 280
+    BLOCK_ACCOUNT = 281
+    BLOCK_ORDERS = 282

@@ -389,6 +389,8 @@ class LedgerStatus(HttpServerStatus, tag="ledger"):
     failed_submissions: dict[str, int]
     """Requests to submit that failed, by error code."""
     log_reads: int
+    overdrawn: int = 0
+    """Credit-checked participants that are blocked because they are beyond a line."""
 
 
 # --- the supervisor and the monitor

@@ -43,7 +43,7 @@ async def convert_batch(batch: Sequence[api.Submission], token: Token, scales: S
         for submission in batch:
             operation = submission.operation
             record: records.Operation
-            if type(operation) is api.Transfer:  # the common case, for which a dict of fields is too slow
+            if type(operation) is api.Transfer and not operation.force:  # the common case, where a dict is too slow
                 units = parse_amount(operation.amount, operation.asset, scales)
                 record = records.Transfer(operation.source, operation.target, operation.asset, units)
             elif isinstance(operation, api.RegisterFunction):
@@ -51,6 +51,8 @@ async def convert_batch(batch: Sequence[api.Submission], token: Token, scales: S
                 if len(batch) > 1:  # compiling can take seconds
                     raise ApiError("invalid_request", "register_function must be the only operation of its request")
                 record = await _compile_function(operation)
+            elif isinstance(operation, api.ForcibleOperation) and operation.force:
+                record = _convert_forced(operation, token, scales)
             else:
                 if isinstance(operation, api.AdminOperation):
                     check_role(token, "administrator")
@@ -72,8 +74,17 @@ async def _compile_function(operation: api.RegisterFunction) -> records.Operatio
     return records.RegisterFunction(operation.name, binary)
 
 
+def _convert_forced(operation: api.ForcibleOperation, token: Token, scales: Scales) -> records.Forced:
+    check_role(token, "treasury" if isinstance(operation, api.Reversal) else "administrator")
+    record = _convert_operation(msgspec.structs.replace(operation, force=False), scales)
+    assert isinstance(record, records.ForcibleOperation)
+    return records.Forced(record)
+
+
 def _convert_operation(operation: api.Operation, scales: Scales) -> records.Operation:
     fields: dict[str, Any] = msgspec.structs.asdict(operation)
+    if fields.pop("force", False):
+        raise ApiError("invalid_request", "force: not allowed in a chain; submit the forced operation by itself")
     if fields.get("amount") is not None:
         if fields["asset"] is None:
             raise ApiError("invalid_request", "asset: missing; give the hold's asset with the amount")

@@ -32,6 +32,10 @@ Name = Annotated[str, Meta(min_length=1, max_length=MAX_TEXT_LENGTH)]
 NewName = Annotated[str, _document_pattern(NAME_PATTERN, "A name that is not yet in use.")]
 Amount = Annotated[str, _document_pattern(AMOUNT_PATTERN, "Positive decimal text, exact at the asset's scale.")]
 Integer = Annotated[str, _document_pattern(INTEGER_PATTERN, "A signed 128-bit integer as text. It is not scaled.")]
+Force = Annotated[
+    bool,
+    Meta(description="Debit an overdrawn or frozen account. Needs admin permission. Not in a chain."),
+]
 TransactionId = Annotated[int, Meta(ge=1, le=MAX_INT)]
 Wait = Literal["computed", "committed", "readable"]
 
@@ -85,6 +89,7 @@ class Withdrawal(_Tagged, frozen=True):
     account: Name
     amount: Amount
     asset: Name
+    force: Force = False
 
 
 class Transfer(_Tagged, frozen=True):
@@ -94,6 +99,7 @@ class Transfer(_Tagged, frozen=True):
     target: Name
     amount: Amount
     asset: Name
+    force: Force = False
 
 
 class PlaceHold(_Tagged, frozen=True):
@@ -113,6 +119,7 @@ class PostHold(_Tagged, frozen=True):
     hold: Name
     amount: Amount | None = None
     asset: Name | None = None
+    force: Force = False
 
 
 class ReleaseHold(_Tagged, frozen=True):
@@ -122,9 +129,13 @@ class ReleaseHold(_Tagged, frozen=True):
 
 
 class Reversal(_Tagged, frozen=True):
-    """Books the opposite of an earlier transaction, at most once."""
+    """Books the opposite of an earlier transaction, at most once.
+
+    `force` reverses a deposit even if it has been spent or the account is frozen. It is not allowed in a chain.
+    """
 
     transaction: TransactionId
+    force: bool = False
 
 
 class RegisterFunction(_Tagged, frozen=True):
@@ -161,6 +172,7 @@ class Chain(_Tagged, frozen=True):
     operations: Annotated[tuple[ChainableOperation, ...], Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
 
 
+ForcibleOperation = Withdrawal | Transfer | PostHold | Reversal
 AdminOperation = DefineAsset | RegisterFunction | RemoveFunction | FreezeAccount | UnfreezeAccount
 Operation = ChainableOperation | Chain | AdminOperation
 

@@ -11,7 +11,7 @@ from ordinal.exchange.ledger.service.queries import Balance
 from ordinal.exchange.record_text import UNIX_EPOCH, shortest_text
 from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
 from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.operations import CallFunction, Chain, RegisterFunction, Reversal
+from ordinal.exchange.records.ledger.operations import CallFunction, Chain, Forced, RegisterFunction, Reversal
 from ordinal.exchange.records.ledger.trades import Contract, Remainder, SettleContract, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, TransactionReversed, ValueSet
 from ordinal.exchange.records.trading.credit import CreditRecord, ParticipantChanged
@@ -21,7 +21,7 @@ from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.operations import format_type
 from ordinal.times import MICROSECOND_NS, UtcNs
 
-_PUBLIC_FIELDS = ("type", "trade_id", "symbol", "price", "quantity")
+_PUBLIC_FIELDS = ("type", "force", "trade_id", "symbol", "price", "quantity")
 """A token that is limited to some accounts sees only these fields. Others could identify a counterparty."""
 
 
@@ -65,6 +65,10 @@ class Presenter:
             )
             for asset, it in balances.items()
         }
+
+    def present_amounts(self, amounts: Mapping[str, int]) -> dict[str, str]:
+        """Convert minor units by asset."""
+        return {asset: self.format_amount(amount, asset) for asset, amount in amounts.items()}
 
     def present_hold(self, hold: Hold) -> responses.Hold:
         """Convert an open hold."""
@@ -120,6 +124,8 @@ class Presenter:
         """Convert an operation or an effect to its type and fields."""
         if record is None:
             return {"type": "unknown"}
+        if isinstance(record, Forced):
+            return self._describe(record.operation) | {"force": True}
         fields = msgspec.structs.asdict(record)
         match record:
             case Chain():

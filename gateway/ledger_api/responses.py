@@ -71,11 +71,24 @@ class Balance(Response, frozen=True):
 
 
 class Balances(Response, frozen=True):
-    """The balances of an account, by asset."""
+    """The balances of an account, by asset.
+
+    `overdrawn` has the amounts by which a credit-checked participant is beyond its lines. Until they are paid, it can
+    neither trade nor take funds out.
+    """
 
     account: str
     balances: dict[str, Balance]
     frozen: bool = False
+    overdrawn: dict[str, str] = {}
+
+
+class OverdrawnAccount(Response, frozen=True):
+    """A credit-checked participant that has been beyond a line since the transaction `since`, with the amounts."""
+
+    account: str
+    since: int
+    overdrawn: dict[str, str]
 
 
 class Budgets(Response, frozen=True):
@@ -147,7 +160,7 @@ class Entry(Response, frozen=True):
 
 
 class Alert(Response, frozen=True):
-    """A problem with a trade."""
+    """A problem with a transaction, such as an overdraft."""
 
     reason: str
     account: str | None

@@ -124,8 +124,21 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
 async def get_balances(context: Context, parameters: _Account) -> responses.Balances:
     """Return an account's balances."""
     check_account(context.token, parameters.account)
-    balances = context.presenter.present_balances(context.queries.balances(parameters.account))
-    return responses.Balances(parameters.account, balances, parameters.account in context.queries.frozen)
+    account, queries, presenter = parameters.account, context.queries, context.presenter
+    balances = presenter.present_balances(queries.balances(account))
+    overdrawn = presenter.present_amounts(queries.overdrafts(account))
+    return responses.Balances(account, balances, account in queries.frozen, overdrawn)
+
+
+async def list_overdrawn(context: Context, parameters: _Paging) -> Page[responses.OverdrawnAccount]:
+    """List the credit-checked participants that are blocked because they are beyond a line."""
+    queries, presenter = context.queries, context.presenter
+    page = queries.overdrawn(parameters.decode_cursor(str) or "", parameters.limit)
+    items = [
+        responses.OverdrawnAccount(account, since, presenter.present_amounts(queries.overdrafts(account)))
+        for account, since in page.items
+    ]
+    return Page(items, _encode_cursor(page.next))
 
 
 async def list_budgets(context: Context, parameters: _Account) -> list[responses.Budgets]:
@@ -232,6 +245,7 @@ ROUTES = (
     Route("GET", "/v1/statements/{day}", get_statement, "viewer", scoped=True),
     Route("GET", "/v1/assets", list_assets, "viewer", scoped=True),
     Route("GET", "/v1/holds", list_holds, "viewer"),
+    Route("GET", "/v1/overdrawn", list_overdrawn, "viewer"),
     Route("GET", "/v1/alerts", list_alerts, "viewer"),
     Route("GET", "/v1/functions", list_functions, "viewer"),
     Route("GET", "/v1/functions/{name}/state", list_function_state, "viewer"),

@@ -16,6 +16,7 @@ from ordinal.exchange.record_text import escape_cell, time_text
 from ordinal.exchange.records.amounts import Amount
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.names import TRANSACTOR
+from ordinal.exchange.records.ledger.operations import Forced
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
@@ -162,6 +163,8 @@ def _describe_entry(transaction: Transaction, number: int) -> tuple[str, str]:
     """Return the operation and the reference of an entry. The reference of a trade is its SecondaryExecID(527)."""
     operation = transaction.operation
     assert operation is not None, "a transaction with entries has an operation"
+    if isinstance(operation, Forced):
+        return f"forced_{operation.operation.kind.name.lower()}", transaction.reference
     if (trade_id := transaction.trade_id) is None:
         return operation.kind.name.lower(), transaction.reference
     if transaction.is_fee(number):

@@ -46,6 +46,7 @@ Cursor = Annotated[str, typer.Option(help="Continue after the page that printed 
 Limit = Annotated[int, typer.Option(min=1, help="The largest number of items to show.")]
 Ref = Annotated[str | None, typer.Option("--ref", help="Idempotency key: a repeat returns the first outcome.")]
 Memo = Annotated[str, typer.Option(help="Text for the transaction and the statements.", show_default=False)]
+Force = Annotated[bool, typer.Option("--force", help="Debit the account even if it is overdrawn or frozen.")]
 Wait = Annotated[api.Wait, typer.Option(help="The level to wait for. A computed outcome is provisional.")]
 
 ledger_app = typer.Typer(no_args_is_help=True)
@@ -186,15 +187,15 @@ def _deposit(account: Account, amount: Amount, asset: Asset) -> api.Operation:
 
 
 @_command("withdraw", _submit, "ACME 50 USD")
-def _withdraw(account: Account, amount: Amount, asset: Asset) -> api.Operation:
+def _withdraw(account: Account, amount: Amount, asset: Asset, force: Force = False) -> api.Operation:
     """Take funds out of an account."""
-    return api.Withdrawal(account, amount, asset)
+    return api.Withdrawal(account, amount, asset, force)
 
 
 @_command("transfer", _submit, "ACME BOLT 10.50 USD")
-def _transfer(source: Source, target: Target, amount: Amount, asset: Asset) -> api.Operation:
+def _transfer(source: Source, target: Target, amount: Amount, asset: Asset, force: Force = False) -> api.Operation:
     """Move funds between two accounts."""
-    return api.Transfer(source, target, amount, asset)
+    return api.Transfer(source, target, amount, asset, force)
 
 
 @_command("hold", _submit, "h1 ACME BOLT 123 USD --timeout 3600")
@@ -215,9 +216,10 @@ def _post(
     hold: Hold,
     amount: Annotated[str | None, typer.Argument(metavar="AMOUNT", help="Default: the whole hold.")] = None,
     asset: Annotated[str | None, typer.Argument(metavar="ASSET", help="Required with AMOUNT.")] = None,
+    force: Force = False,
 ) -> api.Operation:
     """Transfer all or part of a hold, and release the rest."""
-    return api.PostHold(hold, amount, asset)
+    return api.PostHold(hold, amount, asset, force)
 
 
 @_command("release", _submit, "h1")
@@ -227,9 +229,14 @@ def _release(hold: Hold) -> api.Operation:
 
 
 @_command("reverse", _submit, "42")
-def _reverse(transaction: Id) -> api.Operation:
+def _reverse(
+    transaction: Id,
+    force: Annotated[
+        bool, typer.Option("--force", help="Reverse a deposit even if it has been spent or the account is frozen.")
+    ] = False,
+) -> api.Operation:
     """Book the opposite of a transaction."""
-    return api.Reversal(transaction)
+    return api.Reversal(transaction, force)
 
 
 @_command("chain", _submit, "swap.json")
@@ -345,9 +352,15 @@ def _holds(account: AnyAccount = "", cursor: Cursor = "", limit: Limit = 100) ->
     return _Query(lambda ledger: ledger.list_holds(account, cursor, limit), lambda page: output.print_rows(page.items))
 
 
+@_command("overdrawn", _show)
+def _overdrawn(cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.OverdrawnAccount]]:
+    """List the credit-checked participants that are blocked because they are beyond a line."""
+    return _Query(lambda ledger: ledger.list_overdrawn(cursor, limit), output.print_overdrawn)
+
+
 @_command("alerts", _show)
 def _alerts(cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.Transaction]]:
-    """List the alerts that trades have raised, newest first."""
+    """List the clearing alerts, such as overdrafts, newest first."""
     return _Query(lambda ledger: ledger.list_alerts(cursor, limit), output.print_alerts)
 
 

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from ordinal.exchange.record_text import printable
-from ordinal.gateway.ledger_api.responses import Balances, Entry, Outcome, Page, Status, Transaction
+from ordinal.gateway.ledger_api.responses import Balances, Entry, Outcome, OverdrawnAccount, Page, Status, Transaction
 
 _NUMBERS = {
     "id",
@@ -63,6 +63,19 @@ def print_balances(balances: Balances) -> None:
     print_rows(rows, empty="all balances are zero")
     if balances.frozen:
         print("the account is frozen")
+    if balances.overdrawn:
+        amounts = ", ".join(f"{amount} {asset}" for asset, amount in balances.overdrawn.items())
+        print(f"the account is overdrawn by {amounts}; until that is paid, it can neither trade nor take funds out")
+
+
+def print_overdrawn(page: Page[OverdrawnAccount]) -> None:
+    """Print one row per account and asset."""
+    rows = (
+        {"account": item.account, "asset": asset, "overdrawn_by": amount, "since": item.since}
+        for item in page.items
+        for asset, amount in item.overdrawn.items()
+    )
+    print_rows(rows, empty="no member is overdrawn")
 
 
 def print_transaction(transaction: Transaction) -> None:

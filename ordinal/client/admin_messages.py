@@ -252,8 +252,11 @@ class Position(Struct, frozen=True):
     value: str | None
 
 
-class Valuation(Struct, frozen=True):
-    """A member's positions, cash included, at the last prices. `pnl` is `equity` minus `net_deposits`."""
+class Valuation(Struct, frozen=True, omit_defaults=True):
+    """A member's positions, cash included, at the last prices. `pnl` is `equity` minus `net_deposits`.
+
+    `overdrawn` has the amounts by which it is beyond its credit lines, if that blocks it.
+    """
 
     participant: str
     currency: str
@@ -261,6 +264,7 @@ class Valuation(Struct, frozen=True):
     net_deposits: str
     pnl: str
     positions: list[Position]
+    overdrawn: dict[str, str] = {}
 
 
 class Standing(Struct, frozen=True):

@@ -33,6 +33,7 @@ from ordinal.gateway.ledger_api.responses import (
     FunctionValue,
     Hold,
     Outcome,
+    OverdrawnAccount,
     Page,
     Status,
     Transaction,
@@ -118,6 +119,10 @@ class LedgerClient:
     async def list_alerts(self, cursor: str = "", limit: int = 100) -> Page[Transaction]:
         """Return a page of the transactions that have alerts, newest first."""
         return await self._get(Page[Transaction], "/v1/alerts", cursor=cursor, limit=limit)
+
+    async def list_overdrawn(self, cursor: str = "", limit: int = 100) -> Page[OverdrawnAccount]:
+        """Return a page of the credit-checked participants that are blocked because they are beyond a line."""
+        return await self._get(Page[OverdrawnAccount], "/v1/overdrawn", cursor=cursor, limit=limit)
 
     async def list_accounts(self, cursor: str = "", limit: int = 100, search: str = "") -> Page[str]:
         """Return a page of the account names that contain `search`."""

@@ -490,6 +490,10 @@ def _ledger_metrics(ledgers: Mapping[str, LedgerStatus]) -> Iterator[Metric]:
         ((key, row.waiting_requests) for key, row in rows),
     )  # fmt: skip
     yield _gauge("ledger_accounts", "Ledger accounts.", label, ((key, row.accounts) for key, row in ready))
+    yield _gauge(
+        "ledger_overdrawn_accounts", "Credit-checked participants that are beyond a line, and so blocked.", label,
+        ((key, row.overdrawn) for key, row in ready),
+    )  # fmt: skip
     yield _gauge("ledger_holds", "Open holds.", label, ((key, row.holds) for key, row in ready))
     yield _counter(
         "ledger_transactions", "Committed transactions, by status.", (*label, "status"),

@@ -17,7 +17,7 @@ from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.ledger_api.responses import Balance
+from ordinal.gateway.ledger_api.responses import Balance, Balances
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicSeconds
@@ -170,10 +170,11 @@ class Valuer:
         """Return a participant's current valuation."""
         if participant not in self._monitor.entities.participants:
             raise ApiError("not_found", f"no participant {participant!a}; `admin participant list` shows them")
-        return value_balances(participant, await self.read_balances(participant), self._get_prices())
+        found = await self.read_balances(participant)
+        return replace(value_balances(participant, found.balances, self._get_prices()), overdrawn=found.overdrawn)
 
-    async def read_balances(self, participant: str) -> Mapping[str, Balance]:
-        """Return a participant's balances by asset. This needs no market data."""
+    async def read_balances(self, participant: str) -> Balances:
+        """Return a participant's balances. This needs no market data."""
         return await read_ledger(self._monitor.config, lambda ledger: _read_balances(ledger, participant))
 
     async def rank_members(self) -> Standings:
@@ -197,7 +198,7 @@ class Valuer:
     async def _compute_ranking(self) -> Standings | ApiError:
         async def read(ledger: LedgerClient) -> Standings:
             prices, names = self._get_prices(), list(self._monitor.entities.participants)
-            members = [sum_balances(name, await _read_balances(ledger, name), prices) for name in names]
+            members = [sum_balances(name, (await _read_balances(ledger, name)).balances, prices) for name in names]
             return Standings(prices.currency, rank_by_pnl(members))
 
         started = time.monotonic()
@@ -228,10 +229,10 @@ class Valuer:
         self._prices = None
 
 
-async def _read_balances(ledger: LedgerClient, participant: str) -> Mapping[str, Balance]:
+async def _read_balances(ledger: LedgerClient, participant: str) -> Balances:
     try:
-        return (await ledger.get_balances(participant)).balances
+        return await ledger.get_balances(participant)
     except ApiError as error:
         if error.code != "unknown_account":
             raise
-        return {}  # the ledger has not yet opened a new participant's account
+        return Balances(participant, {})  # the ledger has not yet opened a new participant's account

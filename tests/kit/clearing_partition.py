@@ -11,6 +11,7 @@ from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
+    Forced,
     OpenAccount,
     Operation,
     RegisterFunction,
@@ -74,6 +75,8 @@ class ClearingPartition:
         """Fill in the legs of reversals, as the ledger service does."""
         if isinstance(operation, Chain):
             return Chain(tuple(map(self.with_legs, operation.operations)))
+        if isinstance(operation, Forced):
+            return Forced(self.with_legs(operation.operation))
         if isinstance(operation, Reversal) and operation.transaction <= len(self.transactions):
             return self.transactions[operation.transaction - 1].reversal()
         return operation

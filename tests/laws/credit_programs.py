@@ -3,6 +3,8 @@
 import random
 from functools import cache
 
+from ordinal.exchange.records.ledger.names import EXTERNAL
+from ordinal.exchange.records.ledger.operations import Deposit, Forced, Leg, Reversal, Withdrawal
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from tests.exchange.ledger.risk.credit_venue import CreditVenue, put_random_input
@@ -24,6 +26,12 @@ def _run_venue(seed: int, length: int) -> CreditVenue:
         if number % 25 == 24:
             lines = choice.choice(({}, {"USD": 5, "ALFA": 3}))
             venue.set_participant("ECHO", credit_check=number % 50 == 49, credit_lines=lines, taker_fees={"*": "1"})
+        if number == length // 2:
+            # A chargeback of more than DUNE has, which blocks it until the deposit that follows.
+            venue.submit(Forced(Reversal(1, (Leg(EXTERNAL, "USD", -50_000), Leg("DUNE", "USD", 50_000)))))
+            venue.submit(Forced(Withdrawal("DUNE", "ALFA", 1)))
+        if number == length // 2 + 10:
+            venue.submit(Deposit("DUNE", "USD", 50_000))
         if number == length:
             venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
             venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="1.015"))

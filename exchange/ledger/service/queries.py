@@ -190,6 +190,15 @@ class LedgerQueries:
             balances[asset] = Balance(int(total), int(held), reserved, line, int(stored.net_deposits.get(asset, 0)))
         return balances
 
+    def overdrafts(self, account: str) -> dict[str, int]:
+        """Return the minor units by which a credit-checked participant is beyond its lines, by asset."""
+        return self._state.find_overdrafts(account)
+
+    def overdrawn(self, after: str = "", limit: int = 100) -> QueryPage[tuple[str, int], str]:
+        """Return the overdrawn participants by name, each with the id of the transaction that has blocked it."""
+        page = self._select(self._state.overdrawn, after, limit)
+        return QueryPage([(account, self._state.overdrawn[account]) for account in page.items], page.next)
+
     def budgets(self, account: str) -> dict[str, dict[str, int]]:
         """Return an account's credit budgets in minor units, ordered by asset and then by symbol partition."""
         self._require_account(account)

@@ -22,9 +22,10 @@ from ordinal.exchange.ledger.service.queries import BackwardCursor, LedgerQuerie
 from ordinal.exchange.ledger.service.view import LedgerView, restore_view
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, operations_stream
-from ordinal.exchange.records.ledger.operations import Chain, Reversal, Submission
+from ordinal.exchange.records.ledger.operations import Chain, Forced, Reversal, Submission
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import SEQUENCED, SETTLED, StreamClient, Subscription, retry_until_connected
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import LedgerIndexes, LedgerStatus
@@ -150,6 +151,7 @@ class LedgerService:
             alerts=state.count_alerts(),
             failed_submissions=dict(self._failures),
             log_reads=self._reader.reads,
+            overdrawn=len(state.overdrawn),
         )
 
     # --- submitting
@@ -186,6 +188,8 @@ class LedgerService:
             error = TooLargeError if submissions else InvalidRequestError
             raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
         self._check_ready()
+        if Forced in [type(each.operation) for each in submissions] and self._view.state.rules < Rules.RELEASE_1_1:
+            raise InvalidRequestError("force: the venue still has the rules of release 1.0; complete the upgrade first")
         if self._waiting >= self._limits.ledger_waiting_requests:
             raise OverloadedError(f"{self._waiting} requests are waiting (ledger_waiting_requests); retry later")
         self._waiting += 1
@@ -242,10 +246,12 @@ def _encode_submissions(submissions: Sequence[Submission]) -> list[bytes]:
 
 
 def find_original_ids(submissions: Sequence[Submission]) -> list[int]:
-    """Return the ids of the transactions that the submissions reverse, also within chains."""
+    """Return the ids of the transactions that the submissions reverse, also in a chain or by force."""
     ids = []
     for submission in submissions:
         operation = submission.operation
+        if type(operation) is Forced:
+            operation = operation.operation
         if type(operation) is Reversal:
             ids.append(operation.transaction)
         elif type(operation) is Chain:
@@ -258,6 +264,8 @@ def replace_reversals(submission: Submission, reversals: Mapping[int, Reversal])
     match submission.operation:
         case Reversal(transaction=original):
             return replace(submission, operation=reversals[original])
+        case Forced(operation=Reversal(transaction=original)):
+            return replace(submission, operation=Forced(reversals[original]))
         case Chain(operations=operations):
             chained = (reversals[each.transaction] if isinstance(each, Reversal) else each for each in operations)
             return replace(submission, operation=Chain(tuple(chained)))

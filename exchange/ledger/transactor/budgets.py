@@ -5,15 +5,18 @@ A budget falls in the ledger only after it has fallen in the matcher, unless the
 
 from msgspec.structs import replace
 
+from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.records.amounts import pack_amount, to_exact
 from ordinal.exchange.records.trading.credit import (
+    BlockOrders,
     BudgetChanged,
     BudgetRequested,
     BudgetReturned,
     GrantBudget,
     RevokeBudget,
 )
+from ordinal.exchange.records.trading.rules import Rules
 
 
 def book_request(builder: TransactionBuilder, partition: str, request: BudgetRequested) -> None:
@@ -46,6 +49,8 @@ def spend_budget(
 def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: int, amount: int, is_short: bool) -> None:
     """Add an exact amount to a budget, and instruct its matcher to do the same."""
     account, asset, state = budget.account, budget.asset, builder.state
+    if is_blocked(state, account):
+        block_orders(builder, account, budget.partition)
     builder.effects += (
         replace(budget, amount=pack_amount(int(budget.amount) + amount)),
         GrantBudget(
@@ -63,10 +68,30 @@ def revoke_budget(builder: TransactionBuilder, budget: BudgetChanged, amount: in
     )
 
 
+def is_blocked(state: LedgerState, account: str) -> bool:
+    """Return whether an account may not trade, whatever its funds."""
+    return account in state.frozen or account in state.overdrawn
+
+
+def block_orders(builder: TransactionBuilder, account: str, partition: str) -> None:
+    """Instruct a matcher to cancel the orders of a blocked account, and to reject those that it has asked about."""
+    state = builder.state
+    if state.rules < Rules.RELEASE_1_1:
+        return  # the matcher cancels them after a short grant
+    if account in state.frozen:
+        detail = "the operator has frozen the ledger account"
+    else:
+        overdrafts = state.find_overdrafts(account)  # none if a settlement is about to end the block
+        problem = builder.describe_overdrafts(overdrafts) if overdrafts else "overdrawn"
+        detail = f"the ledger account is {problem}; deposit that to trade again"
+    request = max(budget.request for budget in state.budgets[account][partition].values())
+    builder.effects.append(BlockOrders(account, partition, request, detail))
+
+
 def find_spare(builder: TransactionBuilder, account: str, asset: str) -> int:
     """Return the exact amount of an account's funds and credit line that is in no budget. It may be negative."""
     state = builder.state
-    if account in state.frozen:
+    if is_blocked(state, account):
         return -sum(max(0, int(budget.amount)) for budget in state.list_budgets(account, asset))
     total, held = builder.balance(account, asset)
     return state.find_unbudgeted(account, asset, total - held + state.find_credit_line(account, asset))

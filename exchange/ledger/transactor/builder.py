@@ -3,7 +3,7 @@
 The checks of an operation's fields raise RejectedError, in the order of precedence that Status documents.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from ordinal.exchange.ledger.state import Account
@@ -136,21 +136,41 @@ class TransactionBuilder:
     def _balances_at(self, point: Savepoint) -> dict[tuple[str, str], tuple[int, int]]:
         return {(each.account, each.asset): (int(each.total), int(each.held)) for each in self.entries[: point.entries]}
 
-    def check(self, since: Savepoint = START) -> None:
+    def check(self, since: Savepoint = START, may_overdraw: bool = False) -> None:
         """Raise RejectedError if the entries after a savepoint are unbalanced, overdraw, overflow or are too many."""
         self.check_balanced(since)
         if self.state.contracts:
             self.check_no_contract(since)
-        if self.state.budgets:
+        if self.state.budgets and not may_overdraw:
             self._check_budgets(since)
         if self._has_overdraft or self._is_wide:
-            for account, asset, shortfall in self.find_overdrafts(since):
+            for account, asset, shortfall in () if may_overdraw else self.find_overdrafts(since):
                 raise self._reject_overdraft(account, asset, shortfall)
             for entry in self.find_overflows(since):
                 text = f"the {entry.asset} balance of {entry.account} would leave the 128-bit range"
                 raise RejectedError(Status.OVERFLOW, text)
         if len(self.entries) > MAX_ENTRIES:
             raise RejectedError(Status.LIMIT_EXCEEDED, f"the transaction has over {MAX_ENTRIES} entries; split it")
+
+    def check_not_overdrawn(self, since: Savepoint) -> None:
+        """Raise RejectedError if an entry after a savepoint takes or holds funds of a participant beyond a line."""
+        earlier = self._balances_at(since)
+        for account, asset in self._list_changed(since):
+            if account not in self.state.checked:
+                continue
+            total, held = self._balances[account, asset]
+            old_total, old_held = earlier.get((account, asset)) or self._stored_balance(account, asset)
+            if total < old_total or held > old_held:
+                pending = {key[1]: balance for key, balance in self._balances.items() if key[0] == account}
+                if overdrafts := self.state.find_overdrafts(account, pending):
+                    text = f"account {account!a} is {self.describe_overdrafts(overdrafts)}"
+                    raise RejectedError(Status.ACCOUNT_OVERDRAWN, f"{text}; deposit that, or force the operation")
+
+    def describe_overdrafts(self, overdrafts: Mapping[str, int]) -> str:
+        """Describe a result of `LedgerState.find_overdrafts`: `overdrawn by 10.50 USD and in 2 more assets`."""
+        (asset, amount), *others = overdrafts.items()
+        more = f" and in {len(others)} more asset{'s' if len(others) > 1 else ''}" if others else ""
+        return f"overdrawn by {self.format_amount(amount, asset)}{more}"
 
     def check_no_contract(self, since: Savepoint) -> None:
         """Raise RejectedError if an entry after a savepoint moves a contract, whose positions must sum to zero."""

@@ -12,7 +12,7 @@ import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import Chain, Operation, Reversal
+from ordinal.exchange.records.ledger.operations import Chain, Forced, Operation, Reversal
 from ordinal.exchange.records.ledger.transactions import Status
 
 PAGE_TRANSACTIONS = 8_192
@@ -120,4 +120,6 @@ def _digest(operation: Operation) -> bytes:
     """Return a digest of what the submitter chose, which excludes the legs of a reversal."""
     if type(operation) is Chain:
         return blake2s(b"".join(map(_digest, operation.operations))).digest()
+    if type(operation) is Forced:
+        return blake2s(b"forced" + _digest(operation.operation)).digest()
     return blake2s(encode(Reversal(operation.transaction) if type(operation) is Reversal else operation)).digest()

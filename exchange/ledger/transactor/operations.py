@@ -1,5 +1,6 @@
 """Executes submitted operations and reference data. Each function adds to a builder or raises RejectedError."""
 
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import fields
 from typing import assert_never
@@ -17,7 +18,7 @@ from ordinal.exchange.ledger.transactor.builder import (
     read_amount,
 )
 from ordinal.exchange.ledger.transactor.functions import call_function, register_function, remove_function
-from ordinal.exchange.ledger.transactor.trades import report_overdraft
+from ordinal.exchange.ledger.transactor.trades import add_balance_alerts, report_overdraft
 from ordinal.exchange.records.amounts import pack_amount, to_exact
 from ordinal.exchange.records.ledger.names import ASSET_PATTERN, EXTERNAL, SYSTEM_ACCOUNTS
 from ordinal.exchange.records.ledger.operations import (
@@ -25,6 +26,8 @@ from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
+    Forced,
+    ForcibleOperation,
     FreezeAccount,
     LedgerRefdata,
     OpenAccount,
@@ -35,6 +38,7 @@ from ordinal.exchange.records.ledger.operations import (
     ReleaseHold,
     RemoveFunction,
     Reversal,
+    SingleOperation,
     Transfer,
     UnfreezeAccount,
     Withdrawal,
@@ -53,7 +57,7 @@ from ordinal.exchange.records.positions import skip_lost
 from ordinal.exchange.records.trading.credit import ParticipantChanged
 from ordinal.exchange.records.trading.entities import Instrument, Participant, parse_decimal
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES, InstrumentSet, ParticipantSet
-from ordinal.exchange.records.trading.rules import RULES
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.times import SECOND_NS
 
 _LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
@@ -68,6 +72,43 @@ _NOT_OPEN = {
 
 def execute_operation(builder: TransactionBuilder, operation: Operation, since: Savepoint = START) -> None:
     """Execute an operation and check its entries. `since` is the builder's current savepoint."""
+    if isinstance(operation, Forced):
+        _execute_forced(builder, operation.operation)
+    elif isinstance(operation, Chain):
+        _execute_chain(builder, operation)
+        builder.check(since)
+    else:
+        _build_operation(builder, operation)
+        if builder.state.frozen:
+            _check_not_frozen(builder, *(entry.account for entry in builder.entries[since.entries :] if entry.amount))
+        builder.check(since)
+        if builder.state.checked:
+            builder.check_not_overdrawn(since)
+
+
+def _execute_forced(builder: TransactionBuilder, operation: ForcibleOperation) -> None:
+    """Execute an operation, even if it debits a blocked account. The reversal of a deposit may also overdraw it."""
+    _build_operation(builder, operation)
+    if isinstance(operation, Reversal):
+        _check_is_deposit(operation)
+        builder.check(may_overdraw=True)
+        add_balance_alerts(builder)
+    else:
+        _check_not_frozen(builder, *(entry.account for entry in builder.entries if int(entry.amount) > 0))
+        builder.check()
+
+
+def _check_is_deposit(reversal: Reversal) -> None:
+    """Check that a transaction only brought funds in. A chain may have passed them on, for example as a fee."""
+    changes = Counter[tuple[str, str]]()
+    for leg in reversal.legs:
+        changes[leg.account, leg.asset] += int(leg.amount)
+    if {account for (account, _), change in changes.items() if change < 0} != {EXTERNAL}:
+        text = f"transaction {reversal.transaction} is not a deposit, so its reversal cannot be forced; use a transfer"
+        raise RejectedError(Status.NOT_REVERSIBLE, text)
+
+
+def _build_operation(builder: TransactionBuilder, operation: SingleOperation) -> None:
     match operation:
         case Transfer():
             amount = read_amount(operation.amount)
@@ -89,8 +130,6 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
             _set_frozen(builder, operation.account, isinstance(operation, FreezeAccount))
         case Reversal():
             _reverse(builder, operation)
-        case Chain():
-            _execute_chain(builder, operation)
         case RegisterFunction():
             register_function(builder, operation)
         case RemoveFunction():
@@ -100,9 +139,6 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
             _define_asset(builder, operation)
         case _:
             assert_never(operation)
-    if builder.state.frozen:
-        _check_not_frozen(builder, *(entry.account for entry in builder.entries[since.entries :] if entry.amount))
-    builder.check(since)
 
 
 def execute_refdata(builder: TransactionBuilder, record: LedgerRefdata) -> None:
@@ -128,9 +164,14 @@ def _set_participant(builder: TransactionBuilder, participant: Participant) -> N
     if old_lines is None:
         for asset, amount in _convert_amounts(builder, participant.opening_balances).items():
             _move(builder, EXTERNAL, account, asset, amount)
-    for asset, old_line in (old_lines or {}).items():
+    state = builder.state
+    tightened = [asset for asset, old_line in (old_lines or {}).items() if lines.get(asset, 0) < int(old_line)]
+    is_newly_checked = participant.credit_check and account not in state.checked and state.rules >= Rules.RELEASE_1_1
+    if is_newly_checked and account in state.accounts:
+        tightened = list(state.accounts[account].balances)
+    for asset in tightened:
         (total, held), line = builder.balance(account, asset), lines.get(asset, 0)
-        if line < int(old_line) and total - held < -line:
+        if total - held < -line:
             builder.alerts.append(report_overdraft(account, asset, total - held, builder.scale(asset), line))
 
 

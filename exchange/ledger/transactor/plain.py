@@ -25,7 +25,7 @@ def build_plain_transfer(state: LedgerState, transfer: Transfer) -> tuple[Entry,
         return ()
     if transfer.source in state.frozen or transfer.target in state.frozen:
         return ()
-    if transfer.source in state.budgets or asset in state.contracts:
+    if transfer.source in state.checked or transfer.source in state.budgets or asset in state.contracts:
         return ()
     if not (
         type(amount) is int and type(source_total) is int and type(source_held) is int and type(target_total) is int

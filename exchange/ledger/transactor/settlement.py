@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.trades import add_balance_alerts, add_exact_entry, add_rounding_entries
-from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.ledger.names import SETTLEMENT
 from ordinal.exchange.records.ledger.trades import Contract
 
@@ -28,9 +27,7 @@ def list_holders(state: LedgerState, asset: str, limit: int) -> list[str]:
 
 def convert_positions(builder: TransactionBuilder, contract: Contract, holders: list[str], is_last: bool) -> None:
     """Close the positions of `holders` against `@settlement`. A short position pays, even if that overdraws it."""
-    asset, terms = contract.asset, contract.settlement
-    assert terms is not None
-    value = to_exact(int(terms.price), terms.price_decimals + builder.scale(asset))  # of one minor unit
+    asset, value = contract.asset, builder.state.find_settlement_value(contract)
     positions = {holder: builder.balance(holder, asset)[0] for holder in holders}
     if positions:
         builder.open_if_missing(SETTLEMENT)

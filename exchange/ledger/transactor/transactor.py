@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.state import hash_reference
 from ordinal.exchange.ledger.transactor.allocator import Allocator, is_overdue
+from ordinal.exchange.ledger.transactor.budgets import block_orders, is_blocked
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import FirstUse
 from ordinal.exchange.ledger.transactor.functions import TRADE_FEE
@@ -29,6 +30,7 @@ from ordinal.exchange.ledger.transactor.trades import book_market_record
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
 from ordinal.exchange.records.ledger.operations import (
+    Forced,
     FreezeAccount,
     Operation,
     Transfer,
@@ -53,7 +55,7 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.platform import epochs, venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data
-from ordinal.exchange.records.trading.credit import BudgetReport
+from ordinal.exchange.records.trading.credit import BlockAccount, BudgetReport
 from ordinal.exchange.records.trading.reference_data import ParticipantSet
 from ordinal.times import UtcNs
 
@@ -244,7 +246,9 @@ class Transactor:
         ledger.apply(transaction)
         self._outputs.append((self._destination, output))
         if isinstance(operation, FreezeAccount):
-            self._revoke_uncovered(operation.account, transaction.time)
+            self._review_budgets(operation.account, transaction.time)
+        elif isinstance(operation, Forced):
+            self._follow_debits(transaction)
 
     def _on_market_record(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
         ledger, record = self.ledger, try_decode(decode_market_record, payload)
@@ -304,7 +308,7 @@ class Transactor:
         if stream == venue_time.STREAM:
             self.ledger.expiries.rebuild()
         elif isinstance(record, ParticipantSet):  # a credit line may be lower
-            self._revoke_uncovered(record.participant.name, now)
+            self._review_budgets(record.participant.name, now)
 
     def _convert_positions(self, now: UtcNs) -> None:
         """Take the next step in converting the positions of settled contracts."""
@@ -320,9 +324,28 @@ class Transactor:
             if not transactions:
                 return
 
-    def _revoke_uncovered(self, account: str, now: UtcNs) -> None:
-        partitions = self.ledger.state.budgets.get(account, {}).values()
-        self._allocator.revoke_uncovered({(account, asset): None for each in partitions for asset in each}, now)
+    def _follow_debits(self, transaction: Transaction) -> None:
+        """Adjust the budgets after a transaction that, unlike an ordinary submission, may have taken their funds."""
+        state = self.ledger.state
+        changed = {(each.account, each.asset): None for each in transaction.entries if each.account in state.budgets}
+        if state.overdrawn:
+            for account in {account: None for account, _ in changed if state.overdrawn.get(account) == transaction.id}:
+                self._review_budgets(account, transaction.time)
+        self._allocator.revoke_uncovered(changed, transaction.time)
+
+    def _review_budgets(self, account: str, now: UtcNs) -> None:
+        """Revoke the budgets that an account's funds do not cover and, if it is blocked, have its orders canceled.
+
+        The cancels come last, because a budget that the matcher still had would admit new orders after them.
+        """
+        state = self.ledger.state
+        partitions = state.budgets.get(account, {})
+        self._allocator.revoke_uncovered({(account, asset): None for it in partitions.values() for asset in it}, now)
+        builder = TransactionBuilder(self.ledger, now)
+        for partition in partitions if is_blocked(state, account) else ():
+            block_orders(builder, account, partition)
+        if builder.effects:
+            self._emit_own(builder, BlockAccount(account))
 
     def _reject_unread(self, stream: str, stream_position: int, now: UtcNs, reason: tuple[Status, str]) -> None:
         """Reject a record that was not decoded."""
@@ -357,9 +380,8 @@ class Transactor:
         )
         self.ledger.apply(transaction)
         self._outputs.append((self._destination, encode(transaction)))
-        if budgets := self.ledger.state.budgets:  # unlike a submission, it may have taken funds that were in a budget
-            changed = {(entry.account, entry.asset): None for entry in builder.entries if entry.account in budgets}
-            self._allocator.revoke_uncovered(changed, builder.time)
+        if self.ledger.state.budgets and transaction.entries:
+            self._follow_debits(transaction)
 
 
 def _decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record:

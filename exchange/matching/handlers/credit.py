@@ -19,17 +19,21 @@ from ordinal.exchange.records.amounts import pack_amount, round_up, to_exact
 from ordinal.exchange.records.codec import decimal_text, try_decode
 from ordinal.exchange.records.trading.credit import (
     CREDIT,
+    BlockOrders,
+    BudgetInstruction,
     BudgetRequested,
     BudgetReturned,
     BudgetsClosed,
     GrantBudget,
     RecallBudget,
+    RevokeBudget,
     decode_budget_instruction,
 )
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import CancelReason
 from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
@@ -77,6 +81,9 @@ class CreditHandler:
         budget, parked = self._funds.find_budget(participant, attributes), self._funds.credit[participant].parked
         available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
         asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
+        if wanted == 0 and self._market.rules >= Rules.RELEASE_1_1:
+            # A market buy that finds no offers needs no funds, but a blocked account must be rejected all the same.
+            wanted = self._funds.find_cost(participant, attributes, 1, 1)
         if (wanted is None or wanted > available) and position > budget.refused_through:
             self._request(participant, asset, None if wanted is None else wanted - available)
             return MUST_WAIT
@@ -154,10 +161,10 @@ class CreditHandler:
         for participant, asset in funds.changed:
             self._request_deficit(participant, asset)
 
-    def on_instruction(self, payload: bytes) -> str | None:
-        """Apply a grant, revocation or recall. Return the participant if its parked requests may now proceed."""
+    def on_instruction(self, payload: bytes) -> BudgetInstruction | None:
+        """Apply an instruction of the ledger. Return it if the participant's parked requests may now proceed."""
         record = try_decode(decode_budget_instruction, payload)
-        if record is None or (not isinstance(record, RecallBudget) and int(record.amount) < 0):
+        if record is None or (isinstance(record, GrantBudget | RevokeBudget) and int(record.amount) < 0):
             self._tape.write_input_rejected(CREDIT)
             return None
         credit = self._funds.credit.get(record.account)
@@ -166,13 +173,14 @@ class CreditHandler:
             self._return_unused(record, budget or Budget())
         # The ledger has already dropped a grant for a request from before the check was last turned off.
         elif credit is not None and record.request >= credit.since:
-            budget = credit.open_budget(record.asset)
             if isinstance(record, GrantBudget):
-                self._apply_grant(record, budget)
+                self._apply_grant(record, credit.open_budget(record.asset))
+            elif isinstance(record, BlockOrders):
+                self._cancel_open_orders(record.account)
             else:
-                budget.amount -= int(record.amount)
+                credit.open_budget(record.asset).amount -= int(record.amount)
                 self._request_deficit(record.account, record.asset)
-            return record.account
+            return record
         return None
 
     def on_tick(self) -> None:
@@ -226,6 +234,11 @@ class CreditHandler:
                 return
             spent = find_spent_asset(market.instruments[order.attributes.symbol], order.attributes.side)
             if spent == asset and not market.is_parked(order):
+                self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
+
+    def _cancel_open_orders(self, participant: str) -> None:
+        for _, order in sorted(self._market.participants[participant].live_positions.items()):
+            if not self._market.is_parked(order):
                 self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
 
     def _request_deficit(self, participant: str, asset: str) -> None:

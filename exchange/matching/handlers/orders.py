@@ -46,6 +46,7 @@ from ordinal.exchange.matching.order_validation import (
 from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from ordinal.exchange.records.trading.credit import BlockOrders
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
@@ -186,15 +187,20 @@ class OrderHandler:
         if obstacle is not None:
             self._reject_change(source, request, target, obstacle)
 
-    def release(self, participant: str, credit: Credit) -> None:
-        """Handle a participant's parked requests again, oldest first, until one still has to wait."""
+    def release(self, participant: str, credit: Credit, block: BlockOrders | None = None) -> None:
+        """Handle a participant's parked requests again, oldest first, until one still has to wait.
+
+        Those to which a `block` of the ledger applies are rejected.
+        """
         ids = self._market.participants[participant]
         while credit.parked:
             parked = credit.unpark(next(iter(credit.parked)))
             source, request = OrderSource(participant, parked.session, ids), parked.request
             if isinstance(request, NewOrder):
                 self._live.unpark(ids.live_positions[parked.position])
-            if reject := self._credit.check_wait(parked.time):  # the market may have moved, so even funds come too late
+            if block is not None and parked.position <= block.request:
+                self.reject(source, request, Reject(RejectReason.INSUFFICIENT_CREDIT, block.detail), parked)
+            elif reject := self._credit.check_wait(parked.time):  # the market may have moved, so funds come too late
                 self.reject(source, request, reject, parked)
             elif isinstance(request, NewOrder):
                 self.on_new_order(source, request, 0, parked=parked)

@@ -159,8 +159,21 @@ class Chain(Payload, frozen=True, tag=Kind.CHAIN.value):
     operations: Annotated[tuple[ChainableOperation, ...], msgspec.Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
 
 
+ForcibleOperation = Withdrawal | Transfer | PostHold | Reversal
+
+
+class Forced(Payload, frozen=True, tag=Kind.FORCED.value):
+    """Executes an operation although the account that it debits is overdrawn or frozen.
+
+    Only the reversal of a deposit can be forced, and it needs no funds. The other operations still do.
+    """
+
+    operation: ForcibleOperation
+
+
 _AdminOperation = DefineAsset | RegisterFunction | RemoveFunction | FreezeAccount | UnfreezeAccount
-Operation = ChainableOperation | Chain | _AdminOperation
+SingleOperation = ChainableOperation | _AdminOperation
+Operation = SingleOperation | Chain | Forced
 
 
 class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):

@@ -25,7 +25,13 @@ from ordinal.exchange.records.ledger.trades import (
 )
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.credit import AdjustBudgets, BudgetChanged, BudgetInstruction, ParticipantChanged
+from ordinal.exchange.records.trading.credit import (
+    AdjustBudgets,
+    BlockAccount,
+    BudgetChanged,
+    BudgetInstruction,
+    ParticipantChanged,
+)
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.times import UtcNs
 
@@ -86,7 +92,7 @@ class Status(IntEnum):
 
     UNKNOWN_TRANSACTION = 30
     NOT_REVERSIBLE = 31
-    """The transaction moved nothing, or is a trade."""
+    """The transaction moved nothing or is a trade, or the reversal is forced and the transaction is no deposit."""
     TOO_OLD_TO_REVERSE = 32
     """The ledger no longer remembers whether the transaction was reversed."""
     ALREADY_REVERSED = 33
@@ -108,13 +114,15 @@ class Status(IntEnum):
     """The operation would reduce an available balance to less than zero."""
     OVERFLOW = 53
     """An amount or a balance would leave the 128-bit range."""
+    ACCOUNT_OVERDRAWN = 54
+    """The operation would take or hold funds of a credit-checked participant that is beyond its line in any asset."""
 
 
 class AlertReason(IntEnum):
-    """Why a trade needs the operator's attention."""
+    """Why a transaction needs the operator's attention."""
 
     OVERDRAFT = 1
-    """A balance is below zero, or below its credit line, after a trade, a settlement or a change of the line."""
+    """A trade, a settlement, a forced reversal or a change of a participant has left a balance beyond its line."""
     OUT_OF_RANGE = 2
     """An amount or a balance is outside the 128-bit range. It is still exact."""
     FEE_FAILED = 4
@@ -235,7 +243,7 @@ class ExpireHold(Payload, frozen=True, tag=Kind.EXPIRE_HOLD.value):
 
 
 class Alert(NamedTuple):
-    """A problem with a trade. `account` and `asset` are empty if they do not apply."""
+    """A problem with a transaction. `account` and `asset` are empty if they do not apply."""
 
     reason: AlertReason
     account: str
@@ -274,6 +282,7 @@ AnyOperation = (
     | MarketRecord
     | ExpireHold
     | AdjustBudgets
+    | BlockAccount
     | ConvertPositions
     | RecordsLost
     | ClockAccepted

@@ -84,6 +84,25 @@ class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
     recall: int
 
 
+class BlockOrders(Payload, frozen=True, tag=Kind.BLOCK_ORDERS.value):
+    """An effect: the matcher of `partition` cancels the orders of an account that is overdrawn or frozen.
+
+    `request` is the account's latest BudgetRequested there. The requests that have been parked up to that position are
+    rejected with the text `detail`. The matcher keeps no state: the account has no budget, so each later order asks.
+    """
+
+    account: _Name
+    partition: _Name
+    request: int
+    detail: Annotated[str, msgspec.Meta(max_length=256)]
+
+
+class BlockAccount(Payload, frozen=True, tag=Kind.BLOCK_ACCOUNT.value):
+    """The operation of a transaction in which the transactor has the orders of a newly blocked account canceled."""
+
+    account: _Name
+
+
 class AdjustBudgets(CreditRecord, frozen=True, tag=Kind.ADJUST_BUDGETS.value):
     """The operation of a transaction in which the transactor grants, revokes or recalls budgets."""
 
@@ -107,7 +126,7 @@ class ParticipantChanged(Payload, frozen=True, tag=Kind.PARTICIPANT_CHANGED.valu
     credit_lines: dict[str, Amount] = {}
 
 
-BudgetInstruction = GrantBudget | RevokeBudget | RecallBudget
+BudgetInstruction = GrantBudget | RevokeBudget | RecallBudget | BlockOrders
 BudgetReport = BudgetRequested | BudgetReturned | BudgetsClosed
 
 decode_budget_instruction: Callable[[bytes], BudgetInstruction] = msgspec.msgpack.Decoder(BudgetInstruction).decode

@@ -74,6 +74,8 @@ class AccountRow(Struct, frozen=True):
     balances: dict[str, Balance]
     frozen: bool
     total: int
+    overdrawn: dict[str, str]
+    """The amounts by which a credit-checked participant is beyond its lines."""
 
 
 class MessageRow(Struct, frozen=True):

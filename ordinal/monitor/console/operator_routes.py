@@ -13,7 +13,7 @@ from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search, SearchText
-from ordinal.gateway.ledger_api.responses import Page
+from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
 from ordinal.monitor.console.log_queries import BookQuery, LogQueryRunner, MessagesQuery, OrdersQuery, TraceQuery
 from ordinal.monitor.console.operator_responses import (
     AccountRow,
@@ -45,6 +45,10 @@ class _BalancesQuery(Request, frozen=True):
 
 class _AccountQuery(Search, frozen=True, kw_only=True):
     account: str
+
+
+class _OverdrawnQuery(Request, frozen=True):
+    cursor: str = ""
 
 
 class _Context:
@@ -143,10 +147,15 @@ async def list_account_balances(context: _Context, parameters: _AccountQuery) ->
     )
 
 
+async def list_overdrawn(context: _Context, parameters: _OverdrawnQuery) -> Page[OverdrawnAccount]:
+    """List the credit-checked participants that are blocked because they are beyond a line."""
+    return await read_ledger(context.monitor.config, lambda ledger: ledger.list_overdrawn(parameters.cursor))
+
+
 async def _read_account(ledger: LedgerClient, account: str, assets: Search) -> AccountRow:
     found = await ledger.get_balances(account)
     page, total = assets.select(found.balances.items(), lambda it: (it[0],))
-    return AccountRow(account, dict(page), found.frozen, total)
+    return AccountRow(account, dict(page), found.frozen, total, found.overdrawn)
 
 
 CONSOLE_ROUTES = (
@@ -157,6 +166,7 @@ CONSOLE_ROUTES = (
     Route("GET", "/api/v1/operator/book", replay_book),
     Route("GET", "/api/v1/operator/balances", list_balances),
     Route("GET", "/api/v1/operator/account", list_account_balances),
+    Route("GET", "/api/v1/operator/overdrawn", list_overdrawn),
     Route("GET", "/api/v1/operator/messages", list_messages),
     Route("GET", "/api/v1/operator/instruments", list_phases),
     Route("GET", "/api/v1/operator/kill-switches", list_kill_switches),

@@ -128,8 +128,7 @@ async def list_fills(context: Context, parameters: _FillsQuery) -> Fills:
 
 async def get_own_balances(context: Context, parameters: Request) -> Balances:
     """Return the participant's balances. The ledger books a trade shortly after its fill is reported."""
-    participant = present_member(context.token).participant
-    return Balances(participant, dict(await context.valuer.read_balances(participant)))
+    return await context.valuer.read_balances(present_member(context.token).participant)
 
 
 async def get_own_positions(context: Context, parameters: Request) -> Valuation:

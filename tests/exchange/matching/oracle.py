@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.credit import BudgetInstruction, RecallBudget, RevokeBudget
+from ordinal.exchange.records.trading.credit import BlockOrders, BudgetInstruction, RecallBudget, RevokeBudget
 from ordinal.exchange.records.trading.entities import Participant, parse_decimal
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
@@ -463,13 +463,15 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if isinstance(instruction, RecallBudget):
             self.on_recall(instruction.account, instruction.asset)
         elif instruction.account in self.checked and instruction.request >= self.checked[instruction.account].since:
+            if isinstance(instruction, BlockOrders):
+                return self.on_block(instruction.account) + self.release(instruction.account, instruction.request)
             if isinstance(instruction, RevokeBudget):
                 self.on_revocation(instruction)
                 return self.release(instruction.account)
             return self.on_grant(instruction) + self.release(instruction.account)
         return []
 
-    def release(self, participant: str) -> list[Any]:
+    def release(self, participant: str, blocked_through: int = -1) -> list[Any]:
         """Handle a participant's parked requests again, until one stays parked."""
         tape = []
         for parked in self.parked_of(participant):
@@ -478,12 +480,14 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.sender = participant, parked.session
             request, is_order = parked.request, isinstance(parked.request, NewOrder)
             limit = min(MAX_WAIT, (self.stall_timeout_ms or 5000) * 10**6)
-            if 0 <= self.now - parked.time < limit:
+            is_blocked = parked.position <= blocked_through
+            if 0 <= self.now - parked.time < limit and not is_blocked:
                 self.released = parked
                 tape += (self.enter if is_order else self.replace)(*self.sender, request)
                 self.released = None
             else:
-                reason = next(self.validate_ids(participant, request.cl_ord_id), RejectReason.CREDIT_UNAVAILABLE)
+                reason = RejectReason.INSUFFICIENT_CREDIT if is_blocked else RejectReason.CREDIT_UNAVAILABLE
+                reason = next(self.validate_ids(participant, request.cl_ord_id), reason)
                 reject = self.reject_order if is_order else self.reject_request
                 rejected = reject(*self.sender, request, reason, ANY_TEXT)
                 tape.append(structs.replace(rejected, parked_at=parked.position) if is_order else rejected)

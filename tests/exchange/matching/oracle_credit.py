@@ -205,7 +205,9 @@ class SlowCredit(SlowLimits):
             bound = self.price_bound(order)
             makers = [maker for maker in self.opposite(order) if order.accepts_price(maker.price, bound)]
             least = order.leaves if order.time_in_force == FILL_OR_KILL else order.terms.min_qty or 1
-            return self.sweep_cost(order, makers, least), self.sweep_cost(order, makers, order.leaves)
+            return self.sweep_cost(order, makers, least), self.sweep_cost(order, makers, order.leaves) or self.cost(
+                order, 1, 1
+            )
         price = order.limit or order.stop_bound or self.estimate_price(order)
         if order.side == BUY and not price:
             return self.cost(order, 1, order.leaves), float("inf")
@@ -275,6 +277,13 @@ class SlowCredit(SlowLimits):
 
     def on_revocation(self, revocation: RevokeBudget) -> None:
         self.checked[revocation.account].budgets[revocation.asset].amount -= Fraction(int(revocation.amount), EXACT)
+
+    def on_block(self, participant: str) -> list[Any]:
+        """Cancel all orders that are not parked."""
+        own = [it for it in self.orders if it.participant == participant and it.leaves and it.place != Place.PARKED]
+        own.sort(key=lambda order: order.position)
+        canceled = [self.mark_canceled(order, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT) for order in own]
+        return [structs.replace(record, ends_event=True) for record in canceled]
 
     def on_grant(self, grant: GrantBudget) -> list[Any]:
         """Apply a grant. After a short one, cancel the newest orders that are not covered."""

@@ -12,7 +12,7 @@ from msgspec import structs
 
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.trading.credit import GrantBudget, RecallBudget, RevokeBudget
+from ordinal.exchange.records.trading.credit import BlockOrders, GrantBudget, RecallBudget, RevokeBudget
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
@@ -550,6 +550,8 @@ class RandomProgram:
         amount = self.choice.choice((-20, 0, 1, 5, 20, 20, 100)) * EXACT
         if asset == "USD":
             amount = amount * self.first_price // (1500 if self.is_short_of_cash else 100)
+        if amount < 0 and self.position % 4 == 0:
+            return 0, "credit", BlockOrders(account, "sym-1", request, "the ledger account is overdrawn")
         if amount < 0:
             return 0, "credit", RevokeBudget(account, asset, "sym-1", request, str(-amount))
         is_short = self.is_short_of_cash or self.one_in(2)

@@ -48,8 +48,9 @@ def test_operations_have_the_fields_of_their_records() -> None:
         {(schema.__name__, field) for schema in get_args(union) for field in schema.__struct_fields__}
         for union in (op.Operation, records.Operation)
     )
-    assert in_api - in_records == {("RegisterFunction", "module")}
-    assert in_records - in_api == {("RegisterFunction", "binary"), ("Reversal", "legs")}
+    forcible = {(schema.__name__, "force") for schema in get_args(records.ForcibleOperation)}
+    assert in_api - in_records == {("RegisterFunction", "module"), *forcible}
+    assert in_records - in_api == {("RegisterFunction", "binary"), ("Reversal", "legs"), ("Forced", "operation")}
 
 
 def test_amounts_are_exact() -> None:

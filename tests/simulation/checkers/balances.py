@@ -34,6 +34,7 @@ def check(evidence: Evidence) -> None:
     for expected_id, transaction in enumerate(evidence.transactions, 1):
         assert transaction.id == expected_id, f"transaction {expected_id} has id {transaction.id}"
         _add_entries(written, transaction)
+        was_checked = set(slow.checked)
         if transaction.source != OWN_SOURCE:
             _check_budgets_are_covered(slow, transaction.id)
         if transaction.status not in (Status.DUPLICATE, Status.REFERENCE_CONFLICT):  # see the submissions checker
@@ -42,6 +43,7 @@ def check(evidence: Evidence) -> None:
             found, expected = written.get(key, (0, 0)), (slow.totals[key], slow.held[key])
             assert found == expected, f"balance of {key} is {found}, expected {expected}, after {transaction}"
         before, headrooms = headrooms, slow.find_headrooms()
+        before = {key: headroom for key, headroom in before.items() if key[0] not in slow.checked - was_checked}
         overdrawn = sorted(key for key, headroom in headrooms.items() if headroom < min(0, before.get(key, 0)))
         if isinstance(transaction.operation, TradeExecuted):  # a position in a settled contract is converted at once
             overdrawn = [key for key in overdrawn if slow.contracts.get(key[1]) is None]
@@ -168,6 +170,7 @@ def _check_view(evidence: Evidence, slow: SlowLedger, written: _Balances) -> Non
         (volumes, slow.volumes),
         (fee_rests, slow.fee_rests),
         (view.alert_counts, alerts),
+        (set(view.overdrawn), set(filter(slow.is_overdrawn, slow.checked))),
     ):
         assert found == expected, f"the view has {found}, expected {expected}"
 

@@ -63,6 +63,7 @@ class SlowLedger:
         self.contracts: dict[str, Fraction | None] = {}
         """The settlement price of each, if it has one."""
         self.scales: dict[str, int] = {}
+        self.checked: set[str] = set()
         self._accounts: set[str] = set()
         self._participants: set[str] = set()
         self._frozen: set[str] = set()
@@ -97,8 +98,21 @@ class SlowLedger:
 
     def find_spare(self, key: Key) -> Fraction:
         """Return the funds and the credit line that are in no budget."""
-        funds = 0 if key[0] in self._frozen else self._available(key) + self.rests.get(key, 0) + self.lines[key]
+        is_blocked = key[0] in self._frozen or self.is_overdrawn(key[0])
+        funds = 0 if is_blocked else self._available(key) + self.rests.get(key, 0) + self.lines[key]
         return funds - self._budgeted(key)
+
+    def is_overdrawn(self, account: str) -> bool:
+        """Return whether a checked participant is beyond a line. A position in a settled contract counts as cash."""
+        if account not in self.checked:
+            return False
+        funds = {
+            asset: self._available((account, asset)) + self.rests.get((account, asset), 0) for asset in self.scales
+        }
+        for asset, price in self.contracts.items():
+            if price is not None:
+                funds[QUOTE] += self._to_minor(QUOTE, price * funds.pop(asset) / 10 ** self.scales[asset])
+        return any(amount < -self.lines[account, asset] for asset, amount in funds.items())
 
     def revoke(self, revocation: credit.RevokeBudget) -> None:
         """Follow a revocation."""
@@ -168,6 +182,8 @@ class SlowLedger:
         if len(short) == 1:  # with several, the first that a recall does not cure ends the wait
             (self.lacking,) = short
         _require(not short)
+        debited = {account for account, _, amount in self._legs[first:] if amount < 0} | {key[0] for key in lowered}
+        _require(not any(map(self.is_overdrawn, debited)))
 
     def _is_movable(self, asset: str) -> bool:
         return asset in self.scales and asset not in self.contracts
@@ -271,6 +287,7 @@ class SlowLedger:
         for asset, amount in () if name in self._participants else participant.opening_balances.items():
             self._move(_EXTERNAL, name, asset, self._to_minor(asset, Fraction(amount)))
         self._participants.add(name)
+        self.checked = self.checked | {name} if participant.credit_check else self.checked - {name}
         self._accounts.add(name)
 
     def _amend_trade(self, amendment: TradeAmended, partition: str) -> None:

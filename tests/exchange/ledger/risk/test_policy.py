@@ -95,7 +95,7 @@ def alerts(venue: CreditVenue) -> list[str]:
 def test_idle_venue_writes_no_credit_records(venue: CreditVenue) -> None:
     venue.tick(60)
     venue.run()
-    assert len(transactions(venue)) == 13  # 4 assets, 4 listings, 3 participants, a limit and a deposit
+    assert len(transactions(venue)) == 14  # 4 assets, 4 listings, 3 participants, 2 limits and a deposit
 
 
 def test_orders_within_the_funds_are_accepted_the_first_time(venue: CreditVenue) -> None:

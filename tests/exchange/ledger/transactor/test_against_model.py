@@ -17,6 +17,7 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 from tests.exchange.ledger.transactor.model import Model
 from tests.kit.clearing_partition import ClearingPartition, funded
 
@@ -71,7 +72,7 @@ def test_transactor_agrees_with_the_model(program: list[tuple[Operation, str, st
 
 def check_read_side(partition: ClearingPartition) -> None:
     """The transactions alone give the snapshot's state, and their back pointers skip nothing."""
-    state, heads = LedgerState(), {}
+    state, heads = LedgerState(rules=LATEST_RULES), {}
     for transaction in partition.transactions:
         assert all(entry.previous == heads.get(entry.account, 0) for entry in transaction.entries)
         heads |= {entry.account: transaction.id for entry in transaction.entries}

@@ -1,0 +1,168 @@
+"""An overdrawn or frozen member cannot trade, with the real decoders of two symbol partitions."""
+
+from collections.abc import Collection
+
+import pytest
+
+from ordinal.exchange.records.ledger.operations import Deposit, Forced, FreezeAccount, Operation, Withdrawal
+from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, ReplaceOrder
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.trade_tape import (
+    OrderAccepted,
+    OrderCanceled,
+    OrderRejected,
+    ReplaceRejected,
+    Trade,
+    decode_tape,
+)
+from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
+from tests.kit.symbol_partition import BUY, SELL
+
+OVERDRAWN = "the ledger account is overdrawn by 10.00 USD; deposit that to trade again"
+CLEARERS = ("clearer:sym-1", "clearer:sym-2")
+
+
+class DebtorVenue(CreditVenue):
+    """DUNE has sold 10 BETA and withdrawn the 10.00 USD. It has 20 ALFA and 5 BETA left."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._read = dict.fromkeys(SYMBOL_PARTITIONS, 0)
+        for name in self.logs:
+            self.put(name, "refdata", LimitSet("remembered_trades", 10))
+        self.deposit = self.execute(Deposit("DUNE", "BETA", 15))
+        self.execute(Deposit("DUNE", "ALFA", 20))
+        self.order("ACME", "BETA", BUY, 10, 100)
+        self.order("DUNE", "BETA", SELL, 10, 100)
+        self.run()
+        assert self.execute(Withdrawal("DUNE", "USD", 1000)).status.name == "OK"
+        self.read_reports()
+
+    def execute(self, operation: Operation, stopped: Collection[str] = ()) -> Transaction:
+        self.submit(operation)
+        self.run(stopped)
+        return self.find_last_submitted()
+
+    def find_last_submitted(self) -> Transaction:
+        transactions = map(decode_transaction, self.logs["clearing"].streams["transactions"])
+        return [each for each in transactions if each.source == "operations/ledger"][-1]
+
+    def bust(self) -> None:
+        trade = next(it for it in map(decode_tape, self.logs["sym-2"].streams["tape"]) if isinstance(it, Trade))
+        self.put("sym-2", "operator", AmendTrade(trade.cause, trade.number, None, "0", "ada", ""))
+
+    def read_reports(self, stopped: Collection[str] = ()) -> list[str]:
+        """Run, and describe what has happened to orders since the last call."""
+        self.run(stopped)
+        reports = []
+        for partition, start in self._read.items():
+            payloads = self.logs[partition].streams["tape"]
+            self._read[partition] = len(payloads)
+            for record in map(decode_tape, payloads[start:]):
+                if isinstance(record, OrderRejected | ReplaceRejected):
+                    reports.append(record.detail or record.reject_reason.name)
+                elif isinstance(record, OrderCanceled):
+                    reports.append(f"canceled: {record.reason.name}")
+                elif isinstance(record, OrderAccepted | Trade):
+                    reports.append(type(record).__name__)
+        return reports
+
+
+@pytest.fixture
+def venue() -> DebtorVenue:
+    return DebtorVenue()
+
+
+def test_orders_of_every_kind_are_canceled_as_soon_as_the_matchers_hear_of_an_overdraft(venue: DebtorVenue) -> None:
+    stop = OrderAttributes(None, "ALFA", SELL, 3, 0, 1, None, OrderOptions(stop_price=90))
+    venue.request("DUNE", "ALFA", NewOrder, stop, INSTRUMENTS["ALFA"][1])
+    venue.order("DUNE", "ALFA", SELL, 1, 100)
+    venue.order("DUNE", "BETA", SELL, 1, 100)
+    venue.put("sym-2", "operator", PhaseSet("HALF", TradingPhase.OPENING_AUCTION, 0, "ada", ""))
+    venue.order("DUNE", "HALF", SELL, 1, None)
+    assert venue.read_reports() == ["OrderAccepted"] * 4
+
+    venue.bust()
+    venue.run(stopped=["risk:clearing"])
+    assert venue.read_reports(stopped=CLEARERS) == ["canceled: INSUFFICIENT_CREDIT"] * 4
+
+
+def test_freeze_cancels_orders_as_soon_as_the_matchers_hear_of_it(venue: DebtorVenue) -> None:
+    venue.order("DUNE", "ALFA", SELL, 1, 100)
+    assert venue.read_reports() == ["OrderAccepted"]
+    venue.execute(FreezeAccount("DUNE"), stopped=CLEARERS)
+    venue.order("ACME", "ALFA", BUY, 1, 100)
+    assert venue.read_reports(stopped=CLEARERS) == ["canceled: INSUFFICIENT_CREDIT", "OrderAccepted"]
+
+
+def test_orders_are_rejected_in_every_partition_until_the_debt_is_paid(venue: DebtorVenue) -> None:
+    venue.bust()
+    venue.run()
+    for stage in venue.stages.values():
+        stage.checkpoint()
+        stage.restart()
+    for symbol, side, price in (("BETA", SELL, 100), ("BETA", BUY, 100), ("ALFA", SELL, 100), ("DUST", BUY, None)):
+        venue.order("DUNE", symbol, side, 1, price)
+        assert venue.read_reports() == [OVERDRAWN]
+
+    venue.execute(Deposit("DUNE", "USD", 1000))
+    venue.order("DUNE", "ALFA", SELL, 20, 100)
+    venue.order("DUNE", "BETA", SELL, 15, 100)
+    assert venue.read_reports() == ["OrderAccepted"] * 2
+
+
+def test_parked_order_and_replace_are_rejected(venue: DebtorVenue) -> None:
+    venue.order("DUNE", "ALFA", SELL, 1, 100)
+    assert venue.read_reports() == ["OrderAccepted"]
+    order = venue.orders[-1][1]
+    venue.request(
+        "DUNE", "ALFA", ReplaceOrder, order.cl_ord_id, None, "ALFA", None, SELL, 2, None, 19, 100, order.units
+    )
+    venue.order("DUNE", "ALFA", SELL, 1, 101)
+    venue.bust()
+    assert venue.read_reports(stopped=["clearer:sym-1"]) == ["canceled: INSUFFICIENT_CREDIT", "ORDER_ENDED"]
+    assert venue.read_reports() == [OVERDRAWN]
+
+
+def test_late_block_does_not_reject_an_order_that_was_sent_after_the_debt_was_paid(venue: DebtorVenue) -> None:
+    venue.bust()
+    venue.run()
+    venue.order("DUNE", "BETA", SELL, 1, 100)
+    venue.run(stopped=["risk:clearing"])
+    venue.execute(Deposit("DUNE", "USD", 1000), stopped=["risk:clearing"])
+    venue.order("DUNE", "BETA", SELL, 1, 100)
+    assert venue.read_reports() == [OVERDRAWN, "OrderAccepted"]
+
+
+def test_withdrawal_that_waits_for_a_recall_is_blocked_too(venue: DebtorVenue) -> None:
+    venue.order("DUNE", "ALFA", SELL, 1, 100)
+    venue.run()
+    venue.execute(Withdrawal("DUNE", "ALFA", 19), stopped=["matcher:sym-1"])
+    venue.bust()
+    venue.run(stopped=["matcher:sym-1"])
+    venue.run()
+    last = venue.find_last_submitted()
+    assert (last.operation, last.status.name) == (Withdrawal("DUNE", "ALFA", 19), "ACCOUNT_OVERDRAWN")
+
+
+def test_chargeback_cancels_the_orders_in_other_assets(venue: DebtorVenue) -> None:
+    venue.order("DUNE", "ALFA", SELL, 1, 100)
+    venue.read_reports()
+    venue.execute(Forced(venue.deposit.reversal()))
+    venue.order("DUNE", "ALFA", SELL, 1, 100)
+    assert venue.read_reports() == [
+        "canceled: INSUFFICIENT_CREDIT",
+        "the ledger account is overdrawn by 10 BETA; deposit that to trade again",
+    ]
+
+
+def test_chargeback_of_reserved_funds_cancels_only_the_orders_that_needed_them(venue: DebtorVenue) -> None:
+    deposit = venue.execute(Deposit("DUNE", "USD", 500))
+    venue.order("DUNE", "BETA", BUY, 5, 100)
+    venue.order("DUNE", "ALFA", SELL, 1, 100)
+    venue.read_reports()
+    assert venue.execute(Forced(deposit.reversal())).details.alerts == ()
+    assert venue.read_reports() == ["canceled: INSUFFICIENT_CREDIT"]

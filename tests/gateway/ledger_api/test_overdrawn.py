@@ -1,0 +1,68 @@
+"""Overdrawn members, forced operations and the guide's pending withdrawal, over HTTP."""
+
+import pytest
+
+from ordinal.cli.ledger_output import print_balances, print_overdrawn
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.ledger_api import operations as op
+from tests.gateway.ledger_api.conftest import Api
+from tests.kit.records import participant_set
+from tests.kit.waiting import until
+
+TAKE_COINS = {"type": "transfer", "source": "bob", "target": "alice", "amount": "2", "asset": "BTC"}
+
+
+async def check_bob(api: Api) -> None:
+    """Adopt the latest rules, and make bob a credit-checked participant."""
+    await api.venue.publish("refdata", LimitSet(RULES, LATEST_RULES), participant_set("bob", credit_check=True))
+    await until(lambda: api.venue.service.queries.last_id == 6)
+
+
+async def charge_back(api: Api) -> int:
+    """Leave bob with 5 BTC and -30.00 USD. Return the id of the chargeback."""
+    await check_bob(api)
+    await (await api.connect()).submit(op.DefineAsset("BTC", 0))
+    treasury = await api.connect("write")
+    await treasury.submit(op.Deposit("bob", "5", "BTC"))
+    deposit = await treasury.submit(op.Deposit("bob", "40", "USD"))
+    await treasury.submit(op.Withdrawal("bob", "30", "USD"))
+    return (await treasury.submit(op.Reversal(deposit.transaction, force=True))).transaction
+
+
+async def test_chargeback_lists_the_member_as_overdrawn(api: Api, capsys: pytest.CaptureFixture[str]) -> None:
+    chargeback = await charge_back(api)
+    listed = {"items": [{"account": "bob", "since": chargeback, "overdrawn": {"USD": "30.00"}}], "next": None}
+    assert await api.request("/v1/overdrawn", token="read") == (200, listed)
+    assert await api.fail("/v1/overdrawn", token="bob") == (403, "forbidden")
+    assert api.venue.service.status().overdrawn == 1
+
+    bob = await api.connect("bob")
+    assert (await bob.get_transaction(chargeback)).operation == {"type": "reversal", "force": True}
+    print_balances(await bob.get_balances("bob"))
+    print_overdrawn(await (await api.connect("read")).list_overdrawn())
+    *_, notice, _, row = capsys.readouterr().out.splitlines()
+    assert notice.startswith("the account is overdrawn by 30.00 USD; ")
+    assert row.split() == ["bob", "USD", "30.00", str(chargeback)]
+
+
+async def test_only_an_administrator_forces_funds_out(api: Api) -> None:
+    await charge_back(api)
+    forced = TAKE_COINS | {"force": True}
+    assert await api.fail("/v1/operations", {"operation": TAKE_COINS}) == (422, "account_overdrawn")
+    withdrawal = {"type": "withdrawal", "account": "bob", "amount": "1", "asset": "BTC", "force": True}
+    for operation in (forced, withdrawal, {"type": "post_hold", "hold": "h", "force": True}):
+        assert await api.fail("/v1/operations", {"operation": operation}, "write") == (403, "forbidden")
+        assert await api.fail("/v1/batches", [{"operation": operation}] * 2, "write") == (403, "forbidden")
+        chain = {"operation": {"type": "chain", "operations": [operation]}}
+        assert await api.fail("/v1/operations", chain, "write") == (400, "invalid_request")
+
+    _, outcome = await api.request("/v1/operations", {"operation": forced})
+    _, transaction = await api.request(f"/v1/transactions/{outcome['transaction']}")
+    assert (transaction["status"], transaction["operation"], transaction["submitter"]) == ("ok", forced, "admin")
+
+
+async def test_nothing_is_forced_until_every_process_can_read_it(api: Api) -> None:
+    with pytest.raises(ApiError, match=r"force: the venue still has the rules of release 1\.0"):
+        await (await api.connect()).submit(op.Reversal(4, force=True))
