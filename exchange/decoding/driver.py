@@ -251,6 +251,7 @@ class DecoderDriver:
             position=self._runner.applied,
             input_end=self._input_end,
             version=decoder.version,
+            emitted=sum(self._runner.emitted.values()),
             rewinds=self._rewinds,
             stopped=self._stopped,
             checkpoint=self._checkpointer.status(self._longest_pause_ns),

@@ -29,6 +29,7 @@ HTTP_STATUSES = {
     "not_final": 409,
     "conflict": 409,
     "confirmation_required": 409,
+    "overdraft_not_allowed": 409,
     "history_removed": 410,
     "too_large": 413,
     "rejected": 422,

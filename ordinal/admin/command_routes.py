@@ -16,6 +16,7 @@ from ordinal.admin.context import ByCompId, ByName, BySymbol, Context, find_part
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.loss import check_local_engine
 from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.overdrafts import check_amendment, guard_overdrafts, list_checked
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
 from ordinal.client.admin_messages import (
     PREFIX,
@@ -23,6 +24,7 @@ from ordinal.client.admin_messages import (
     Activate,
     Command,
     CorrectTrade,
+    MoveFunds,
     Quarantine,
     Result,
     SetPhase,
@@ -128,12 +130,11 @@ async def cancel_order(context: Context, parameters: _ByOrderId, body: Command) 
     return Result(f"{parameters.order_id} canceled: {location}")
 
 
-async def bust_trade(context: Context, parameters: _ByTradeId, body: Command) -> Result:
+async def bust_trade(context: Context, parameters: _ByTradeId, body: MoveFunds) -> Result:
     """Bust a trade. The ledger reverses it, and no quantity returns to the book. A bust is final."""
     partition, cause, number = parse_trade_id(context.venue, parameters.trade_id)
-    async with context.connect() as peer:
-        location = await _send_to_matcher(peer, partition, AmendTrade(cause, number, None, "0", context.who, body.why))
-    return Result(f"{parameters.trade_id} busted: {location}")
+    command = AmendTrade(cause, number, None, "0", context.who, body.why)
+    return Result(f"{parameters.trade_id} busted: {await _amend_trade(context, partition, command, body)}")
 
 
 async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectTrade) -> Result:
@@ -148,8 +149,26 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
     if body.price is not None and not body.confirm:
         await asyncio.to_thread(_check_near_trade, context, partition, cause, number, body.price)
     command = AmendTrade(cause, number, body.price, body.quantity, context.who, body.why)
-    async with context.connect() as peer:
-        return Result(f"{parameters.trade_id} corrected: {await _send_to_matcher(peer, partition, command)}")
+    return Result(f"{parameters.trade_id} corrected: {await _amend_trade(context, partition, command, body)}")
+
+
+async def _amend_trade(context: Context, partition: str, command: AmendTrade, body: MoveFunds) -> str:
+    encode_checked(command)  # so that the preview gets a valid record
+    async with guard_overdrafts(context, body.allow_overdraft), context.connect() as peer:
+        checked = list_checked(context, await context.writer.log.update(peer))
+        needs_preview = bool(checked) and not body.allow_overdraft
+        if needs_preview and await asyncio.to_thread(_may_involve, context, partition, command, checked):
+            await check_amendment(context, peer, partition, command)
+        return await _send_to_matcher(peer, partition, command)
+
+
+def _may_involve(context: Context, partition: str, command: AmendTrade, participants: list[str]) -> bool:
+    """Return whether one of the participants may be a party to a trade. This is much faster than a preview."""
+    try:
+        trade = _find_trade(context, partition, Position(command.trade_cause), command.trade_number)
+    except HistoryRemovedError:
+        return True
+    return trade is not None and (trade.maker.participant in participants or trade.taker.participant in participants)
 
 
 def _check_near_trade(context: Context, partition: str, cause: Position, number: int, price: str) -> None:

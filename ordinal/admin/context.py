@@ -12,7 +12,7 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
-from ordinal.exchange.records.trading.entities import Session
+from ordinal.exchange.records.trading.entities import Session, Token
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
 from ordinal.gateway.http.schemas import Request
@@ -48,8 +48,13 @@ class Context:
     """Held during a change of entities, so that this process's changes take turns in order of arrival."""
     replaying: asyncio.Lock
     """Held while a list reads the log, which takes memory and processor time."""
-    authorize: Callable[[], object] = lambda: None
-    """Raises ApiError if the request's token has been revoked or has lost its role. Call it after a wait."""
+    amending: asyncio.Lock
+    """Held from the preview of a bust, a correction or a settlement until it has been published."""
+    authorize: Callable[[], Token | None] = lambda: None
+    """Returns the request's token, if it has one. Raises ApiError if that has been revoked or has lost its role.
+
+    Call it after a wait.
+    """
 
     @property
     def venue(self) -> Venue:

@@ -21,6 +21,7 @@ from ordinal.admin.context import (
 )
 from ordinal.admin.halts import lock_halts, replay_sequenced
 from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.overdrafts import check_settlement, guard_overdrafts
 from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.writer import WILL_COMPLETE
 from ordinal.client.admin_messages import (
@@ -271,10 +272,13 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
     has `again`.
     """
     symbol = parameters.symbol
-    async with _claim(context) as peer:
+    async with guard_overdrafts(context, body.allow_overdraft), _claim(context) as peer:
         if symbol not in context.writer.log.state.delisted:
             find_partition(context.writer.log.state, symbol)
         wanted = Wanted(settled={symbol: body.price}, settles_again=body.again)
+        plan = await context.writer.plan_with_halts(peer, wanted, context.who, body.why)
+        if plan.records and not body.allow_overdraft:
+            await check_settlement(context, peer, symbol, body.price)
         return await _change(context, peer, wanted, body.why, f"{symbol} settled at {body.price}")
 
 

@@ -17,6 +17,7 @@ from ordinal.config.deployment import Deployment
 from ordinal.errors import CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import InvalidKeysError
+from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
@@ -40,10 +41,10 @@ class OperatorService:
     def __init__(self, deployment: Deployment) -> None:
         self.data_dir = deployment.data_dir
         self._writer = VenueWriter(deployment.venue, self.data_dir)
-        self._context = Context("", deployment, self._writer, asyncio.Lock(), asyncio.Lock())
+        self._context = Context("", deployment, self._writer, asyncio.Lock(), asyncio.Lock(), asyncio.Lock())
         self._journal = RequestJournal()
 
-    async def call(self, who: str, call: AdminCall, authorize: Callable[[], object] = lambda: None) -> bytes:
+    async def call(self, who: str, call: AdminCall, authorize: Callable[[], Token | None] = lambda: None) -> bytes:
         """Run a request of `who`, and return its JSON. Raises ApiError. `authorize` is that of the Context."""
         route, context = _ROUTES[call.method, call.path], replace(self._context, who=who, authorize=authorize)
         body = call.body or (b"" if route.body is None else b"{}")

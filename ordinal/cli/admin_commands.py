@@ -54,6 +54,9 @@ CompId = Annotated[
         metavar="COMP_ID", help="SenderCompID of the session, such as ACME-1.", autocompletion=completion.sessions
     ),
 ]
+AllowOverdraft = Annotated[
+    bool, typer.Option("--allow-overdraft", help="Proceed even if this may overdraw a credit-checked member.")
+]
 TradeId = Annotated[str, typer.Argument(metavar="TRADE_ID", help="SecondaryExecID(527), such as sym-1-1234-T1.")]
 Scope = Annotated[
     Literal["session", "participant", "venue"], typer.Argument(metavar="SCOPE", help="session, participant or venue.")
@@ -150,9 +153,10 @@ async def settle_instrument(
     price: Annotated[str, typer.Option(help="The final value of one unit, in the quote asset. May be 0.")],
     why: Why = "",
     again: Annotated[bool, typer.Option("--again", help="Repeat a settlement whose record was quarantined.")] = False,
+    allow_overdraft: AllowOverdraft = False,
 ) -> Result:
     """End a cash-settled instrument: cancel its orders, convert every position to cash, and delist it for good."""
-    return await admin.settle(symbol, price, why, again)
+    return await admin.settle(symbol, price, why, again, allow_overdraft)
 
 
 @api_command(admin_app, "phase", "reopening-auction ALFA --for 60", context_settings=_EITHER_SPELLING)
@@ -292,9 +296,9 @@ async def cancel(
 
 
 @api_command(admin_app, "bust", 'sym-1-1234-T1 --why "off-market price"')
-async def bust(admin: AdminClient, trade_id: TradeId, why: Why = "") -> Result:
+async def bust(admin: AdminClient, trade_id: TradeId, why: Why = "", allow_overdraft: AllowOverdraft = False) -> Result:
     """Bust a trade. The ledger reverses it, and no quantity returns to the book. A bust is final."""
-    return await admin.bust(trade_id, why)
+    return await admin.bust(trade_id, why, allow_overdraft)
 
 
 @api_command(admin_app, "correct", 'sym-1-1234-T1 --price 10.05 --why "agreed by both members"')
@@ -305,9 +309,11 @@ async def correct(
     quantity: Annotated[str | None, typer.Option(help="The new, lower quantity. Default: unchanged.")] = None,
     confirm: Annotated[bool, typer.Option("--confirm", help="Allow a price far from the trade's.")] = False,
     why: Why = "",
+    allow_overdraft: AllowOverdraft = False,
 ) -> Result:
     """Correct the price of a trade, or lower its quantity."""
-    return await admin.correct(trade_id, CorrectTrade(price=price, quantity=quantity, confirm=confirm, why=why))
+    body = CorrectTrade(price=price, quantity=quantity, confirm=confirm, why=why, allow_overdraft=allow_overdraft)
+    return await admin.correct(trade_id, body)
 
 
 @api_command(admin_app, "kill", 'participant ACME --why "runaway algorithm"', is_direct=True)

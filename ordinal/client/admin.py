@@ -32,6 +32,7 @@ from ordinal.client.admin_messages import (
     InstrumentList,
     Keys,
     MemberTokens,
+    MoveFunds,
     OpenOrders,
     Participants,
     PastCommands,
@@ -113,11 +114,12 @@ class AdminClient:
         """Delist a halted instrument, and cancel its orders."""
         return await self._post("/instruments/{symbol}/delist", Command(why=why), symbol=symbol)
 
-    async def settle(self, symbol: str, price: str, why: str = "", again: bool = False) -> Result:
+    async def settle(
+        self, symbol: str, price: str, why: str = "", again: bool = False, allow_overdraft: bool = False
+    ) -> Result:
         """Cancel a cash-settled instrument's orders, convert its positions to cash at `price`, and delist it."""
-        return await self._post(
-            "/instruments/{symbol}/settle", Settle(price=price, why=why, again=again), symbol=symbol
-        )
+        body = Settle(price=price, why=why, again=again, allow_overdraft=allow_overdraft)
+        return await self._post("/instruments/{symbol}/settle", body, symbol=symbol)
 
     async def control_session(
         self, comp_id: str, action: Literal["remove", "disable", "enable", "reset"], why: str = ""
@@ -154,9 +156,10 @@ class AdminClient:
         """Cancel an order on behalf of its member."""
         return await self._post("/orders/{order_id}/cancel", Command(why=why), order_id=order_id)
 
-    async def bust(self, trade_id: str, why: str = "") -> Result:
+    async def bust(self, trade_id: str, why: str = "", allow_overdraft: bool = False) -> Result:
         """Bust a trade."""
-        return await self._post("/trades/{trade_id}/bust", Command(why=why), trade_id=trade_id)
+        body = MoveFunds(why=why, allow_overdraft=allow_overdraft)
+        return await self._post("/trades/{trade_id}/bust", body, trade_id=trade_id)
 
     async def correct(self, trade_id: str, correction: CorrectTrade) -> Result:
         """Correct a trade's price, or lower its quantity."""

@@ -52,7 +52,17 @@ class SetPhase(Command, frozen=True, kw_only=True):
     duration_s: Annotated[int, Meta(ge=0, le=MAX_AUCTION_S)] = 0
 
 
-class CorrectTrade(Command, frozen=True, kw_only=True):
+class MoveFunds(Command, frozen=True, kw_only=True):
+    """A command that moves members' funds.
+
+    It needs `allow_overdraft` if it would take a credit-checked member beyond a line, or if the ledger is not current.
+    Only an administrator may give that.
+    """
+
+    allow_overdraft: bool = False
+
+
+class CorrectTrade(MoveFunds, frozen=True, kw_only=True):
     """A trade's new price, lower quantity or both, as decimal text. A price far from the trade's needs `confirm`."""
 
     price: str | None = None
@@ -60,7 +70,7 @@ class CorrectTrade(Command, frozen=True, kw_only=True):
     confirm: bool = False
 
 
-class Settle(Command, frozen=True, kw_only=True):
+class Settle(MoveFunds, frozen=True, kw_only=True):
     """The final price of a contract, as decimal text. It may be 0, and need not be a multiple of the tick size.
 
     `again` publishes an earlier settlement again, after its record was quarantined. Nothing is booked twice.

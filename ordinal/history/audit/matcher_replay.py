@@ -1,12 +1,14 @@
-"""Rebuilds a matcher's state from the nearest checkpoint, as a matcher does at start-up. Its output is discarded."""
+"""Rebuilds a matcher or another decoder from the nearest checkpoint, as at start-up. Its output is discarded."""
 
 import gc
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import TypeVar
 
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
 from ordinal.exchange.decoding.decisions import logged_decisions
+from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.positions import End, Position
@@ -16,15 +18,24 @@ from ordinal.history.audit.workers import Progress
 _REPORT_EVERY = 4_096
 """Blocks between progress updates."""
 
+_Decoder = TypeVar("_Decoder", bound=Decoder)
+
 
 def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:
     """Return a matcher that has applied all records of the partition below `end`.
 
     Raises CheckFailedError if a record crashes it.
     """
-    matcher, cut = restore_nearest(log, lambda: Matcher(partition), partition, end)
-    decoder = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined)
-    runs = log.runs(partition, Position(cut.end), end, matcher.reads)
+    return replay_decoder(log, lambda: Matcher(partition), partition, end, progress)
+
+
+def replay_decoder(
+    log: History, make: Callable[[], _Decoder], partition: str, end: End, progress: Progress = lambda *_: None
+) -> _Decoder:
+    """Return a decoder that has applied all records of the partition below `end`. Raises as `replay_matcher` does."""
+    restored, cut = restore_nearest(log, make, partition, end)
+    decoder = under_quarantine(restored, logged_decisions(log, restored.kind, partition).quarantined)
+    runs = log.runs(partition, Position(cut.end), end, restored.reads)
     with _gc_disabled():
         for count, run in enumerate(runs):
             if count % _REPORT_EVERY == 0:
@@ -32,10 +43,10 @@ def replay_matcher(log: History, partition: str, end: End, progress: Progress) -
             try:
                 apply_run(decoder, run, [])
             except DecoderCrashedError as crash:
-                reason = f"{partition} position {crash.position} of {crash.stream} crashes matchers ({crash})"
+                reason = f"{partition} position {crash.position} of {crash.stream} crashes {restored.kind}s ({crash})"
                 raise CheckFailedError(f"{reason}; --as-of {crash.position} shows the book before it") from crash
     progress(partition, end, end)
-    return matcher
+    return restored
 
 
 @contextmanager

@@ -40,6 +40,7 @@ _ERROR_CODES = (
     "request_timeout",
     "conflict",
     "confirmation_required",
+    "overdraft_not_allowed",
     "too_large",
     "rejected",
     "outcome_unknown",

@@ -3,7 +3,7 @@
 import { ApiError, memberToken, randomId, send } from "./api.js";
 import { closeButton, openDialog } from "./dialog.js";
 import { el, patch } from "./dom.js";
-import { grouped, subtract, timeOfDay, toLabel } from "./format.js";
+import { grouped, listAmounts, subtract, timeOfDay, toLabel } from "./format.js";
 import { openSignIn } from "./sign-in.js";
 import { decimalInput, describeOrder, describeReject } from "./ticket.js";
 import {
@@ -61,11 +61,12 @@ export function showBlotter(member, report) {
     };
     const tabButton = ([value, title]) =>
       el("button.tab", { "data-action": "tab", value, "aria-pressed": String(value === tab) }, title);
-    const { pnl, currency } = member.valuation ?? {};
+    const { pnl, currency, overdrawn } = member.valuation ?? {};
     patch(tabs, Object.entries(titles).map(tabButton));
     patch(
       tools,
       member.participant && !member.isLive && status("error", "Reconnecting"),
+      overdrawn && status("error", `Blocked: overdrawn by ${listAmounts(overdrawn)}`),
       pnl && el("span.pnl", el("span.muted", "PnL "), profit(pnl), ` ${currency}`),
       member.mayTrade && member.orders.size > 0 && actionButton("cancelAll", "Cancel all"),
     );

@@ -12,6 +12,7 @@ const PHASES = {
   closed: "Closed",
 };
 const ACCESS = { trade: "Trading token", read: "Read-only token", fix: "FIX session" };
+const OVERDRAFT = { "": "Stop, and name the members", allow: "Allow the overdraft (administrators only)" };
 const NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.\\-]*";
 const NAME_RULE = "Letters, digits, and _ . -";
 const MAX_NAME_LENGTH = 32;
@@ -21,6 +22,8 @@ const post = (path, body) => async (values, call) => summarize(await call("POST"
 const input = (name, label, attributes) => field(label, textInput({ name, ...attributes }));
 const required = (name, label, attributes) => input(name, label, { required: "", ...attributes });
 const omitEmpty = (values) => Object.fromEntries(Object.entries(values).filter(([, value]) => value));
+const overdraftField = () => field("If this overdraws a checked member", select("overdraft", OVERDRAFT), "wide");
+const allowOverdraft = ({ overdraft }) => omitEmpty({ allow_overdraft: Boolean(overdraft) });
 
 /** Return a command's result without its list of log positions. */
 function summarize({ message }) {
@@ -62,8 +65,8 @@ export const settle = (symbol) => ({
   effect: "Its orders are canceled, every position is closed in cash at this price, and it is delisted. This is final.",
   verb: "Settle",
   isDangerous: true,
-  fields: required("price", "Settlement price", { inputmode: "decimal" }),
-  run: post(`instruments/${escape(symbol)}/settle`, ({ price }) => ({ price })),
+  fields: [required("price", "Settlement price", { inputmode: "decimal" }), overdraftField()],
+  run: post(`instruments/${escape(symbol)}/settle`, (values) => ({ price: values.price, ...allowOverdraft(values) })),
 });
 
 /** `description` names the trade. Without `id`, the dialog asks for one. */
@@ -72,8 +75,11 @@ export const bust = (id, description = "a trade") => ({
   effect: "Both members get a trade cancel, and the ledger reverses the trade. This cannot be undone.",
   verb: "Bust",
   isDangerous: true,
-  fields: required("id", "Trade ID", { value: id, readonly: Boolean(id) && "", placeholder: "sym-1-1234-T1" }),
-  run: (values, call) => post(`trades/${escape(values.id)}/bust`)(values, call),
+  fields: [
+    required("id", "Trade ID", { value: id, readonly: Boolean(id) && "", placeholder: "sym-1-1234-T1" }),
+    overdraftField(),
+  ],
+  run: (values, call) => post(`trades/${escape(values.id)}/bust`, allowOverdraft)(values, call),
 });
 
 const killPath = (scope, name) => (scope === "venue" ? "venue" : `${scope}s/${escape(name)}`);

@@ -42,3 +42,10 @@ const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignif
 export function compact(value) {
   return value == null ? "–" : COMPACT.format(Math.round(value));
 }
+
+/** Return amounts by asset as text: "1,000.00 USD, 3 ALFA". */
+export function listAmounts(amounts) {
+  return Object.entries(amounts)
+    .map(([asset, amount]) => `${grouped(amount)} ${asset}`)
+    .join(", ");
+}

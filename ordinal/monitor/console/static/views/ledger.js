@@ -2,7 +2,7 @@
 
 import { attempt, get, poll } from "../api.js";
 import { el, patch } from "../dom.js";
-import { grouped, toLabel } from "../format.js";
+import { grouped, listAmounts, toLabel } from "../format.js";
 import { pagedList, pager } from "../list.js";
 import {
   amount,
@@ -20,19 +20,52 @@ import {
 const EXPLANATION =
   "Totals include held amounts. Every settled trade is booked, even if it overdraws an account. " +
   "Accounts whose names start with @ belong to the venue.";
+const OVERDRAWN_EXPLANATION = "They can neither trade nor take funds out until these amounts are paid.";
 const REFRESH_MS = 2000;
 const ACCOUNT_COLUMNS = [
   [
     "Account",
-    ({ account, frozen }) => [viewLink("ledger", { account }, el("b", account)), frozen && el("span.down", " Frozen")],
+    ({ account, frozen, overdrawn }) => [
+      linkAccount({ account }),
+      frozen && el("span.down", " Frozen"),
+      Object.keys(overdrawn).length > 0 && el("span.down", " Overdrawn"),
+    ],
     "title",
   ],
   ["Balances", summarize, "text"],
 ];
 
+const OVERDRAWN_COLUMNS = [
+  ["Member", linkAccount, "title"],
+  ["Beyond its credit line by", ({ overdrawn }) => listAmounts(overdrawn), "text"],
+  ["Since transaction", ({ since }) => String(since), "number"],
+];
+
 export function showLedger(root, query, signal) {
   const account = query.get("account");
-  root.append(account ? showAccount(account, signal) : showAccounts(signal), el("p.hint", EXPLANATION));
+  const panels = account ? [showAccount(account, signal)] : [showOverdrawn(signal), showAccounts(signal)];
+  root.append(...panels, el("p.hint", EXPLANATION));
+}
+
+function linkAccount({ account }) {
+  return viewLink("ledger", { account }, el("b", account));
+}
+
+/** Return a panel that is shown only while members are overdrawn. */
+function showOverdrawn(signal) {
+  const [result, footer] = [scroller(), el("footer.pager")];
+  const node = panel("list.overdrawn", "Overdrawn members", [result, footer]);
+  node.hidden = true;
+
+  async function refresh() {
+    const { items, next } = await get("operator/overdrawn", {}, signal);
+    node.hidden = !items.length;
+    patch(result, items.length > 0 && table(OVERDRAWN_COLUMNS, items, "cards"));
+    patch(footer, OVERDRAWN_EXPLANATION, next !== null && " There are more; `ordinal ledger overdrawn` lists all.");
+  }
+
+  poll(refresh, () => {}, REFRESH_MS, signal); // the list of balances reports the same error
+  return node;
 }
 
 function showAccounts(signal) {

@@ -1,0 +1,218 @@
+"""Rejects a bust, a correction or a settlement that would overdraw a credit-checked member (decision 162).
+
+The command is tried on private decoders, which are restored from the log. The result therefore includes everything
+that the ledger would book, such as fees. It is only advice, because members go on trading and withdrawing.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import TypeVar
+
+from ordinal.admin.context import Context
+from ordinal.admin.halts import replay_sequenced
+from ordinal.admin.operator_peer import OperatorPeer, repeat_until_timeout
+from ordinal.errors import CommandError
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.ledger.transactor.transactor import Transactor
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from ordinal.exchange.records.codec import decimal_text, encode
+from ordinal.exchange.records.ledger.names import trades_stream
+from ordinal.exchange.records.ledger.trades import SettleContract
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.trading import operator_commands, reference_data, trade_tape
+from ordinal.exchange.records.trading.entities import parse_decimal
+from ordinal.exchange.records.trading.operator_commands import AmendTrade
+from ordinal.exchange.records.trading.reference_data import InstrumentSet
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.streams.api import History, LogError
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.tokens import check_role
+from ordinal.history.audit.matcher_replay import replay_decoder
+from ordinal.history.venue_log import read_log
+from ordinal.polling import poll_statuses
+
+LEDGER_WAIT_S = 5.0
+"""How long a command waits for the ledger to book the trades that precede it. It is below the TIMEOUT_S of a poll."""
+LISTED_OVERDRAFTS = 50
+
+_REMEDY = "nothing was changed; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
+
+_Status = TypeVar("_Status", bound=ProcessStatus)
+_Overdrafts = dict[tuple[str, str], str]
+"""The decimal amounts by which members are beyond their lines, by member and asset."""
+
+
+@asynccontextmanager
+async def guard_overdrafts(context: Context, allow_overdraft: bool) -> AsyncIterator[None]:
+    """Check the permission for `allow_overdraft`, and let one command at a time be previewed and published.
+
+    Two commands that are harmless by themselves may together overdraw a member.
+    """
+    if allow_overdraft and (token := context.authorize()) is not None:
+        try:
+            check_role(token, "administrator")
+        except ApiError as error:
+            raise ApiError(error.code, f"allow_overdraft: {error.message}") from error
+    async with context.amending:
+        context.authorize()
+        yield
+
+
+def list_checked(context: Context, state: VenueState) -> list[str]:
+    """Return the participants that a command could overdraw."""
+    names = (name for name, record in state.participants.items() if record.participant.credit_check)
+    return list(names) if CLEARING in context.venue.partitions else []
+
+
+async def check_amendment(context: Context, peer: OperatorPeer, partition: str, command: AmendTrade) -> None:
+    """Raise ApiError if a bust or a correction would overdraw a checked member, or if that cannot be known."""
+    state = await context.writer.log.update(peer)
+    async with context.replaying:
+        with _convert_failures():
+            matcher = await replay_sequenced(peer, partition)
+            log = await asyncio.to_thread(read_log, context.deployment.observer)
+            if booking := await asyncio.to_thread(_try_amendment, matcher, log, partition, state, command):
+                await _check_booking(context, peer, partition, booking, list_checked(context, state))
+
+
+def _try_amendment(
+    matcher: Matcher, log: History, partition: str, state: VenueState, command: AmendTrade
+) -> bytes | None:
+    """Return the record that the ledger would receive for a command, or None if the matcher would reject it."""
+    for payload in _apply(matcher, log, partition, operator_commands.STREAM, encode(command)):
+        if isinstance(amended := trade_tape.decode_tape(payload), trade_tape.TradeAmended):
+            clearer, listing = ClearingPartitioner(partition), InstrumentSet(state.last_settings[amended.symbol])
+            _apply(clearer, log, partition, reference_data.STREAM, encode(listing))
+            (booking,) = _apply(clearer, log, partition, trade_tape.STREAM, payload)
+            return booking
+    return None
+
+
+async def check_settlement(context: Context, peer: OperatorPeer, symbol: str, price: str) -> None:
+    """Raise ApiError if a settlement would overdraw a checked member, or if that cannot be known."""
+    state = context.writer.log.state
+    if checked := list_checked(context, state):
+        instrument = state.last_settings[symbol]
+        booking = encode(SettleContract(instrument.base_asset, *parse_decimal(price)))
+        async with context.replaying:
+            with _convert_failures():
+                await _check_booking(context, peer, instrument.partition, booking, checked)
+
+
+@contextmanager
+def _convert_failures() -> Iterator[None]:
+    try:
+        yield
+    except (CommandError, LogError) as error:
+        raise _explain_unknown(reason_of(error)) from error
+
+
+def _explain_unknown(reason: str) -> ApiError:
+    problem = f"the ledger is not current ({reason}), so this may overdraw a credit-checked member"
+    return ApiError("overdraft_not_allowed", f"{problem}\n{_REMEDY}")
+
+
+async def _check_booking(
+    context: Context, peer: OperatorPeer, partition: str, booking: bytes, checked: Collection[str]
+) -> None:
+    """Raise ApiError if a record of a partition's `trades` stream would take a member further beyond a line."""
+    end = await _wait_for_ledger(peer)
+    async for _ in repeat_until_timeout():
+        log = await asyncio.to_thread(read_log, context.deployment.observer)
+        if log.partitions[CLEARING].end >= end:
+            break
+    else:
+        raise _explain_unknown(f"{CLEARING} is not settled")
+    if overdrafts := await asyncio.to_thread(_find_new_overdrafts, log, partition, booking, checked):
+        listed = [f"{member} by {amount} {asset}" for (member, asset), amount in overdrafts.items()]
+        more = f" and {len(listed) - LISTED_OVERDRAFTS} more" if len(listed) > LISTED_OVERDRAFTS else ""
+        problem = f"this would overdraw {', '.join(listed[:LISTED_OVERDRAFTS])}{more}"
+        raise ApiError("overdraft_not_allowed", f"{problem}\n{_REMEDY}")
+
+
+def _find_new_overdrafts(log: History, partition: str, booking: bytes, checked: Collection[str]) -> _Overdrafts:
+    """Return the overdrafts that a record would cause or increase."""
+    transactor = replay_decoder(log, lambda: Transactor(CLEARING), CLEARING, log.partitions[CLEARING].end)
+    state = transactor.ledger.state
+    # Under the rules of release 1.0, the ledger does not know who is checked.
+    state.checked = dict.fromkeys(sorted(state.accounts.keys() & checked))
+    before = {member: state.find_overdrafts(member) for member in state.checked}
+    _apply(transactor, log, CLEARING, trades_stream(partition), booking)
+    return {
+        (member, asset): decimal_text(amount, state.assets[asset]).decode()
+        for member in state.checked
+        for asset, amount in state.find_overdrafts(member).items()
+        if amount > before[member].get(asset, 0)
+    }
+
+
+def _apply(decoder: Decoder, log: History, partition: str, stream: str, payload: bytes) -> list[bytes]:
+    """Return a decoder's output for a record, as if that were the next one of the partition."""
+    end = log.partitions[partition].end
+    now = next(log.records(partition, Position(end - 1), end)).sequencing_time
+    return [output for _, output in decoder.apply(end, stream, 0, now, now, payload)]
+
+
+async def _wait_for_ledger(peer: OperatorPeer) -> End:
+    """Wait until the ledger has booked the trades of all partitions so far. Return the end of its input by then."""
+    waiting_for = ""
+    try:
+        async with asyncio.timeout(LEDGER_WAIT_S):
+            for partition in peer.venue.symbol_partitions:
+                waiting_for = f"the matcher of {partition}"
+                await _wait_for_decoder(peer, Matcher.kind, partition)
+                waiting_for = f"the clearing partitioner of {partition}"
+                clearer = await _wait_for_decoder(peer, ClearingPartitioner.kind, partition)
+                async for _ in repeat_until_timeout():
+                    if (await peer.stream_ends(CLEARING)).get(trades_stream(partition), 0) >= clearer.emitted:
+                        break
+            waiting_for, end = "the transactor", await peer.partition_end(CLEARING)
+            await _wait_for_decoder(peer, Transactor.kind, CLEARING)
+            if services := [process.name for process in peer.venue.processes_running("ledger")]:
+                waiting_for = "the ledger service"
+                await _wait_for_any(peer, services, LedgerStatus, lambda it: it.ready and it.position >= end)
+    except TimeoutError:
+        raise _explain_unknown(f"{waiting_for} did not catch up within {LEDGER_WAIT_S:g} s") from None
+    return end
+
+
+async def _wait_for_decoder(peer: OperatorPeer, kind: str, partition: str) -> DecoderStatus:
+    """Return the status of the first replica that has applied the records that are sequenced now."""
+    end = await peer.partition_end(partition)
+
+    def list_current(host: DecoderHostStatus) -> list[DecoderStatus]:
+        return [it for it in host.decoders if (it.kind, it.partition) == (kind, partition) and it.position >= end]
+
+    hosts = (
+        process.name
+        for process in peer.venue.processes_running("decoders")
+        if any((role.kind, role.partition) == (kind, partition) for role in process.roles)
+    )
+    return list_current(await _wait_for_any(peer, hosts, DecoderHostStatus, list_current))[0]
+
+
+async def _wait_for_any(
+    peer: OperatorPeer, names: Iterable[str], kind: type[_Status], is_current: Callable[[_Status], object]
+) -> _Status:
+    """Return the first current status. Each process is polled by itself, so that a stuck one delays nothing."""
+    found: asyncio.Queue[_Status] = asyncio.Queue()
+
+    async def poll(name: str) -> None:
+        async for _ in repeat_until_timeout():
+            status = (await poll_statuses(peer.statuses, [name], kind)).get(name)
+            if status is not None and is_current(status):
+                found.put_nowait(status)
+                return
+
+    polls = [asyncio.create_task(poll(name)) for name in names]
+    try:
+        return await found.get()
+    finally:
+        for task in polls:
+            task.cancel()
+        await asyncio.gather(*polls, return_exceptions=True)
