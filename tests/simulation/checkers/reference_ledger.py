@@ -172,6 +172,7 @@ class SlowLedger:
 
     def _execute_and_check(self, operation: op.Operation, now: int) -> None:
         before, first = Counter({key: self._available(key) for key in self.totals}), len(self._legs)
+        totals = copy(self.totals)
         self._execute(operation, now)
         for account, asset, _ in self._legs[first:]:
             _require(account not in self._frozen and self._is_movable(asset))
@@ -182,8 +183,8 @@ class SlowLedger:
         if len(short) == 1:  # with several, the first that a recall does not cure ends the wait
             (self.lacking,) = short
         _require(not short)
-        debited = {account for account, _, amount in self._legs[first:] if amount < 0} | {key[0] for key in lowered}
-        _require(not any(map(self.is_overdrawn, debited)))
+        debited = [key for key in keys if self.totals[key] < totals[key] or key in lowered]
+        _require(not any(self.is_overdrawn(account) for account, _ in debited))
 
     def _is_movable(self, asset: str) -> bool:
         return asset in self.scales and asset not in self.contracts
