@@ -80,10 +80,10 @@ def block_orders(builder: TransactionBuilder, account: str, partition: str) -> N
         return  # the matcher cancels them after a short grant
     if account in state.frozen:
         detail = "the operator has frozen the ledger account"
+    elif overdrafts := state.find_overdrafts(account):
+        detail = f"the ledger account is {builder.describe_overdrafts(overdrafts)} to trade again"
     else:
-        overdrafts = state.find_overdrafts(account)  # none if a settlement is about to end the block
-        problem = builder.describe_overdrafts(overdrafts) if overdrafts else "overdrawn"
-        detail = f"the ledger account is {problem}; deposit that to trade again"
+        detail = "the ledger account is overdrawn until a settlement is booked; retry in a moment"
     request = max(budget.request for budget in state.budgets[account][partition].values())
     builder.effects.append(BlockOrders(account, partition, request, detail))
 

@@ -164,13 +164,14 @@ class TransactionBuilder:
                 pending = {key[1]: balance for key, balance in self._balances.items() if key[0] == account}
                 if overdrafts := self.state.find_overdrafts(account, pending):
                     text = f"account {account!a} is {self.describe_overdrafts(overdrafts)}"
-                    raise RejectedError(Status.ACCOUNT_OVERDRAWN, f"{text}; deposit that, or force the operation")
+                    raise RejectedError(Status.ACCOUNT_OVERDRAWN, f"{text}, or force the operation")
 
     def describe_overdrafts(self, overdrafts: Mapping[str, int]) -> str:
-        """Describe a result of `LedgerState.find_overdrafts`: `overdrawn by 10.50 USD and in 2 more assets`."""
+        """Describe a result of `LedgerState.find_overdrafts` and its remedy: `overdrawn by 1.50 USD; deposit that`."""
         (asset, amount), *others = overdrafts.items()
         more = f" and in {len(others)} more asset{'s' if len(others) > 1 else ''}" if others else ""
-        return f"overdrawn by {self.format_amount(amount, asset)}{more}"
+        remedy = "have the credit line raised" if asset in self.state.contracts else "deposit that"
+        return f"overdrawn by {self.format_amount(amount, asset)}{more}; {remedy}"
 
     def check_no_contract(self, since: Savepoint) -> None:
         """Raise RejectedError if an entry after a savepoint moves a contract, whose positions must sum to zero."""

@@ -104,7 +104,7 @@ class RejectReason(IntEnum):
     CREDIT_UNAVAILABLE = 32
     """The request waited for funds, and the ledger did not respond in time or too many requests were waiting."""
     INSUFFICIENT_CREDIT = 33
-    """The order needs more than the participant's free funds and credit line."""
+    """The order needs more than the participant's free funds and credit line, or its account is overdrawn or frozen."""
     TRADE_TOO_OLD = 120
     """The trade to bust or correct precedes the matcher's window of trades."""
     UNKNOWN_TRADE = 121

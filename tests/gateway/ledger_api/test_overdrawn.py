@@ -1,5 +1,8 @@
 """Overdrawn members, forced operations and the guide's pending withdrawal, over HTTP."""
 
+import re
+from types import SimpleNamespace
+
 import pytest
 
 from ordinal.cli.ledger_output import print_balances, print_overdrawn
@@ -10,6 +13,7 @@ from ordinal.gateway.ledger_api import operations as op
 from tests.gateway.ledger_api.conftest import Api
 from tests.kit.records import participant_set
 from tests.kit.waiting import until
+from tests.tidy.sources import ROOT
 
 TAKE_COINS = {"type": "transfer", "source": "bob", "target": "alice", "amount": "2", "asset": "BTC"}
 
@@ -66,3 +70,34 @@ async def test_only_an_administrator_forces_funds_out(api: Api) -> None:
 async def test_nothing_is_forced_until_every_process_can_read_it(api: Api) -> None:
     with pytest.raises(ApiError, match=r"force: the venue still has the rules of release 1\.0"):
         await (await api.connect()).submit(op.Reversal(4, force=True))
+
+
+async def test_guide_s_pending_withdrawal_pays_once_and_never_to_a_debtor(api: Api) -> None:
+    section = (ROOT / "docs/operators/ledger.md").read_text().split("### A pending withdrawal")[1]
+    guide = SimpleNamespace()
+    exec(re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0], vars(guide))
+    await check_bob(api)
+    ledger = await api.connect("write")
+    await ledger.submit(op.OpenAccount("payouts"))
+    deposit = await ledger.submit(op.Deposit("bob", "100", "USD"))
+
+    async def read_available() -> list[str]:
+        return [(await ledger.get_balances(name)).balances["USD"].available for name in ("bob", "payouts")]
+
+    for payout, amount in (("paid", "10"), ("returned", "20"), ("declined", "30"), ("late", "40")) * 2:
+        await guide.request(ledger, payout, "bob", amount, "USD")
+    paid, returned = [await guide.approve(ledger, payout) for payout in ("paid", "returned")]
+    assert await read_available() == ["0.00", "30.00"]
+
+    await guide.confirm(ledger, "paid", "10", "USD")
+    with pytest.raises(ApiError, match=r"^reference_conflict"):
+        await guide.refund(ledger, "paid", paid)
+    await guide.refund(ledger, "returned", returned)
+    await guide.decline(ledger, "declined")
+    assert await read_available() == ["50.00", "0.00"]
+
+    await ledger.submit(op.Reversal(deposit.transaction, force=True))
+    with pytest.raises(ApiError, match=r"^account_overdrawn"):
+        await guide.approve(ledger, "late")
+    await guide.decline(ledger, "late")
+    assert await read_available() == ["-10.00", "0.00"]

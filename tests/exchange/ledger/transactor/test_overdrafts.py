@@ -208,6 +208,16 @@ def test_short_position_that_has_yet_to_be_converted_counts_as_a_debt(monkeypatc
     assert run(partition, *leaving) == ["ACCOUNT_OVERDRAWN", "ACCOUNT_OVERDRAWN", "OK"]
 
 
+def test_short_position_beyond_its_line_needs_a_higher_line_or_the_settlement() -> None:
+    partition = open_venue()
+    sell_contract(partition)
+    set_bolt(partition, RAIN="1")
+    text = "account 'BOLT' is overdrawn by 2 RAIN; have the credit line raised, or force the operation"
+    assert partition.submit(TAKE_A_COIN).details.text == text
+    partition.put(TRADES, SettleContract("RAIN", 1, 0))
+    assert (overdrawn(partition), run(partition, TAKE_A_COIN)) == ({}, ["OK"])
+
+
 def test_administrator_can_force_funds_out_but_only_those_that_exist() -> None:
     partition = open_venue()
     run(partition, PlaceHold("earlier", "BOLT", "CRUX", "ALFA", 1))

@@ -13,6 +13,7 @@ import pytest
 from playwright.async_api import Page, Route, WebSocketRoute, async_playwright, expect
 
 from ordinal import AsyncClient
+from ordinal.client import Instrument, Participant, Token, connect_admin
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.supervisor.data_directory import replace_sign_in_code
 from ordinal.testing import TemporaryVenue
@@ -478,5 +479,50 @@ async def test_venue_without_market_data_or_ledger(page: Page, tmp_path: Path, f
                 "Log",
             ]
         )
+        await page.close()
+    failed_requests.clear()
+
+
+async def test_operator_allows_an_overdraft_and_sees_the_member_blocked(
+    page: Page, tmp_path: Path, failed_requests: list[str]
+) -> None:
+    config = write_demo(tmp_path, clearing=True, market_data=True, layout="single")
+    with running_venue(tmp_path / "data", config) as venue:
+        url = f"http://{venue.host}:{venue.http_port}"
+        async with connect_admin(url, "demo") as staff:
+            await staff.set_instrument(
+                Instrument(symbol="RAIN", tick="1", lot="1", largest_order="9", cash_settled=True)
+            )
+            await staff.set_participant(Participant(name="DUNE", credit_check=True, credit_lines={"RAIN": "9"}))
+            token = await staff.set_token(Token(name="dune", role="trader", participant="DUNE"))
+        async with AsyncClient(url, token.secret) as dune:
+            await dune.sell("RAIN", 2, 1)
+        acme = await venue.logged_on("ACME-1")
+        await acme.order("a", "buy 2 RAIN 1")
+        await acme.until("|150=F|")
+
+        await page.goto(f"{url}/#/operator")
+        await page.locator("#user").click()
+        await page.locator("dialog").get_by_role("button", name="Demo: operator").click()
+        await page.get_by_role("button", name="Settle RAIN").click()
+        dialog = page.locator("dialog")
+        await dialog.get_by_label("Settlement price").fill("1000")
+        await dialog.get_by_label("Reason").fill("drill")
+        await dialog.locator("button.primary").click()
+        await expect(dialog.get_by_role("alert")).to_contain_text("this would overdraw DUNE by 1998.00 USD")
+        await dialog.get_by_label("If this overdraws").select_option("allow")
+        await dialog.locator("button.primary").click()
+        await dialog.get_by_role("button", name="Close").click()
+        await page.get_by_role("link", name="Ledger").click()
+        await expect_rows(page, ".overdrawn tbody tr", "DUNE 1,998.00 USD *")
+        await page.screenshot(path="/tmp/debts_ledger.png")
+
+        await page.goto(f"{url}/#/market")
+        await page.locator("#user").click()
+        await page.screenshot(path="/tmp/debts_user.png")
+        await page.locator("dialog").get_by_label("Member token").fill(token.secret)
+        await page.keyboard.press("Enter")
+        await expect(page.locator(".blotter")).to_contain_text("Blocked: overdrawn by 1,998.00 USD")
+        await page.screenshot(path="/tmp/debts_member.png")
         await page.close()
     failed_requests.clear()
