@@ -26,6 +26,7 @@ PARTS = {
     "cluster": "bench.cluster.comparison:measure",
     "failover": "bench.cluster.failover:measure",
     "ledger": "bench.ledger.throughput:measure",
+    "payouts": "bench.ledger.payouts:measure",
     "ingestion": "bench.ingestion:measure",
     "sandbox": "bench.sandbox:measure",
     "codec": "bench.codec:measure",

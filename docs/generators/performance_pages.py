@@ -46,6 +46,8 @@ def _format_block(name: str, parts: Mapping[str, Part]) -> str:
         return f"{_format_table(parts['latency'].tables[0])}\n\n{describe_run(parts['latency'].run)}"
     if name == "conditions":
         return _format_conditions(parts)
+    if name not in parts:
+        return f"The published run is older than this benchmark. To measure it, run `make bench ONLY={name}`."
     return "\n\n".join(
         f"{f'![Latency by order rate]({_PLOT})' if table.points else ''}\n\n{table.title}:\n\n".lstrip()
         + _format_table(table)

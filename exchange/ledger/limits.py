@@ -8,7 +8,7 @@ class LedgerLimits:
     """Each limit is published as a LimitSet record with the field's name."""
 
     deduplication_window: int = 1_000_000
-    """References and the names of closed holds are remembered for between one and two times this many transactions."""
+    """References and the names of closed holds are remembered for between one and two times this many operations."""
     ledger_accounts: int = 1_000_000
     """Maximum number of accounts. Opening another is rejected, except for a participant."""
     ledger_assets: int = 10_000

@@ -10,7 +10,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.operations import Submission
+from ordinal.exchange.records.ledger.operations import Submission, SubmissionWithOptions
 from ordinal.exchange.records.ledger.transactions import AnyOperation, Effect, Transaction
 from ordinal.exchange.records.platform.bindings import Binding
 from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPart
@@ -34,7 +34,7 @@ _PlatformRecord = (
 )
 _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload | MarketDataRecord
 _OperatorRecord = PlanRecord | RequestRecord | OperatorCommand | ClOrdIdsMoved | ScriptStep
-_ClearingRecord = Submission | AnyOperation | Transaction | Effect
+_ClearingRecord = Submission | SubmissionWithOptions | AnyOperation | Transaction | Effect
 
 AnyRecord = _PlatformRecord | Projected | NotProjected | _TradingRecord | _OperatorRecord | _ClearingRecord
 

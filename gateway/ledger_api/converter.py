@@ -9,20 +9,25 @@ import re
 import reprlib
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from functools import cache, partial
 from typing import Any, get_args
 
 import msgspec
 
 from ordinal.exchange.ledger.functions.host import InvalidFunctionError
 from ordinal.exchange.ledger.functions.registry import validate_function
+from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount
-from ordinal.exchange.records.codec import decimal_text
+from ordinal.exchange.records.codec import MAX_INT, decimal_text
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.names import is_valid_name
 from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Token
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import check_role
 from ordinal.gateway.ledger_api import operations as api
+from ordinal.times import MICROSECOND_NS
 
 Scales = Mapping[str, int]
 
@@ -36,9 +41,12 @@ _NEW_NAMES = {
 }
 
 
-async def convert_batch(batch: Sequence[api.Submission], token: Token, scales: Scales) -> list[records.Submission]:
+async def convert_batch(
+    batch: Sequence[api.Submission], token: Token, scales: Scales, rules: int
+) -> list[records.Submission]:
     """Return one record per submission. Raise ApiError, with the index, for the first invalid or forbidden one."""
     converted: list[records.Submission] = []
+    convert_options = cache(partial(_convert_options, token, rules))  # the items of a batch usually have the same time
     try:
         for submission in batch:
             operation = submission.operation
@@ -57,12 +65,35 @@ async def convert_batch(batch: Sequence[api.Submission], token: Token, scales: S
                 if isinstance(operation, api.AdminOperation):
                     check_role(token, "administrator")
                 record = _convert_operation(operation, scales)
-            converted.append(records.Submission(record, submission.reference or "", token.name, submission.memo))
+            fields = record, submission.reference or "", token.name, submission.memo
+            options = convert_options(submission.created_at, len(converted) + 1 < len(batch))
+            converted.append(
+                records.Submission(*fields) if options is None else records.SubmissionWithOptions(*fields, options)
+            )
     except ApiError as error:
         if len(batch) == 1:
             raise
         raise ApiError(error.code, f"{error.message} - at `$[{len(converted)}]`") from error
     return converted
+
+
+def _convert_options(
+    token: Token, rules: int, created_at: datetime | None, has_more: bool
+) -> records.SubmissionOptions | None:
+    """Return the options of a submission, or None if it needs none."""
+    if created_at is None and not token.shared_references:
+        return None
+    if rules < Rules.RELEASE_1_1:
+        # The clients always send the time. If it is recent, they are as safe without it as they were with release 1.0.
+        is_recent = created_at and abs(datetime.now(UTC) - created_at) < timedelta(seconds=records.MAX_CLOCK_LEAD_S)
+        if is_recent and not token.shared_references:
+            return None
+        subject = "shared_references" if token.shared_references else f"created_at {created_at}"
+        raise ApiError("not_ready", f"{subject} needs the rules of release 1.1; retry when the venue is upgraded")
+    if created_at is None:
+        return records.SubmissionOptions(shared=True)
+    nanoseconds = (created_at - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
+    return records.SubmissionOptions(min(max(0, nanoseconds), MAX_INT), token.shared_references, has_more)
 
 
 async def _compile_function(operation: api.RegisterFunction) -> records.Operation:

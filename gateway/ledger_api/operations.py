@@ -3,10 +3,11 @@
 import re
 import secrets
 from collections.abc import Iterable
+from datetime import UTC, datetime
 from functools import cache
 from typing import Annotated, Literal, get_args
 
-from msgspec import Meta, structs
+from msgspec import Meta
 
 from ordinal.exchange.records.amounts import Scale
 from ordinal.exchange.records.codec import MAX_INT
@@ -181,11 +182,14 @@ class Submission(Request, frozen=True):
     """An operation and its idempotency key. Repeating a `reference` with the same token returns the first outcome.
 
     `memo` is free text for the transaction and the statements. Every token that may read the transaction sees it.
+    `created_at` is the time of the first attempt, and must stay the same in a retry. The ledger then rejects the retry
+    as `too_old` if it may have forgotten the reference, instead of executing the operation again.
     """
 
     operation: Operation
     reference: Name | None = None
     memo: Annotated[str, Meta(max_length=MAX_MEMO_LENGTH)] = ""
+    created_at: Annotated[datetime, Meta(tz=True)] | None = None
 
 
 Batch = Annotated[list[Submission], Meta(min_length=1)]
@@ -196,11 +200,12 @@ def _list_types(union: object) -> str:
 
 
 REMEDIES = {
+    r"\.created_at`$": 'give a time with its zone, such as "2026-06-30T12:00:00Z"',
     r"Expected `str.*got `(int|float)`": "put the number in double quotes",
     r"\.operation\.type`$": f"allowed: {_list_types(Operation)}",
     r"\]\.type`$": f"allowed in a chain: {_list_types(ChainableOperation)}",
     r"unknown field `type`": 'wrap the operation in {"operation": ...}',
-    r"unknown field `(memo|reference)`": 'put it beside "operation", not inside',
+    r"unknown field `(memo|reference|created_at)`": 'put it beside "operation", not inside',
     r"\$\.wait`$": f"allowed: {', '.join(get_args(Wait))}",
 }
 """Remedies for common mistakes in a submission, by a pattern in the error message."""
@@ -211,10 +216,22 @@ def generate_reference() -> str:
     return secrets.token_hex(12)
 
 
-def add_references(batch: Iterable[Submission | Operation], prefix: str) -> list[Submission]:
-    """Return submissions that are safe to repeat: an item without a reference gets `PREFIX/INDEX`."""
-    submissions = (item if isinstance(item, Submission) else Submission(item) for item in batch)
+def make_repeatable(
+    batch: Iterable[Submission | Operation], prefix: str, created_at: datetime | None = None
+) -> list[Submission]:
+    """Return submissions that are safe to repeat.
+
+    An item without a reference gets `PREFIX/INDEX`, and one without a time gets `created_at` or the current time.
+    """
+    created_at = created_at or datetime.now(UTC)
     return [
-        structs.replace(item, reference=f"{prefix}/{index}") if item.reference is None else item
-        for index, item in enumerate(submissions)
+        Submission(
+            item.operation,
+            f"{prefix}/{index}" if item.reference is None else item.reference,
+            item.memo,
+            item.created_at or created_at,
+        )
+        if isinstance(item, Submission)
+        else Submission(item, f"{prefix}/{index}", "", created_at)
+        for index, item in enumerate(batch)
     ]

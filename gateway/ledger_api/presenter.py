@@ -37,6 +37,12 @@ def present_outcome(transaction: Transaction, provisional: bool) -> responses.Ou
     return responses.Outcome(transaction.id, status, provisional, False, details.text, details.failed_index)
 
 
+def sees_reference(token: Token, transaction: Transaction) -> bool:
+    """Return whether a token may know a transaction's reference."""
+    is_shared = token.shared_references and transaction.has_shared_reference
+    return token.role == "administrator" or token.name == transaction.submitter or is_shared
+
+
 def present_value(account: str, asset: str, key: int, value: Amount) -> responses.FunctionValue:
     """Convert an item of a function's state. Integers become text, because many JSON parsers round large numbers."""
     return responses.FunctionValue(account or None, asset or None, str(key), str(value))
@@ -103,7 +109,8 @@ class Presenter:
                 responses.FunctionRun(it.name, it.version, it.digest.hex(), it.code) for it in details.functions
             ],
             submitter=transaction.submitter or None,
-            reference=(transaction.reference or None) if self.sees_reference(transaction) else None,
+            reference=(transaction.reference or None) if sees_reference(token, transaction) else None,
+            shared_reference=transaction.has_shared_reference,
             message=details.text,
             failed_index=details.failed_index,
             first_transaction=details.first_id,
@@ -111,10 +118,6 @@ class Presenter:
             reverses=reverses,
             reversed_by=reversed_by,
         )
-
-    def sees_reference(self, transaction: Transaction) -> bool:
-        """Return whether the token may know a transaction's reference."""
-        return self._token.role == "administrator" or self._token.name == transaction.submitter
 
     def _present_entry(self, entry: Entry, fee: bool) -> responses.Entry:
         amount, total, held = (self.format_amount(it, entry.asset) for it in (entry.amount, entry.total, entry.held))

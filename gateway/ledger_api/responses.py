@@ -171,7 +171,8 @@ class Alert(Response, frozen=True):
 class Transaction(Response, frozen=True):
     """A committed transaction. `operation` and each of `effects` have a `type` and the fields of that type.
 
-    Only the submitter and admin tokens see `reference`. `first_transaction` is the first use of a repeated reference.
+    Only the submitter and admin tokens see `reference`, and the tokens with `shared_references` if `shared_reference`
+    is true. `first_transaction` is the first use of a repeated reference.
     `reverses` has the transactions that this one has reversed, and `reversed_by` is the one that has reversed it.
     """
 
@@ -191,6 +192,7 @@ class Transaction(Response, frozen=True):
     memo: str | None = None
     reverses: tuple[int, ...] = ()
     reversed_by: int | None = None
+    shared_reference: bool = False
 
 
 class Status(Response, frozen=True):

@@ -24,7 +24,7 @@ from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.calls import LedgerCall
 from ordinal.gateway.ledger_api.converter import convert_batch
 from ordinal.gateway.ledger_api.operations import REMEDIES, Batch, Name, Submission, TransactionId, Wait
-from ordinal.gateway.ledger_api.presenter import Presenter, present_outcome, present_value
+from ordinal.gateway.ledger_api.presenter import Presenter, present_outcome, present_value, sees_reference
 from ordinal.gateway.ledger_api.responses import Outcome, Page, Transaction
 from ordinal.gateway.ledger_api.statement_job import StatementBuilder, StatementJob
 
@@ -116,7 +116,7 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
     If one is invalid, none is submitted. Otherwise each has its own outcome, which may be a reject.
     """
     assert context.service is not None
-    records = await convert_batch(body, context.token, context.queries.scales)
+    records = await convert_batch(body, context.token, context.queries.scales, context.queries.rules)
     transactions, provisional = await context.service.submit(records, WaitLevel(parameters.wait))
     return [present_outcome(transaction, provisional) for transaction in transactions]
 
@@ -168,10 +168,10 @@ async def get_transaction(context: Context, parameters: _Id) -> Transaction:
 async def find_transactions(context: Context, parameters: _Reference) -> Page[Transaction]:
     """List the first uses of a reference, newest first: the token's own, or every submitter's for an administrator.
 
-    An empty page need not be the last.
+    A token with `shared_references` also finds those of the shared set. An empty page need not be the last.
     """
     page = await context.queries.find(parameters.reference, parameters.decode_cursor(int), parameters.limit)
-    visible = filter(context.presenter.sees_reference, page.items)
+    visible = (each for each in page.items if sees_reference(context.token, each))
     return Page(list(map(context.presenter.present_transaction, visible)), _encode_cursor(page.next))
 
 
@@ -184,8 +184,7 @@ async def get_statement(context: Context, parameters: _Statement) -> CsvFile:
     check_account(token, account)
     assert context.service is not None and context.statements is not None
     settled = End(context.service.status().position)
-    submitter = None if token.role == "administrator" else token.name
-    return await context.statements.build(StatementJob(parameters.day, account, settled, submitter, parameters.final))
+    return await context.statements.build(StatementJob(parameters.day, account, settled, token, parameters.final))
 
 
 async def list_assets(context: Context, parameters: Request) -> list[responses.Asset]:

@@ -12,6 +12,7 @@ from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.ledger.service.errors import LedgerError
 from ordinal.exchange.records.positions import End
+from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.streams.api import LogError
 from ordinal.gateway.http.child_query import answer_query, run_child_query
 from ordinal.gateway.http.errors import ApiError
@@ -25,7 +26,7 @@ class StatementJob(NamedTuple):
     day: date
     account: str | None
     settled: End
-    submitter: str | None
+    reader: Token
     final: bool
 
 
@@ -53,7 +54,7 @@ def _print_statement(config: ProcessConfig, job: StatementJob) -> None:
     try:
         history = select_engine(config).open_history()
         with os.fdopen(1, "w", encoding="utf-8", newline="", closefd=False) as out:
-            is_final = write_statement(history, job.day, out, job.account, job.settled, job.submitter)
+            is_final = write_statement(history, job.day, out, job.account, job.settled, job.reader)
     except LedgerError as error:
         raise ApiError(error.code, str(error)) from error
     except LogError as error:

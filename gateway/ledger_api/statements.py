@@ -21,9 +21,11 @@ from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
+from ordinal.gateway.ledger_api.presenter import sees_reference
 from ordinal.times import UtcNs
 
 
@@ -50,20 +52,20 @@ def write_statement(
     out: TextIO,
     account: str | None = None,
     settled: End | None = None,
-    submitter: str | None = None,
+    reader: Token | None = None,
 ) -> bool:
     """Write the statement of one account, or of all, for a trading day. Return whether it is final.
 
     It is final once the log shows that the transactor has passed the day's end. For a running venue, `settled` is the
     clearing partition's settled end, taken before `history` was opened. Raises NotFoundError, before any output, if the
     account did not exist by the day's end. Raises HistoryUnavailableError, in which case no closing rows are written.
-    If `submitter` is given, the references of other submitters are left out.
+    If `reader` is given, the references that it may not see are left out.
     """
     end = clearing_end(history) if settled is None else min(settled, clearing_end(history))
     try:
         start_ns, end_ns = read_calendar(history).find_span(day)
         view, records = restore_stored_view(history, _count_records_before(history, start_ns, end))
-        statement = _Statement(view.state, day, out, account, submitter)
+        statement = _Statement(view.state, day, out, account, reader)
         next_day = _count_records_before(history, end_ns, end)
         checkpoint = next(checkpoints_from(history, TRANSACTOR, CLEARING, next_day), None) if next_day < end else None
         is_final = checkpoint is not None
@@ -96,12 +98,12 @@ def _count_records_before(history: History, time_ns: UtcNs, end: End) -> End:
 class _Statement:
     """Writes the opening balances, then the entries in order of id, then the closing balances."""
 
-    def __init__(self, state: LedgerState, day: date, out: TextIO, account: str | None, submitter: str | None) -> None:
+    def __init__(self, state: LedgerState, day: date, out: TextIO, account: str | None, reader: Token | None) -> None:
         self._state = state
         self._day = day.isoformat()
         self._writer = csv.writer(out)
         self._account = account
-        self._submitter = submitter
+        self._reader = reader
         self._is_open = False
 
     def add(self, transaction: Transaction) -> None:
@@ -120,7 +122,7 @@ class _Statement:
             self._writer.writerow(self._build_row("opening", account, asset, 0, 0))
         for number, entry in entries:
             operation, reference = _describe_entry(transaction, number)
-            if transaction.reference and self._submitter not in (None, transaction.submitter):
+            if transaction.reference and self._reader is not None and not sees_reference(self._reader, transaction):
                 reference = ""
             row = self._build_row("entry", entry.account, entry.asset, entry.total, entry.held)._replace(
                 amount=self._format_amount(entry.amount, entry.asset),

@@ -409,11 +409,17 @@ async def add_token(
     participant: Annotated[
         str | None, typer.Option(help="Make it a member token of this participant: a trader, or a read-only viewer.")
     ] = None,
+    shared_references: Annotated[
+        bool,
+        typer.Option(
+            "--shared-references", help="Share ledger references with the command line and the other such tokens."
+        ),
+    ] = False,
     why: Why = "",
 ) -> Result:
     """Create a token, and print its secret, which is shown only once."""
     keys = {"name": name, "role": role, "accounts": account, "participant": participant}
-    token = _read_table(Token, f"token[{name}]", keys)
+    token = _read_table(Token, f"token[{name}]", keys | {"shared_references": shared_references})
     result = await admin.set_token(token, why, only_new=True)
     return structs.replace(
         result, message=f"{result.message}: {result.secret or 'its secret was shown the first time'}"

@@ -89,6 +89,7 @@ _CREDENTIALS = """\
 [tokens.console]
 sha256 = "{token_hash}"
 role = "viewer"
+shared_references = true                # one set of ledger references with the command line; give new tokens it too
 """
 
 _PASSWORDS = """\

@@ -45,6 +45,12 @@ File = Annotated[Path, typer.Argument(metavar="FILE", help="A path, or - for sta
 Cursor = Annotated[str, typer.Option(help="Continue after the page that printed this cursor.")]
 Limit = Annotated[int, typer.Option(min=1, help="The largest number of items to show.")]
 Ref = Annotated[str | None, typer.Option("--ref", help="Idempotency key: a repeat returns the first outcome.")]
+CreatedAt = Annotated[
+    str | None,
+    typer.Option(
+        metavar="TIME", help="When it was first submitted, in RFC 3339. Default: the first use of --ref, or now."
+    ),
+]
 Memo = Annotated[str, typer.Option(help="Text for the transaction and the statements.", show_default=False)]
 Force = Annotated[bool, typer.Option("--force", help="Debit the account even if it is overdrawn or frozen.")]
 Wait = Annotated[api.Wait, typer.Option(help="The level to wait for. A computed outcome is provisional.")]
@@ -80,6 +86,7 @@ def _submit(
     *,
     context: typer.Context,
     ref: Ref = None,
+    created_at: CreatedAt = None,
     memo: Memo = "",
     wait: Wait = "readable",
     as_json: Json = False,
@@ -89,18 +96,26 @@ def _submit(
     if ref == "":
         raise UsageError("--ref: empty; give a reference or omit the option")
     reference = ref or api.generate_reference()
-    if isinstance(request, list):
-        batch = [replace(item, memo=item.memo or memo) for item in api.add_references(request, reference)]
-    else:
-        batch = [api.Submission(request, reference, memo)]
-    target = _open_target(context, data, port_base)
-    outcomes = target.submit(batch, wait, reference)
+    items = request if isinstance(request, list) else [api.Submission(request, reference)]
+    is_repeatable = ref is not None or (isinstance(request, list) and any(item.reference for item in request))
+    batch = [replace(item, memo=item.memo or memo) for item in items]
+    time = None if created_at is None else _parse_time(created_at)
+    outcomes = _open_target(context, data, port_base).submit(batch, wait, reference, time, is_repeatable)
     if as_json:
         output.print_json(outcomes if isinstance(request, list) else outcomes[0])
     else:
         output.print_outcomes(outcomes)
     if any(outcome.status != "ok" for outcome in outcomes):
         raise typer.Exit(1)
+
+
+def _parse_time(text: str) -> datetime:
+    try:
+        time: datetime = msgspec.convert(text, Annotated[datetime, msgspec.Meta(tz=True)])
+    except (msgspec.ValidationError, UnicodeError) as error:
+        remedy = "allowed: a time with its zone, such as 2026-06-30T12:00:00Z"
+        raise UsageError(f"--created-at: {text!a}; {remedy}") from error
+    return time
 
 
 def _show(
@@ -247,9 +262,9 @@ def _chain(file: File) -> api.Operation:
 
 @_command("batch", _submit, "payroll.json --ref payroll-june")
 def _batch(file: File) -> list[api.Submission]:
-    """Execute a JSON array of {"operation", "reference", "memo"} as independent transactions.
+    """Execute a JSON array of {"operation", "reference", "memo", "created_at"} as independent transactions.
 
-    An item without a reference gets REF/INDEX, and one without a memo gets --memo.
+    An item without a reference gets REF/INDEX, and one without a memo or a time gets --memo or --created-at.
     """
     return _read_json(file, list[api.Submission])
 

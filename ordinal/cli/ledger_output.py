@@ -81,6 +81,7 @@ def print_overdrawn(page: Page[OverdrawnAccount]) -> None:
 def print_transaction(transaction: Transaction) -> None:
     """Print the fields of a transaction, and then its lists."""
     fields = {name: value for name, value in asdict(transaction).items() if not isinstance(value, list) and value}
+    fields.pop("shared_reference", None)  # that is true of every reference of the command line
     _print_fields([*fields.items(), *(("effect", effect) for effect in transaction.effects)])
     entries = [_to_row(entry) | {"": "fee" if entry.fee else ""} for entry in transaction.entries]
     for rows in (entries, transaction.functions, transaction.alerts):

@@ -4,7 +4,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from datetime import date
+from datetime import date, datetime
 from pathlib import Path
 from typing import TypeVar
 
@@ -22,7 +22,7 @@ from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
-from ordinal.gateway.ledger_api.operations import Submission, Wait
+from ordinal.gateway.ledger_api.operations import Submission, Wait, make_repeatable
 from ordinal.gateway.ledger_api.responses import Outcome
 from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.gateway.ledger_api.statements import write_statement
@@ -35,6 +35,8 @@ from ordinal.history.venue_log import (
 )
 
 _Result = TypeVar("_Result")
+_MAX_LOOKUPS = 10
+"""How many references of a batch are looked up, because each lookup reads the log."""
 
 
 class LedgerTarget:
@@ -49,11 +51,23 @@ class LedgerTarget:
             remedy = "add an [[asset]] table and restart. A config with [process.NAME] tables needs the ledger's too"
             raise UsageError(f"{config}: has no ledger; {remedy}")
 
-    def submit(self, batch: list[Submission], wait: Wait, reference: str) -> list[Outcome]:
-        """Submit a batch. If its outcome is unknown, tell the user to repeat the command with `--ref reference`."""
+    def submit(
+        self, batch: list[Submission], wait: Wait, reference: str, created_at: datetime | None, may_be_repeat: bool
+    ) -> list[Outcome]:
+        """Submit a batch. If its outcome is unknown, tell the user to repeat the command with `--ref reference`.
+
+        `may_be_repeat` says that the user has chosen the references, and so may have run the command before.
+        """
+
+        async def send(ledger: LedgerClient) -> list[Outcome]:
+            submissions = make_repeatable(batch, reference, created_at)
+            if may_be_repeat and created_at is None:
+                submissions = make_repeatable(batch, reference, await _find_first_attempt(ledger, submissions))
+            return await ledger.submit_batch(submissions, wait)
+
         with _translate_errors():
             try:
-                return uvloop.run(self._call_service(lambda ledger: ledger.submit_batch(batch, wait)))
+                return uvloop.run(self._call_service(send))
             except (ApiError, KeyboardInterrupt) as error:
                 if isinstance(error, ApiError) and error.code != "outcome_unknown":
                     raise
@@ -96,6 +110,23 @@ class LedgerTarget:
         reader = Token(name="reader", role="administrator")  # whoever can read the log may see everything
         context = Context(reader, open_stored_queries(read_log(self._observer), self._limits))
         return lambda call: answer_call(context, "GET", call)
+
+
+async def _find_first_attempt(ledger: LedgerClient, batch: list[Submission]) -> datetime | None:
+    """Return when a command's references were first used, if the log shows that it has run before.
+
+    With that time, the ledger rejects a repeat whose reference it has forgotten. It would otherwise pay again.
+    """
+    for submission in batch[:: len(batch) // _MAX_LOOKUPS + 1]:
+        try:
+            found = await ledger.find_transactions(submission.reference) if submission.reference else []
+        except ApiError as error:
+            if error.code not in ("history_removed", "history_damaged"):
+                raise
+            continue
+        if times := [transaction.time for transaction in found if transaction.shared_reference]:
+            return min(times)
+    return None
 
 
 @contextmanager

@@ -13,7 +13,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
-from datetime import date
+from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -23,7 +23,7 @@ from ordinal.client.http import NotSentError, convert_client_errors, format_targ
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.ledger_api.calls import LedgerCall
-from ordinal.gateway.ledger_api.operations import Operation, Submission, Wait, add_references, generate_reference
+from ordinal.gateway.ledger_api.operations import Operation, Submission, Wait, generate_reference, make_repeatable
 from ordinal.gateway.ledger_api.responses import (
     Asset,
     Balances,
@@ -57,20 +57,31 @@ class LedgerClient:
         self._send = transport
 
     async def submit(
-        self, operation: Operation, reference: str | None = None, wait: Wait = "readable", memo: str = ""
+        self,
+        operation: Operation,
+        reference: str | None = None,
+        wait: Wait = "readable",
+        memo: str = "",
+        created_at: datetime | None = None,
     ) -> Outcome:
         """Execute one operation. A reject raises ApiError with the status as its code.
 
         Without a `reference`, the client generates one for its own retries. Pass one to be able to repeat the call
-        after `outcome_unknown` or a crash.
+        after `outcome_unknown` or a crash. `created_at` is the current time by default. Store it with the reference
+        and pass both again, so that the repeat is safe even after the ledger has forgotten the reference.
         """
         reference = generate_reference() if reference is None else reference
-        body = msgspec.json.encode(Submission(operation, reference, memo))
+        body = msgspec.json.encode(Submission(operation, reference, memo, created_at or datetime.now(UTC)))
         return msgspec.json.decode(await self._send(LedgerCall("/v1/operations", {"wait": wait}, body)), type=Outcome)
 
-    async def submit_batch(self, batch: Iterable[Submission | Operation], wait: Wait = "readable") -> list[Outcome]:
-        """Execute independent operations in order. Rejects do not raise: check the `status` of each outcome."""
-        body = msgspec.json.encode(add_references(batch, generate_reference()))
+    async def submit_batch(
+        self, batch: Iterable[Submission | Operation], wait: Wait = "readable", created_at: datetime | None = None
+    ) -> list[Outcome]:
+        """Execute independent operations in order. Rejects do not raise: check the `status` of each outcome.
+
+        An item without a time of its own gets `created_at`, as in `submit`.
+        """
+        body = msgspec.json.encode(make_repeatable(batch, generate_reference(), created_at))
         return msgspec.json.decode(
             await self._send(LedgerCall("/v1/batches", {"wait": wait}, body)), type=list[Outcome]
         )
@@ -84,7 +95,7 @@ class LedgerClient:
         return await self._get(Transaction, "/v1/transactions/{id}", id=transaction)
 
     async def find_transactions(self, reference: str) -> list[Transaction]:
-        """Return the token's first use of a reference, or every submitter's for an administrator, newest first.
+        """Return the first uses of a reference that the token may see, newest first. An administrator sees all.
 
         Raises ApiError `history_removed` if there is none in the history that retention has kept.
         """

@@ -75,6 +75,7 @@ from ordinal.gateway.sessions.credentials import find_hash_problem
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
 _PAIR_KINDS = (*(spec.kind for spec in DECODERS), CLOCK)
+_TOKEN_KEYS = ("sha256", "role", "accounts", "participant", "shared_references")
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 _PROCESS_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
@@ -418,7 +419,7 @@ def _read_tokens(tables: object, errors: ConfigErrors) -> Tokens:
     for name, keys in tables.items():
         key = f"tokens.{name}"
         if not isinstance(keys, dict) or "name" in keys:
-            errors.add(key, f"not allowed; allowed: a table [{key}] with sha256, role, accounts and participant")
+            errors.add(key, f"not allowed; allowed: a table [{key}] with {', '.join(_TOKEN_KEYS)}")
         elif (table := _read_table(TokenTable, keys | {"name": name}, key, errors)) is None:
             continue
         elif not _SHA256.fullmatch(table.sha256):
@@ -426,9 +427,7 @@ def _read_tokens(tables: object, errors: ConfigErrors) -> Tokens:
         elif table.sha256 in tokens:
             errors.add(f"{key}.sha256", f"the same as that of {tokens[table.sha256].name}; generate another token")
         else:
-            tokens[table.sha256] = Token(
-                name=name, role=table.role, accounts=table.accounts, participant=table.participant
-            )
+            tokens[table.sha256] = Token(**{field: getattr(table, field) for field in Token.__struct_fields__})
     return tokens
 
 

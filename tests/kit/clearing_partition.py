@@ -104,9 +104,9 @@ class ClearingPartition:
         return int(total), int(held)
 
 
-def funded(**cents: int) -> ClearingPartition:
+def funded(rules: int = LATEST_RULES, /, **cents: int) -> ClearingPartition:
     """Return a partition with the asset USD and the given accounts."""
-    partition = ClearingPartition()
+    partition = ClearingPartition(rules)
     partition.put("refdata", DefineAsset("USD", 2))
     for account, amount in cents.items():
         partition.submit(OpenAccount(account))

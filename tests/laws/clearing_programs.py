@@ -16,22 +16,28 @@ from ordinal.exchange.records.ledger.operations import (
     PostHold,
     ReleaseHold,
     Reversal,
+    Submission,
+    SubmissionOptions,
+    SubmissionWithOptions,
     Transfer,
     Withdrawal,
 )
 from ordinal.exchange.records.ledger.trades import InstrumentListed, SettleContract, TradeNotCleared
 from ordinal.exchange.records.positions import Record
-from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, funded
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from tests.kit.clearing_partition import OPERATIONS, SECOND, TRADE, TRADES, funded
 
 ACCOUNTS = ("ACME", "BOLT") * 4 + ("CRUX", "@fees", "@external")
 
 
 def clearing_program(seed: int, length: int) -> list[Record]:
     """Return the partition's records, including the transactions, after `length` random steps."""
-    choice, partition = random.Random(seed), funded(ACME=50_000, BOLT=50_000)
+    choice, partition = random.Random(seed), funded(Rules.RELEASE_1_0, ACME=50_000, BOLT=50_000)
     for name, value in (("deduplication_window", 24), ("remembered_reversals", 3), ("hold_expiries_per_tick", 1)):
         partition.set_limit(name, value)
-    for _ in range(length):
+    for step in range(length):
+        if step == length // 4:
+            partition.set_limit(RULES, LATEST_RULES)
         draw, last_id = choice.random(), len(partition.transactions)
         if draw < 0.1:
             partition.tick(1)
@@ -46,8 +52,16 @@ def clearing_program(seed: int, length: int) -> list[Record]:
             operation = partition.with_legs(Chain(linked) if len(linked) > 1 else linked[0])
             reference = choice.choice(("", f"r{choice.randrange(60)}"))
             for _ in range(1 + (draw > 0.9)):
-                partition.submit(operation, reference)
+                partition.put(OPERATIONS, _submission(choice, operation, reference, partition.now))
     return partition.records
+
+
+def _submission(choice: random.Random, operation: Operation, reference: str, now: int) -> Submission:
+    if choice.random() < 0.5:
+        return Submission(operation, reference, "operator")
+    created_at = now + choice.choice((0, 0, 0, 0, 3, -5, 90)) * SECOND
+    options = SubmissionOptions(created_at, shared=choice.random() < 0.5, has_more=choice.random() < 0.3)
+    return SubmissionWithOptions(operation, reference, choice.choice(("operator", "shop")), options=options)
 
 
 def _market_record(choice: random.Random) -> Payload:

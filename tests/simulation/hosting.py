@@ -85,7 +85,7 @@ FEED_HEARTBEAT_NS = 200 * MILLISECOND
 """The interval that `feed_heartbeat_s = 1` stands for. A session's record can hold only whole seconds."""
 GATEWAY_TIMEOUT_TICKS = 5
 """Clock ticks after which a silent gateway counts as dead. Low enough to occur in a short run."""
-PAGE_TRANSACTIONS = 64
+PAGE_OPERATIONS = 16
 """The page size of the deduplication window. Low enough for a short run to close pages."""
 CONVERSIONS_PER_STEP = 1
 """The positions of a settled contract that a clock tick converts. Low enough for a crash to come half way."""
@@ -256,7 +256,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
         (ordinal.gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
         (ordinal.gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
-        (deduplication, "PAGE_TRANSACTIONS", PAGE_TRANSACTIONS),
+        (deduplication, "PAGE_OPERATIONS", PAGE_OPERATIONS),
         (transactor, "POSITIONS_PER_TRANSACTION", CONVERSIONS_PER_STEP),
         (transactor, "TRANSACTIONS_PER_STEP", 1),
         (sandbox, "Sandbox", _compile_once),

@@ -103,7 +103,7 @@ class LedgerUser:
         self._ids += [transaction.details.first_id or transaction.id for transaction in transactions]
         if not provisional:
             self.answers += zip(batch, transactions, strict=True)
-            self._committed_id = transactions[-1].id
+            self._committed_id = max(transaction.id for transaction in transactions)
 
     async def _read(self, account: str) -> None:
         known = self._committed_id
@@ -144,7 +144,9 @@ class LedgerUser:
     def _add_reference(self, operation: op.Operation) -> op.Submission:
         reference = f"R{len(self.known_at_submission)}"
         self.known_at_submission[reference] = self._committed_id
-        return op.Submission(operation, reference, self.name)
+        if self._rng.random() < 0.5:
+            return op.Submission(operation, reference, self.name)
+        return op.SubmissionWithOptions(operation, reference, self.name, options=op.SubmissionOptions(created_at=0))
 
     def _draw_setup(self) -> list[op.Operation]:
         """Draw the first operations, which race with the reference data and with the other submitter's."""

@@ -1,21 +1,24 @@
 """Publishes operations and matches transactions to the requests that wait for them.
 
-Every record of an operations stream yields one transaction, in order, which names the record's stream position. A new
-epoch can change a transaction's id and outcome but never that position, because the publication resends what was lost
-(architecture, rule 4).
+Every record of an operations stream yields one transaction, which names the record's stream position. They may arrive
+out of order, because an operation that waits for funds is overtaken. A new epoch can change a transaction's id and
+outcome but never that position, because the publication resends what was lost (architecture, rule 4).
 """
 
 import asyncio
-from collections import deque
-from collections.abc import Iterable, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from operator import attrgetter
 
 from ordinal.exchange.ledger.service.errors import OutcomeUnknownError
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.streams.api import Publication, ReadGapError
+from ordinal.exchange.streams.api import Publication
 from ordinal.times import MonotonicSeconds
+
+_FIRST = attrgetter("first")
 
 
 class WaitLevel(StrEnum):
@@ -39,8 +42,9 @@ class _Batch:
     size: int
     submitted_at: MonotonicSeconds
     answer: asyncio.Future[list[Transaction]]
-    committed: list[Transaction] = field(default_factory=list)
-    computed: list[Transaction] = field(default_factory=list)
+    committed: dict[int, Transaction] = field(default_factory=dict)
+    computed: dict[int, Transaction] = field(default_factory=dict)
+    """These two are by stream position."""
 
 
 class SubmissionPipeline:
@@ -53,8 +57,10 @@ class SubmissionPipeline:
     def __init__(self, publication: Publication, limits: LedgerServiceLimits) -> None:
         self._publication = publication
         self._limits = limits
-        self._batches: deque[_Batch] = deque()
-        self._awaiting_compute: deque[_Batch] = deque()
+        self._batches: list[_Batch] = []
+        """In the order of the stream."""
+        self._awaiting_compute: set[int] = set()
+        """The first positions of the batches whose requests wait for the level `computed`."""
         self._in_flight_bytes = 0
         self.in_flight = 0
 
@@ -79,42 +85,34 @@ class SubmissionPipeline:
         batch = _Batch(first, first + len(payloads), count, sum(map(len, payloads)), now, answer)
         self._batches.append(batch)
         if wait is WaitLevel.COMPUTED:
-            self._awaiting_compute.append(batch)
+            self._awaiting_compute.add(first)
         self.in_flight += count
         self._in_flight_bytes += batch.size
         return answer
 
     def on_computed(self, payloads: Sequence[bytes]) -> None:
         """Answer requests from sequenced transaction records. They are decoded only if a request waits for them."""
-        waiting = self._awaiting_compute
-        if not waiting:
+        if not self._awaiting_compute:
             return
-        for transaction in self._select_own(map(decode_transaction, payloads)):
-            if waiting and transaction.source_position == waiting[0].first + len(waiting[0].computed):
-                batch = waiting[0]
-                batch.computed.append(transaction)
-                if transaction.source_position + 1 == batch.end:
-                    _answer(waiting.popleft(), batch.computed)
+        for batch, transaction in self._match(map(decode_transaction, payloads)):
+            if batch.first in self._awaiting_compute:
+                batch.computed[transaction.source_position] = transaction
+                if len(batch.computed) == batch.end - batch.first:
+                    self._awaiting_compute.remove(batch.first)
+                    _answer(batch, batch.computed)
 
     def on_truncated(self) -> None:
         """Answer the waiting requests on commit instead, so that no answer mixes the outcomes of two epochs."""
         self._awaiting_compute.clear()
 
     def on_committed(self, transactions: Iterable[Transaction]) -> None:
-        """Answer requests from settled transactions. Raises ReadGapError if an operation was left without one."""
-        own, start = self._select_own(transactions), 0
-        while start < len(own):
-            batch = self._batches[0]
-            taken = own[start : start + batch.end - batch.first - len(batch.committed)]
-            batch.committed += taken
-            start += len(taken)
-            last, expected = taken[-1], batch.first + len(batch.committed) - 1
-            if last.source_position != expected:
-                raise ReadGapError(
-                    f"transaction {last.id} answers {last.source}[{last.source_position}], not {expected}"
-                )
-            if expected + 1 == batch.end:
-                self._complete(self._batches.popleft())
+        """Answer requests from settled transactions."""
+        if not self._batches:
+            return
+        for batch, transaction in self._match(transactions):
+            batch.committed[transaction.source_position] = transaction
+            if len(batch.committed) == batch.end - batch.first:
+                self._complete(batch)
 
     def abandon(self, reason: str) -> None:
         """Fail every unanswered request with OutcomeUnknownError."""
@@ -122,21 +120,26 @@ class SubmissionPipeline:
             if not batch.answer.done():
                 batch.answer.set_exception(OutcomeUnknownError(reason))
 
-    def _select_own(self, transactions: Iterable[Transaction]) -> list[Transaction]:
-        """Return the transactions of batches in flight. Lower positions may be those of an earlier process."""
-        if not self._batches:
-            return []
-        stream, first = self._publication.name, self._batches[0].first
-        return [each for each in transactions if each.source == stream and each.source_position >= first]
+    def _match(self, transactions: Iterable[Transaction]) -> Iterator[tuple[_Batch, Transaction]]:
+        """Yield the transactions of batches in flight, each with its batch. Others may be of an earlier process."""
+        stream, batch = self._publication.name, None
+        for transaction in transactions:
+            if transaction.source == stream:
+                position = transaction.source_position
+                if batch is None or not batch.first <= position < batch.end:
+                    index = bisect_right(self._batches, position, key=_FIRST)
+                    batch = self._batches[index - 1] if index and position < self._batches[index - 1].end else None
+                if batch is not None:
+                    yield batch, transaction
 
     def _complete(self, batch: _Batch) -> None:
+        del self._batches[bisect_right(self._batches, batch.first, key=_FIRST) - 1]
         self.in_flight -= batch.count
         self._in_flight_bytes -= batch.size
-        if self._awaiting_compute and self._awaiting_compute[0] is batch:
-            self._awaiting_compute.popleft()
+        self._awaiting_compute.discard(batch.first)
         _answer(batch, batch.committed)
 
 
-def _answer(batch: _Batch, transactions: list[Transaction]) -> None:
+def _answer(batch: _Batch, transactions: dict[int, Transaction]) -> None:
     if not batch.answer.done():
-        batch.answer.set_result(transactions)
+        batch.answer.set_result([transactions[position] for position in range(batch.first, batch.end)])

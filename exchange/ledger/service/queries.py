@@ -161,6 +161,11 @@ class LedgerQueries:
         return self._state.last_id
 
     @property
+    def rules(self) -> int:
+        """The value of Rules that the transactor follows."""
+        return self._state.rules
+
+    @property
     def scales(self) -> Mapping[str, int]:
         """The number of decimal places of each asset."""
         return self._state.assets

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ordinal.exchange.ledger.footprint import ACCOUNT, Footprint, Subject
 from ordinal.exchange.ledger.service.errors import (
     InvalidRequestError,
     LedgerError,
@@ -22,7 +23,15 @@ from ordinal.exchange.ledger.service.queries import BackwardCursor, LedgerQuerie
 from ordinal.exchange.ledger.service.view import LedgerView, restore_view
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, operations_stream
-from ordinal.exchange.records.ledger.operations import Chain, Forced, Reversal, Submission
+from ordinal.exchange.records.ledger.operations import (
+    Chain,
+    Forced,
+    FreezeAccount,
+    Reversal,
+    Submission,
+    SubmissionWithOptions,
+    read_options,
+)
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.rules import Rules
@@ -160,7 +169,7 @@ class LedgerService:
         """Submit operations in order, and return their transactions once all have reached `wait`.
 
         Each operation succeeds or is rejected on its own. Waits while the pipeline is full. After OutcomeUnknownError
-        or a cancellation, any prefix of the batch may be executed. After any other LedgerError, none of it is.
+        or a cancellation, any part of the batch may be executed. After any other LedgerError, none of it is.
         """
         try:
             return Receipt(await self._submit(submissions, wait), wait is WaitLevel.COMPUTED)
@@ -190,11 +199,14 @@ class LedgerService:
         self._check_ready()
         if Forced in [type(each.operation) for each in submissions] and self._view.state.rules < Rules.RELEASE_1_1:
             raise InvalidRequestError("force: the venue still has the rules of release 1.0; complete the upgrade first")
+        is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
+        if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
+            return _encode_submissions(submissions)  # it must not wait for room behind a payout run
         if self._waiting >= self._limits.ledger_waiting_requests:
             raise OverloadedError(f"{self._waiting} requests are waiting (ledger_waiting_requests); retry later")
         self._waiting += 1
         try:
-            payloads = _encode_submissions(await self._complete_reversals(submissions))
+            payloads = _encode_submissions(self._order_freezes(await self._complete_reversals(submissions)))
             if (size := sum(map(len, payloads))) > (allowed := self._limits.ledger_in_flight_bytes):
                 raise TooLargeError(f"operations: {size} bytes in one request; allowed: {allowed}")
             async with self._admission:  # first come, first served, so that small batches do not starve a large one
@@ -222,6 +234,28 @@ class LedgerService:
             if size > allowed:
                 raise TooLargeError(f"operations: the reversed entries exceed {allowed} bytes; send smaller batches")
         return [replace_reversals(submission, reversals) for submission in submissions]
+
+    def _order_freezes(self, submissions: Sequence[Submission]) -> Sequence[Submission]:
+        """Keep a freeze behind its own request's operations on the account, such as a final payout."""
+        if not any(type(each.operation) is FreezeAccount for each in submissions):
+            return submissions
+        state = self._view.state
+        ordered: list[Submission] = []
+        earlier: set[Subject] = set()
+
+        def find_parties(name: str) -> tuple[str, ...]:
+            return (state.holds[name].source, state.holds[name].target) if name in state.holds else ()
+
+        for each in submissions:
+            operation = each.operation
+            follows = isinstance(operation, FreezeAccount) and (ACCOUNT, operation.account) in earlier
+            if follows and state.rules >= Rules.RELEASE_1_1:
+                options = replace(read_options(each), in_order=True)
+                ordered.append(SubmissionWithOptions(operation, each.reference, each.submitter, each.memo, options))
+            else:
+                ordered.append(each)
+            earlier.update(Footprint(operation, find_parties, state.assets).subjects)
+        return ordered
 
     def _is_only_computed(self, transaction_id: int) -> bool:
         state = self._view.state

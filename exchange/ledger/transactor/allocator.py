@@ -1,9 +1,11 @@
 """Divides the funds of credit-checked participants among the symbol partitions (docs/internals/credit.md).
 
 Whatever needs funds that are not spare waits in a queue for its account and asset. For the first in the queue, the
-unused budgets of the other partitions are recalled. It is then served with all that there is.
+unused budgets of the other partitions are recalled. It is then served with all that there is. Submissions stay
+first in the queue until they have executed, so that no order takes back what was recalled for them.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterable
 
 from ordinal.exchange.ledger.transactor.budgets import (
@@ -14,7 +16,7 @@ from ordinal.exchange.ledger.transactor.budgets import (
     revoke_budget,
 )
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
-from ordinal.exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger
+from ordinal.exchange.ledger.transactor.ledger import SUBMISSIONS, Demand, FundsKey, Ledger, RecallProgress
 from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
 from ordinal.exchange.records.trading.credit import (
     AdjustBudgets,
@@ -23,6 +25,7 @@ from ordinal.exchange.records.trading.credit import (
     BudgetReturned,
     RecallBudget,
 )
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.times import SECOND_NS, UtcNs
 
 MAX_RECALL_NS = 2 * SECOND_NS
@@ -32,26 +35,62 @@ MAX_RECALL_NS = 2 * SECOND_NS
 class Allocator:
     """Serves the ledger's `demands`.
 
-    `emit` applies and outputs a transaction. `resume` executes the submission that has waited, given its stream, the
-    time, and whether its wait has timed out.
+    `emit` applies and outputs a transaction. `on_recall` is told that a recall for submissions may have ended. `resume`
+    is its counterpart under the rules of release 1.0, and takes a stream, the time, and whether the wait has timed out.
     """
 
     def __init__(
         self,
         ledger: Ledger,
         emit: Callable[[TransactionBuilder, AdjustBudgets], None],
+        on_recall: Callable[[FundsKey, UtcNs], None],
         resume: Callable[[str, UtcNs, bool], None],
     ) -> None:
         self._ledger = ledger
         self._emit = emit
+        self._on_recall = on_recall
         self._resume = resume
-        self._due: dict[FundsKey, None] = {}
+        self._due: OrderedDict[FundsKey, None] = OrderedDict()
         """The queues that `serve` must look at. It is empty between input records."""
 
     def add(self, key: FundsKey, demand: Demand) -> None:
         """Queue a demand. Call `serve` afterwards."""
         self._ledger.demands.setdefault(key, []).append(demand)
         self._due[key] = None
+
+    def claim(self, key: FundsKey, number: int, now: UtcNs) -> None:
+        """Have funds recalled for a waiting submission, and keep them until `release`. Call `serve` afterwards."""
+        queue = self._ledger.demands.get(key)
+        # A recall that has begun may have missed a fill or a cancel that the submitter has seen.
+        if queue and queue[-1].source == SUBMISSIONS and not queue[-1].recall:
+            queue[-1].request = number
+        else:
+            self.add(key, Demand(SUBMISSIONS, now, number))
+
+    def release(self, key: FundsKey, number: int) -> None:
+        """End the claim of a submission that has executed. Call `serve` afterwards."""
+        queue = self._ledger.demands[key]
+        index = next(index for index, demand in enumerate(queue) if demand.source == SUBMISSIONS)
+        if queue[index].request == number:
+            del queue[index]
+            self._due[key] = None
+
+    def is_claimed(self, key: FundsKey) -> bool:
+        """Return whether funds are or will be recalled for a submission."""
+        return any(demand.source == SUBMISSIONS for demand in self._ledger.demands.get(key, ()))
+
+    def has_recalled(self, key: FundsKey, since: UtcNs, now: UtcNs) -> bool:
+        """Return whether the recall has ended for an account's earliest waiting submission, which arrived at `since`.
+
+        It does not time out while a partition works through earlier recalls, so a large batch is not rejected for its
+        length. A stopped partition delays a batch only once.
+        """
+        queue = self._ledger.demands.get(key)
+        if not queue or queue[0].source != SUBMISSIONS or not queue[0].recall:
+            return False
+        awaited = [self._ledger.recalls[partition] for partition in queue[0].awaited]
+        is_coming = any(each.answered < queue[0].recall and not is_overdue(each.silent_since, now) for each in awaited)
+        return not awaited or (is_overdue(since, now) and not is_coming)
 
     def on_report(self, partition: str, report: BudgetReport, now: UtcNs) -> None:
         """Take a matcher's report that has been booked. Call `serve` afterwards."""
@@ -60,6 +99,8 @@ class Allocator:
             self.add((report.account, report.asset), Demand(partition, now, report.request, report.amount))
         elif isinstance(report, BudgetReturned):
             key = report.account, report.asset
+            if report.recall and (progress := self._ledger.recalls.get(partition)):
+                progress.answered, progress.silent_since = report.recall, now
             if key in demands and demands[key][0].recall == report.recall and partition in demands[key][0].awaited:
                 demands[key][0].awaited.remove(partition)
                 self._due[key] = None
@@ -68,11 +109,11 @@ class Allocator:
                 demands[key] = [demand for demand in demands[key] if demand.source != partition]
                 self._due[key] = None
 
-    def remove(self, stream: str) -> None:
-        """Drop the demand of a stream's submission. The next clock tick serves those that were behind it."""
+    def remove(self, source: str) -> None:
+        """Drop the demands of submissions. The next clock tick serves those that were behind them."""
         demands = self._ledger.demands
         for key in list(demands):
-            demands[key] = [demand for demand in demands[key] if demand.source != stream]
+            demands[key] = [demand for demand in demands[key] if demand.source != source]
             if not demands[key]:
                 del demands[key]
 
@@ -84,9 +125,14 @@ class Allocator:
         """Serve the demands that need not wait any longer, and start the recalls for the others."""
         demands = self._ledger.demands
         while self._due:
-            key = next(iter(self._due))
-            del self._due[key]
-            while demands.get(key) and self._is_ready(key, demands[key][0], now):
+            key, _ = self._due.popitem(last=False)
+            while demands.get(key):
+                if demands[key][0].source == SUBMISSIONS:
+                    self._recall(key, demands[key][0], now)
+                    self._on_recall(key, now)
+                    break
+                if not self._is_ready(key, demands[key][0], now):
+                    break
                 demand = demands[key].pop(0)
                 if demand.source.startswith(OPERATIONS_PREFIX):
                     self._resume(demand.source, now, is_overdue(demand.since, now))
@@ -114,14 +160,25 @@ class Allocator:
         budget = find_budget(builder, demand.source, *key)
         if is_overdue(demand.since, now) or (budget and not choose_grant(builder, budget, demand.wanted)[1]):
             return True
-        if not demand.recall:
-            # Even a partition without this asset is asked, because its response follows its trades and their proceeds.
-            demand.awaited = [name for name in builder.state.budgets.get(key[0], ()) if name != demand.source]
-            demand.recall = builder.state.last_id + 1
-            builder.effects += (RecallBudget(*key, partition, demand.recall) for partition in demand.awaited)
-            if demand.awaited:
-                self._emit(builder, AdjustBudgets(*key))
+        self._recall(key, demand, now)
         return not demand.awaited
+
+    def _recall(self, key: FundsKey, demand: Demand, now: UtcNs) -> None:
+        """Start the recall for a demand, unless it has one."""
+        if demand.recall:
+            return
+        builder = TransactionBuilder(self._ledger, now)
+        # Even a partition without this asset is asked, because its response follows its trades and their proceeds.
+        demand.awaited = [name for name in builder.state.budgets.get(key[0], ()) if name != demand.source]
+        demand.recall = builder.state.last_id + 1
+        builder.effects += (RecallBudget(*key, partition, demand.recall) for partition in demand.awaited)
+        for partition in demand.awaited if builder.state.rules >= Rules.RELEASE_1_1 else ():
+            progress = self._ledger.recalls.setdefault(partition, RecallProgress())
+            if progress.answered >= progress.sent:
+                progress.silent_since = now
+            progress.sent = demand.recall
+        if demand.awaited:
+            self._emit(builder, AdjustBudgets(*key))
 
     def _grant(self, key: FundsKey, demand: Demand, now: UtcNs) -> None:
         builder = TransactionBuilder(self._ledger, now)

@@ -12,9 +12,11 @@ from ordinal.exchange.decoding.trade_window import TradeKey, TradeWindow, Window
 from ordinal.exchange.ledger.functions.registry import FunctionRegistry
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.ledger.state import LedgerState, restore_state
+from ordinal.exchange.ledger.transactor.backlog import Backlog
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
 from ordinal.exchange.records.amounts import Amount, pack_amount
 from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
 from ordinal.exchange.records.ledger.operations import RegisterFunction
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import (
@@ -25,15 +27,16 @@ from ordinal.exchange.records.ledger.transactions import (
     Transaction,
 )
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.times import UtcNs
-
-MAX_RECALLS = 3
-"""How often the same funds are recalled for one submission."""
 
 _PART = "booked-trades"
 
 _RULES_PART = "rules"
 _WAITING_PART = "waiting"
+_BACKLOG_PART = "backlog"
+_RECALLS_PART = "recalls"
+_RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
 """A lookup here is faster than `isinstance`, which every transfer would pay for."""
 
@@ -167,9 +170,15 @@ class BookedTrades:
 FundsKey = tuple[str, str]
 """An account and an asset."""
 
+SUBMISSIONS = OPERATIONS_PREFIX
+"""The source of a demand for waiting submissions. Its `request` is the number of the last of them."""
+
 
 class Demand(msgspec.Struct, array_like=True, gc=False):
-    """A need for funds that may be in credit budgets. `source` is a symbol partition, or a submission's stream."""
+    """A need for funds that may be in credit budgets.
+
+    `source` is a symbol partition or SUBMISSIONS. Under the rules of release 1.0, it may be a submission's stream.
+    """
 
     source: str
     since: UtcNs
@@ -186,20 +195,22 @@ class Demand(msgspec.Struct, array_like=True, gc=False):
         return None if self.amount is None else max(0, int(self.amount))
 
 
+class RecallProgress(msgspec.Struct, array_like=True, gc=False):
+    """The last recall that a symbol partition was sent, and the last to which it responded. It responds in order."""
+
+    sent: int = 0
+    answered: int = 0
+    silent_since: UtcNs = 0
+    """Since when it has owed a response and given none."""
+
+
 class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
-    """A record of an operations stream that has yet to execute. `recalled` has the funds for which it has waited."""
+    """A submission that waits under the rules of release 1.0. `recalled` has the funds for which it has waited."""
 
     stream_position: int
     time: UtcNs
     payload: bytes
     recalled: list[FundsKey] = []
-
-    def list_final_recalls(self) -> list[FundsKey]:
-        """Return the funds that it may not recall again.
-
-        While a chain waits for one account's funds, an order can take back another's, so those get a further recall.
-        """
-        return [key for key in self.recalled if key == self.recalled[-1] or self.recalled.count(key) == MAX_RECALLS]
 
 
 _decode_waiting = msgspec.msgpack.Decoder(tuple[dict[FundsKey, list[Demand]], dict[str, list[QueuedSubmission]]]).decode
@@ -217,7 +228,10 @@ class Ledger:
         self.expiries = ExpiryQueue(self.state.holds)
         self.demands: dict[FundsKey, list[Demand]] = {}
         self.queued: dict[str, deque[QueuedSubmission]] = {}
-        """By stream, a submission that waits for a recall, followed by those that came after it."""
+        """Under the rules of release 1.0: by stream, a submission that waits for a recall and those after it."""
+        self.backlog = Backlog()
+        self.recalls: dict[str, RecallProgress] = {}
+        """By symbol partition."""
 
     def set_limit(self, name: str, value: int) -> None:
         """Set a field of LedgerLimits, or the matcher's limit `remembered_trades`."""
@@ -228,6 +242,7 @@ class Ledger:
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
+        had_old_rules = self.state.rules < _RELEASE_1_1
         self.state.apply(transaction)
         for effect in transaction.details.effects:
             if isinstance(effect, Hold):
@@ -240,13 +255,20 @@ class Ledger:
                 self.registry.replace(effect.name, binary)
         if type(transaction.operation) in _TRADE_SCHEMAS and transaction.entries:
             self.trades.apply(transaction)
-        self.window.advance(self.state.count, self.limits.deduplication_window)
+        if had_old_rules:
+            state, size = self.state, self.limits.deduplication_window
+            if state.rules < _RELEASE_1_1:
+                self.window.count_transactions(state.count, size)
+            else:
+                self.window.leave_release_1_0(state.count, transaction.time, size, state.last_uses.values())
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
         yield self.state.snapshot()
         yield Part(_RULES_PART, False, lambda: msgspec.msgpack.encode(self.limits))
         yield Part(_WAITING_PART, False, self._encode_waiting)
+        yield Part(_BACKLOG_PART, False, self.backlog.encode)
+        yield Part(_RECALLS_PART, False, lambda: msgspec.msgpack.encode(self.recalls))
         yield from self.window.snapshot()
         yield from self.trades.snapshot()
         yield from self.registry.snapshot(self.state.functions)
@@ -257,6 +279,9 @@ class Ledger:
         self.limits = msgspec.msgpack.decode(parts.get(_RULES_PART, b""), type=LedgerLimits)
         self.demands, queued = _decode_waiting(parts.get(_WAITING_PART, b""))
         self.queued = {stream: deque(submissions) for stream, submissions in queued.items()}
+        if _BACKLOG_PART in parts:  # release 1.0 wrote neither part
+            self.backlog.restore(parts[_BACKLOG_PART])
+            self.recalls = msgspec.msgpack.decode(parts.get(_RECALLS_PART, b""), type=dict[str, RecallProgress])
         self.window.restore(parts)
         self.trades.restore(parts)
         self.registry.restore(self.state.functions, parts)

@@ -1,41 +1,44 @@
 """The transactor: turns each input record of the clearing partition into one transaction."""
 
-from collections import deque
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TypeVar
 
 from msgspec.structs import replace
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.state import hash_reference
-from ordinal.exchange.ledger.transactor.allocator import Allocator, is_overdue
+from ordinal.exchange.ledger.transactor.allocator import Allocator
 from ordinal.exchange.ledger.transactor.budgets import block_orders, is_blocked
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import FirstUse
 from ordinal.exchange.ledger.transactor.functions import TRADE_FEE
-from ordinal.exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger, QueuedSubmission
+from ordinal.exchange.ledger.transactor.ledger import FundsKey, Ledger
 from ordinal.exchange.ledger.transactor.operations import (
     close_hold,
     execute_operation,
     execute_refdata,
 )
 from ordinal.exchange.ledger.transactor.plain import build_plain_trade, build_plain_transfer
+from ordinal.exchange.ledger.transactor.scheduler import MayWait, Scheduler
 from ordinal.exchange.ledger.transactor.settlement import (
     POSITIONS_PER_TRANSACTION,
     TRANSACTIONS_PER_STEP,
     convert_positions,
     list_holders,
 )
+from ordinal.exchange.ledger.transactor.stream_queues import StreamQueues
 from ordinal.exchange.ledger.transactor.trades import book_market_record
 from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
+from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR, UNIX_USERS
 from ordinal.exchange.records.ledger.operations import (
+    MAX_CLOCK_LEAD_S,
     Forced,
     FreezeAccount,
-    Operation,
+    Submission,
     Transfer,
     decode_ledger_refdata,
     decode_submission,
+    read_options,
 )
 from ordinal.exchange.records.ledger.trades import Contract, ConvertPositions, TradeExecuted, decode_market_record
 from ordinal.exchange.records.ledger.transactions import (
@@ -57,7 +60,8 @@ from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data
 from ordinal.exchange.records.trading.credit import BlockAccount, BudgetReport
 from ordinal.exchange.records.trading.reference_data import ParticipantSet
-from ordinal.times import UtcNs
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.times import SECOND_NS, UtcNs
 
 VERSION = 8
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
@@ -65,9 +69,10 @@ VERSION = 8
 _Record = TypeVar("_Record")
 _Outcome = tuple[Status, Details]
 _OK = Status.OK  # looking up an enum member is slow
+_RELEASE_1_1 = Rules.RELEASE_1_1
 
 _NAMED_INPUTS = (clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM, venue_time.STREAM)
-_UNIX_USERS = "user:"
+_SHARED = Details(shared=True)
 _MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
 _QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, or one for which it waited; it had no effect"
 _TOO_LARGE = f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
@@ -82,7 +87,9 @@ class Transactor:
     def __init__(self, partition: str) -> None:
         self.ledger = Ledger()
         self._destination = (partition, TRANSACTIONS)
-        self._allocator = Allocator(self.ledger, self._emit_own, self._resume)
+        self._allocator = Allocator(self.ledger, self._emit_own, self._on_recall, self._resume_stream)
+        self._scheduler = Scheduler(self.ledger, self._allocator, self._execute)
+        self._stream_queues = StreamQueues(self.ledger, self._allocator, self._execute)
         self._outputs: list[tuple[Destination, bytes]] = []
         self._position = 0
         """The output and the partition position of the current input record."""
@@ -103,7 +110,8 @@ class Transactor:
         """Execute a record and return its transaction, followed by those that it allows or makes necessary."""
         self._outputs, self._position = [], position
         if stream.startswith(OPERATIONS_PREFIX):
-            self._on_submission(stream, stream_position, sequencing_time, payload)
+            scheduler = self._scheduler if self.ledger.state.rules >= _RELEASE_1_1 else self._stream_queues
+            scheduler.submit(stream, stream_position, sequencing_time, payload)
         elif stream.startswith(TRADES_PREFIX):
             self._on_market_record(stream, stream_position, sequencing_time, payload)
         elif stream == clock.STREAM:
@@ -124,16 +132,15 @@ class Transactor:
         """Reject a record without executing it. The holds that a skipped tick would expire are left to the next one.
 
         Like any reject, this uses a transaction id and the reference, so a retry cannot crash the transactor again.
-        The queued submissions are rejected too. The record may only have resumed one of them, which then crashed.
+        The waiting submissions are rejected too. The record may only have resumed one of them, which then crashed.
         """
         self._outputs, self._position = [], position
-        for source, queue in self.ledger.queued.items():
-            self._allocator.remove(source)
-            for each in queue:
-                self._execute(source, each.stream_position, sequencing_time, each.payload, None, is_quarantined=True)
-        self.ledger.queued.clear()
+        for source, queued in self._stream_queues.take_all():
+            self._quarantine(source, queued.stream_position, sequencing_time, queued.payload)
+        for waiting in self._scheduler.take_all():
+            self._quarantine(waiting.stream, waiting.stream_position, sequencing_time, waiting.payload)
         if stream.startswith(OPERATIONS_PREFIX):
-            self._execute(stream, stream_position, sequencing_time, payload, None, is_quarantined=True)
+            self._quarantine(stream, stream_position, sequencing_time, payload)
         elif stream != clock.STREAM:
             self._reject_unread(stream, stream_position, sequencing_time, _QUARANTINED)
         return self._outputs
@@ -146,35 +153,14 @@ class Transactor:
         """Restore a new transactor from a snapshot. Raises ValueError if it has another format."""
         self.ledger.restore(parts)
 
-    def _on_submission(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
-        """Execute a submission, or queue it if it or an earlier one of its stream waits for a recall of budgets."""
-        queued = self.ledger.queued
-        if stream in queued:
-            queued[stream].append(QueuedSubmission(stream_position, now, payload))
-            self._allocator.expire()  # so that the queue stays bounded even without clock ticks
-            self._allocator.serve(now)
-        elif lacking := self._execute(stream, stream_position, now, payload, ()):
-            queued[stream] = deque([QueuedSubmission(stream_position, now, payload, [lacking])])
-            self._allocator.add(lacking, Demand(stream, now))
-            self._allocator.serve(now)
+    def _on_recall(self, key: FundsKey, now: UtcNs) -> None:
+        self._scheduler.on_recall(key, now)
 
-    def _resume(self, stream: str, now: UtcNs, has_timed_out: bool) -> None:
-        """Execute the queued submissions of a stream, until one needs another recall.
+    def _resume_stream(self, stream: str, now: UtcNs, has_timed_out: bool) -> None:
+        self._stream_queues.resume(stream, now, has_timed_out)
 
-        While recalls succeed, each has its full time, so that a large batch is not rejected for its length. After a
-        timeout, the time in the queue counts too, so that a stopped partition delays the batch only once.
-        """
-        queue = self.ledger.queued[stream]
-        while queue:
-            first = queue[0]
-            since = first.time if has_timed_out else now
-            recalled = None if is_overdue(since, now) else first.list_final_recalls()
-            if lacking := self._execute(stream, first.stream_position, now, first.payload, recalled):
-                first.recalled.append(lacking)
-                self._allocator.add(lacking, Demand(stream, since))
-                return
-            queue.popleft()
-        del self.ledger.queued[stream]
+    def _quarantine(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
+        self._execute(stream, stream_position, now, payload, lambda key: False, is_quarantined=True)
 
     def _execute(
         self,
@@ -182,67 +168,69 @@ class Transactor:
         stream_position: int,
         now: UtcNs,
         payload: bytes,
-        recalled: Container[FundsKey] | None,
+        may_wait: MayWait,
         is_quarantined: bool = False,
     ) -> FundsKey | None:
-        """Output a submission's transaction or, without any effect, return the funds that must be recalled first.
-
-        `recalled` has those that may not be recalled for it again. None means that it may not wait any longer.
-        """
+        """Output a submission's transaction or, without any effect, return the funds that must be recalled first."""
         ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:
             self._reject_unread(stream, stream_position, now, _MALFORMED)
             return None
-        owner = _UNIX_USERS if submission.submitter.startswith(_UNIX_USERS) else submission.submitter
-        operation, key = submission.operation, encode((owner, submission.reference))
-        first, state = ledger.window.find_reference(key, operation), ledger.state
+        operation, options, state = submission.operation, read_options(submission), ledger.state
+        keys = _list_reference_keys(submission, options.shared)
         entries: tuple[Entry, ...] = ()
+        first = ledger.window.find_reference(keys, operation)
+        refusal = _report_repeat(first) if first else _check_age(options.created_at, ledger.window.horizon, now)
         bucket = hash_reference(submission.reference)
-        previous_use = state.last_uses.get(bucket, 0) if submission.reference and first is None else None
-        if type(operation) is Transfer and first is None and not is_quarantined and not submission.memo:
+        previous_use = state.last_uses.get(bucket, 0) if keys and refusal is None else None
+        if type(operation) is Transfer and refusal is None and not is_quarantined and not submission.memo:
             entries = build_plain_transfer(state, operation)
         if entries:
             transaction = Transaction(
                 state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
-                operation, _OK, entries, NO_DETAILS, previous_use,
+                operation, _OK, entries, _SHARED if options.shared else NO_DETAILS, previous_use,
             )  # fmt: skip
-            if submission.reference:
-                ledger.window.add_reference(key, operation, transaction.id, _OK)
+            if keys:
+                ledger.window.add_reference(keys, operation, transaction.id, _OK, options.created_at)
                 state.last_uses[bucket] = transaction.id
             state.apply_entries(transaction.id, entries)
-            ledger.window.advance(state.count, ledger.limits.deduplication_window)
+            if state.rules < _RELEASE_1_1:
+                ledger.window.count_transactions(state.count, ledger.limits.deduplication_window)
             self._outputs.append((self._destination, encode(transaction)))
-            return None
-        if first is not None:
-            status, details = _report_repeat(first)
-        elif is_quarantined:
-            status, details = _reject(TransactionBuilder(ledger, now), stream, RejectedError(*_QUARANTINED))
         else:
             builder = TransactionBuilder(ledger, now)
             try:
-                execute_operation(builder, operation)
-                status, entries, details = _OK, tuple(builder.entries), builder.details()
+                if refusal is None and is_quarantined:
+                    raise RejectedError(*_QUARANTINED)
+                if refusal is None:
+                    execute_operation(builder, operation)
+                status, details = refusal or (_OK, builder.details())
             except RejectedError as reject:
-                if reject.lacking is not None and recalled is not None and reject.lacking not in recalled:
+                if reject.lacking is not None and may_wait(reject.lacking):
                     return reject.lacking
                 status, details = _reject(builder, stream, reject)
-        transaction = Transaction(
-            state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
-            operation, status, entries, replace(details, memo=submission.memo), previous_use,
-        )  # fmt: skip
-        self._commit_submission(transaction, key if first is None and submission.reference else None)
+            details = replace(details, memo=submission.memo, shared=options.shared)
+            transaction = Transaction(
+                state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
+                operation, status, tuple(builder.entries), details, previous_use,
+            )  # fmt: skip
+            self._commit_submission(submission, transaction, keys if refusal is None else ())
+        if refusal is None and state.rules >= _RELEASE_1_1:
+            is_busy = options.has_more or bool(ledger.backlog.submissions)
+            ledger.window.count_operation(now, ledger.limits.deduplication_window, is_busy)
         return None
 
-    def _commit_submission(self, transaction: Transaction, new_key: bytes | None) -> None:
-        """Apply and output a submission's transaction, and remember its reference under `new_key`."""
-        ledger, operation, output = self.ledger, transaction.operation, encode(transaction)
+    def _commit_submission(self, submission: Submission, transaction: Transaction, new_keys: tuple[bytes, ...]) -> None:
+        """Apply and output a submission's transaction, and remember its reference under `new_keys`."""
+        ledger, operation, output = self.ledger, submission.operation, encode(transaction)
         if len(output) > MAX_TRANSACTION_BYTES:
-            details = Details(functions=transaction.details.functions, text=_TOO_LARGE, memo=transaction.details.memo)
+            old = transaction.details
+            details = Details(functions=old.functions, text=_TOO_LARGE, memo=old.memo, shared=old.shared)
             transaction = replace(transaction, status=Status.LIMIT_EXCEEDED, entries=(), details=details)
             output = encode(transaction)
-        if new_key is not None:
-            assert isinstance(operation, Operation)
-            ledger.window.add_reference(new_key, operation, transaction.id, transaction.status)
+        if new_keys:
+            created_at = read_options(submission).created_at
+            ledger.window.add_reference(new_keys, operation, transaction.id, transaction.status, created_at)
         ledger.apply(transaction)
         self._outputs.append((self._destination, output))
         if isinstance(operation, FreezeAccount):
@@ -307,8 +295,12 @@ class Transactor:
         self._emit(builder, stream, stream_position, record, outcome)
         if stream == venue_time.STREAM:
             self.ledger.expiries.rebuild()
+            self.ledger.window.accept_clock(now)
         elif isinstance(record, ParticipantSet):  # a credit line may be lower
             self._review_budgets(record.participant.name, now)
+        if self.ledger.state.rules >= _RELEASE_1_1:  # what still waits under the old rules continues under the new ones
+            for source, queued in self._stream_queues.take_all():
+                self._scheduler.submit(source, queued.stream_position, now, queued.payload)
 
     def _convert_positions(self, now: UtcNs) -> None:
         """Take the next step in converting the positions of settled contracts."""
@@ -396,6 +388,36 @@ def _reject(builder: TransactionBuilder, stream: str, reject: RejectedError) -> 
     if stream.startswith(TRADES_PREFIX):
         builder.alerts.append(Alert(AlertReason.NOT_BOOKED, "", "", f"a trade may be missing: {reject.text}"))
     return reject.status, replace(builder.details(), text=reject.text, failed_index=reject.failed_index)
+
+
+def _list_reference_keys(submission: Submission, is_shared: bool) -> tuple[bytes, ...]:
+    """Return the keys of a submission's reference in the window.
+
+    A token that shares its references also has its own, so that its retries stay safe when it starts or stops sharing.
+    """
+    submitter, reference = submission.submitter, submission.reference
+    if not reference:
+        return ()
+    if submitter.startswith(UNIX_USERS):
+        return (encode((UNIX_USERS, reference)),)
+    own = encode((submitter, reference))
+    return (own, encode((UNIX_USERS, reference))) if is_shared else (own,)
+
+
+def _check_age(created_at: UtcNs | None, horizon: UtcNs | None, now: UtcNs) -> _Outcome | None:
+    """Return the reject for an operation whose reference is not remembered, unless it is certainly new."""
+    if created_at is None:
+        return None
+    if horizon is not None and created_at <= horizon:
+        text = (
+            "the ledger has forgotten the references from the time of created_at, so it may have executed this already;"
+            " look up the reference and, only if it is unused, repeat the operation with the current time"
+        )
+        return Status.TOO_OLD, Details(text=text)
+    if created_at - now > MAX_CLOCK_LEAD_S * SECOND_NS:
+        lead = f"{(created_at - now) // SECOND_NS} s ahead of venue time; allowed: up to {MAX_CLOCK_LEAD_S} s"
+        return Status.CREATED_IN_FUTURE, Details(text=f"created_at is {lead}, so check both clocks")
+    return None
 
 
 def _report_repeat(first: FirstUse) -> _Outcome:

@@ -35,6 +35,9 @@ NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.:-]{0,63}"
 ASSET_PATTERN = f"{NAME_PATTERN}|{SYMBOL_PATTERN}"
 """The assets that a submitter may define, which include those that an instrument will have."""
 
+UNIX_USERS = "user:"
+"""The prefix of a submitter that is a Unix user. It also names the shared set of references."""
+
 OPERATIONS_PREFIX = "operations/"
 TRADES_PREFIX = "trades/"
 TRANSACTIONS = "transactions"

@@ -9,11 +9,11 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from ordinal.exchange.records.amounts import InputAmount, Scale
-from ordinal.exchange.records.codec import MAX_INT, Payload
+from ordinal.exchange.records.codec import MAX_INT, Options, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.names import Text
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, LimitSet, ParticipantSet
-from ordinal.times import DAY_S
+from ordinal.times import DAY_S, UtcNs
 
 MAX_BINARY_BYTES = 60 * 1024
 """Leaves room for the rest of a Submission within MAX_PAYLOAD_BYTES."""
@@ -23,6 +23,9 @@ MAX_ARGUMENTS = 16
 MAX_MEMO_LENGTH = 256
 MAX_CHAIN_LENGTH = 64
 MAX_HOLD_TIMEOUT_S = 10 * 366 * DAY_S
+
+MAX_CLOCK_LEAD_S = 60
+"""How far a submission's `created_at` may be ahead of venue time."""
 
 
 class RegisterFunction(Payload, frozen=True, tag=Kind.REGISTER_FUNCTION.value):
@@ -177,7 +180,7 @@ Operation = SingleOperation | Chain | Forced
 
 
 class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
-    """The only record of an `operations/<process>` stream. It may not exceed MAX_PAYLOAD_BYTES.
+    """A record of an `operations/<process>` stream. It may not exceed MAX_PAYLOAD_BYTES.
 
     `submitter` is the name of a token, or `user:NAME` for a Unix user. `reference` is the idempotency key, and an empty
     one disables deduplication. Each token has its own references. All Unix users share theirs, so that one operator can
@@ -190,13 +193,43 @@ class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
     memo: Annotated[str, msgspec.Meta(max_length=MAX_MEMO_LENGTH)] = ""
 
 
+class SubmissionOptions(Options, frozen=True):
+    """The optional settings of a submission.
+
+    - `created_at`: when the submitter first sent the operation, in nanoseconds UTC. It is rejected if its reference
+      may have been forgotten since then. Deduplication does not compare this time.
+    - `shared`: the reference also belongs to the set that the Unix users and some tokens share.
+    - `has_more`: more operations of the same request follow, which this one must not make too old.
+    - `in_order`: a freeze waits for the earlier operations on its account, because its own request has one.
+    """
+
+    created_at: Annotated[UtcNs, msgspec.Meta(ge=0, le=MAX_INT)] | None = None
+    shared: bool = False
+    has_more: bool = False
+    in_order: bool = False
+
+
+NO_OPTIONS = SubmissionOptions()
+
+
+class SubmissionWithOptions(Submission, frozen=True, tag=Kind.SUBMISSION_WITH_OPTIONS.value):
+    """A Submission with optional settings. It is written only under the rules of release 1.1."""
+
+    options: SubmissionOptions = NO_OPTIONS
+
+
+def read_options(submission: Submission) -> SubmissionOptions:
+    """Return the options of either kind of submission."""
+    return submission.options if type(submission) is SubmissionWithOptions else NO_OPTIONS
+
+
 LedgerRefdata = DefineAsset | LimitSet | ParticipantSet | InstrumentSet
 """The records of the `refdata` stream. Only cash-settled instruments are among them.
 
 A LimitSet names a field of LedgerLimits, or `remembered_trades`.
 """
 
-decode_submission: Callable[[bytes], Submission] = msgspec.msgpack.Decoder(Submission).decode
+decode_submission: Callable[[bytes], Submission] = msgspec.msgpack.Decoder(Submission | SubmissionWithOptions).decode
 """Decode and validate a submission. Raises one of DECODE_ERRORS if it is malformed."""
 
 decode_ledger_refdata: Callable[[bytes], LedgerRefdata] = msgspec.msgpack.Decoder(LedgerRefdata).decode

@@ -1,7 +1,8 @@
 """The `transactions` stream: the output of the transactor.
 
-Every input record except a clock tick yields exactly one Transaction, in the order of its stream. The transactor adds
-its own for expired holds, credit budgets and the positions in a settled contract.
+Every input record except a clock tick yields exactly one Transaction. They are in the order of their stream, except
+that a submission which waits for funds may be overtaken. The transactor adds its own transactions for expired holds,
+credit budgets and the positions in a settled contract.
 """
 
 from collections.abc import Callable
@@ -13,7 +14,7 @@ import msgspec
 from ordinal.exchange.records.amounts import Amount
 from ordinal.exchange.records.codec import Options, Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.names import ROUNDING, TRADES_PREFIX
+from ordinal.exchange.records.ledger.names import ROUNDING, TRADES_PREFIX, UNIX_USERS
 from ordinal.exchange.records.ledger.operations import LedgerRefdata, Leg, Operation, Reversal
 from ordinal.exchange.records.ledger.trades import (
     Contract,
@@ -62,6 +63,10 @@ class Status(IntEnum):
     """The reference was used for the same operation. The first outcome stands."""
     REFERENCE_CONFLICT = 3
     """The reference was used for a different operation."""
+    TOO_OLD = 5
+    """References from the time `created_at` have been forgotten, so the operation may have been executed already."""
+    CREATED_IN_FUTURE = 6
+    """`created_at` is more than a minute ahead of venue time."""
     QUARANTINED = 4
     """The operator quarantined the input record."""
 
@@ -261,6 +266,7 @@ class Details(Options, frozen=True):
     - `failed_index`: the rejected operation of a chain, counted from 0.
     - `first_id`, `first_status`: the transaction that first used the reference, for DUPLICATE and REFERENCE_CONFLICT.
     - `memo`: the submitter's text.
+    - `shared`: the submitter is a token that uses the shared set of references.
     """
 
     effects: tuple[Effect, ...] = ()
@@ -272,6 +278,7 @@ class Details(Options, frozen=True):
     first_id: int | None = None
     first_status: Status | None = None
     memo: str = ""
+    shared: bool = False
 
 
 NO_DETAILS = Details()
@@ -321,6 +328,11 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
         if not isinstance(self.operation, TradeExecuted):
             return None
         return format_trade_id(self.source.removeprefix(TRADES_PREFIX), self.operation.cause, self.operation.number)
+
+    @property
+    def has_shared_reference(self) -> bool:
+        """Whether it has a reference in the set that the Unix users and some tokens share."""
+        return bool(self.reference) and (self.details.shared or self.submitter.startswith(UNIX_USERS))
 
     def is_fee(self, index: int) -> bool:
         """Return whether `entries[index]` is a trade fee."""

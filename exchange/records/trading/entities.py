@@ -388,6 +388,8 @@ class Token(Table, frozen=True, kw_only=True):
     """A bearer token of the HTTP APIs. If it has `accounts`, it may read only those ledger accounts.
 
     One with a `participant` is a member token: it may use only the member API and that participant's ledger account.
+    The tokens with `shared_references` and the command line have one set of ledger references, so any of them can
+    safely retry the operation of another.
     """
 
     name: Name
@@ -400,8 +402,11 @@ class Token(Table, frozen=True, kw_only=True):
         | None
     ) = None
     participant: _Owner | None = None
+    shared_references: bool = False
 
     def find_problems(self) -> Iterator[Problem]:
+        if self.shared_references and self.readable_accounts is not None:
+            yield Problem("shared_references", "not allowed here; allowed: without participant and accounts")
         if self.participant is None and self.role == "trader":
             yield Problem("participant", 'missing; the role "trader" needs the name of a participant')
         if self.participant is not None and (self.role not in ("trader", "viewer") or self.accounts is not None):

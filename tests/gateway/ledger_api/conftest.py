@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -27,6 +28,8 @@ TOKENS = {
         Token(name="read", role="viewer"),
         Token(name="desk", role="market_operator"),
         Token(name="write", role="treasury"),
+        Token(name="bank", role="treasury", shared_references=True),
+        Token(name="bank-2", role="treasury", shared_references=True),
         Token(name="admin", role="administrator"),
         Token(name="bob", role="viewer", accounts=("bob",)),
     )
@@ -74,7 +77,8 @@ class Api:
 
 @pytest.fixture
 async def api(tmp_path: Path) -> AsyncIterator[Api]:
-    async with funded_venue(tmp_path) as venue, AsyncExitStack() as stack:
+    # Venue time stands still, but must be close to the `created_at` that the clients send.
+    async with funded_venue(tmp_path, time.time_ns()) as venue, AsyncExitStack() as stack:
         running = Api(venue, stack)
         running.start()
         yield running

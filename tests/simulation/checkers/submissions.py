@@ -1,12 +1,13 @@
 """Checks that no committed answer is lost or changed, and that no ledger operation is executed twice.
 
-Each input record has one transaction, in the order of its stream. A repeated reference names its first outcome. A
-request that failed with a promise that nothing was submitted has no transaction. Provisional answers promise nothing
-and are not checked.
+Each input record has one transaction, in the order of its stream, except that a submission may overtake those that it
+does not depend on. A repeated reference names its first outcome. A request that failed with a promise that nothing was
+submitted has no transaction. Provisional answers promise nothing and are not checked.
 """
 
 from collections import Counter
 
+from ordinal.exchange.records.ledger.names import EXTERNAL
 from ordinal.exchange.records.ledger.operations import Chain, Operation, Reversal, decode_submission
 from ordinal.exchange.records.ledger.trades import ConvertPositions, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
@@ -28,6 +29,7 @@ def check(evidence: Evidence) -> None:
         _check_references(own)
         _check_reversals(user, own, transactions)
     _check_inputs(evidence)
+    _check_overtaking(transactions)
 
 
 def _check_inputs(evidence: Evidence) -> None:
@@ -36,13 +38,24 @@ def _check_inputs(evidence: Evidence) -> None:
     outputs = [transaction for transaction in evidence.transactions if transaction.source not in ("clock", OWN_SOURCE)]
     assert len(inputs) == len(outputs), f"{len(inputs)} input records have {len(outputs)} transactions"
     inputs.sort(key=lambda record: record.stream)
-    outputs.sort(key=lambda transaction: transaction.source)
+    outputs.sort(key=lambda each: (each.source, each.source_position if each.submitter else 0))
     for record, transaction in zip(inputs, outputs, strict=True):
         source, delay = (transaction.source, transaction.source_position), transaction.time - record.sequencing_time
         assert source == (record.stream, record.stream_position), f"{record}: {transaction}"
         assert delay == 0 or (delay > 0 and transaction.submitter), f"{record} has another time: {transaction}"
         if transaction.submitter:
             assert transaction.operation == decode_submission(record.payload).operation, f"{record}: {transaction}"
+
+
+def _check_overtaking(transactions: list[Transaction]) -> None:
+    """Check that the submissions of a stream that changed an account, or used a reference, kept their order."""
+    latest: dict[tuple[str, ...], Transaction] = {}
+    for transaction in (each for each in transactions if each.submitter):
+        accounts = [(entry.account,) for entry in transaction.entries if entry.account != EXTERNAL]
+        for subject in (*accounts, (transaction.submitter, transaction.reference)):
+            earlier = latest.get((transaction.source, *subject), transaction)
+            assert earlier.source_position <= transaction.source_position, f"{earlier} overtook {transaction}"
+            latest[transaction.source, *subject] = transaction
 
 
 def _check_references(own: list[Transaction]) -> None:

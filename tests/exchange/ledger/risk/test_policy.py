@@ -388,12 +388,12 @@ def test_quarantine_at_the_crash_also_rejects_the_queued_poison_operation(
     venue: CreditVenue, stream: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def execute(builder: TransactionBuilder, operation: Operation) -> None:
-        assert operation != Deposit("ECHO", "USD", 666), "poison"
+        assert operation != Deposit("DUNE", "USD", 666), "poison"
         execute_operation(builder, operation)
 
     monkeypatch.setattr("ordinal.exchange.ledger.transactor.transactor.execute_operation", execute)
     send(venue, "BETA", BUY, 100)
-    for operation in (Withdrawal("DUNE", "USD", 900), Deposit("ECHO", "USD", 666)):
+    for operation in (Withdrawal("DUNE", "USD", 900), Deposit("DUNE", "USD", 666)):
         submit(venue, operation, ["matcher:sym-2"])
     if stream == "clock":
         venue.tick(3)

@@ -26,6 +26,8 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
 )
 from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import SEQUENCED, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
@@ -128,6 +130,11 @@ class LedgerVenue:
         await append(
             (await self._connect("other"))["clearing"], "clearing", stream, [encode(record) for record in records]
         )
+
+    async def adopt_latest_rules(self) -> None:
+        """Publish the record that selects them, which takes a transaction id."""
+        await self.publish("refdata", LimitSet(RULES, LATEST_RULES))
+        await until(lambda: self.service.queries.rules == LATEST_RULES)
 
     def retain(self, policy: str) -> None:
         """Archive or remove all sealed segments."""

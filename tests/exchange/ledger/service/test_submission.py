@@ -7,11 +7,22 @@ import pytest
 from ordinal.exchange.ledger.service.errors import LedgerError, OutcomeUnknownError, OverloadedError, UnavailableError
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
 from ordinal.exchange.ledger.service.service import Receipt
-from ordinal.exchange.records.ledger.operations import Chain, Deposit, Leg, OpenAccount, Reversal, Submission
+from ordinal.exchange.records.ledger.operations import (
+    Chain,
+    Deposit,
+    FreezeAccount,
+    Leg,
+    OpenAccount,
+    Reversal,
+    Submission,
+    Withdrawal,
+)
 from ordinal.exchange.records.ledger.transactions import Status
+from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned
 from ordinal.exchange.telemetry.status import LedgerIndexes
 from tests.exchange.ledger.service.harness import LedgerVenue, transfers
-from tests.kit.clearing_partition import totals
+from tests.kit.clearing_partition import TRADES, totals
+from tests.kit.symbol_partition import exact
 from tests.kit.waiting import until
 
 
@@ -31,6 +42,50 @@ async def test_concurrent_requests_get_their_own_transactions(venue: LedgerVenue
 async def test_a_batch_of_several_runs_is_answered_whole(venue: LedgerVenue, wait: WaitLevel) -> None:
     receipt = await venue.service.submit([Submission(Deposit("bob", "USD", 1))] * 5_000, wait)
     assert [each.id for each in receipt.transactions] == list(range(5, 5_005))
+
+
+async def lend_to_a_partition(venue: LedgerVenue) -> None:
+    """Put alice's funds into a budget, with transactions 5 to 7."""
+    await venue.adopt_latest_rules()
+    await venue.publish(TRADES, BudgetRequested("alice", "USD", 1, exact(10_000)))
+
+
+async def return_budget(venue: LedgerVenue) -> None:
+    """Respond to the recall that is transaction 8."""
+    await venue.publish(TRADES, BudgetReturned("alice", "USD", exact(10_000), 0, 8))
+
+
+@pytest.mark.parametrize("wait", WaitLevel)
+async def test_requests_are_answered_while_an_earlier_one_waits_for_funds(venue: LedgerVenue, wait: WaitLevel) -> None:
+    await lend_to_a_partition(venue)
+    batch = [Submission(Withdrawal("alice", "USD", 1), "waits"), Submission(Deposit("bob", "USD", 1), "passes")]
+    payout = asyncio.create_task(venue.service.submit(batch, wait))
+    await until(lambda: venue.service.indexes.compute == 9)
+    assert outcomes(await venue.service.submit([Submission(FreezeAccount("bob"), "f")], wait)) == [(10, "f", "OK")]
+    assert not payout.done()
+    await venue.stop_sequencer()
+    await venue.start_sequencer()
+    await return_budget(venue)
+    assert outcomes(await payout) == [(12, "waits", "OK"), (9, "passes", "OK")]
+    await until(lambda: venue.service.status().in_flight == 0)
+
+
+async def test_freeze_follows_the_payout_of_its_own_request(venue: LedgerVenue) -> None:
+    await lend_to_a_partition(venue)
+    closing = asyncio.create_task(venue.submit(Withdrawal("alice", "USD", 1), *map(FreezeAccount, ("alice", "bob"))))
+    await until(lambda: venue.service.indexes.compute >= 9)
+    await return_budget(venue)
+    assert [(each.id, each.status.name) for each in await closing] == [(11, "OK"), (12, "OK"), (9, "OK")]
+
+
+async def test_freeze_does_not_wait_for_room(venue: LedgerVenue) -> None:
+    await lend_to_a_partition(venue)
+    service = await venue.start_service(ledger_in_flight_operations=1)
+    payout = asyncio.create_task(venue.submit(Withdrawal("alice", "USD", 1)))
+    await until(lambda: service.indexes.compute == 8)
+    assert [each.status.name for each in await venue.submit(FreezeAccount("alice"))] == ["OK"]
+    await venue.publish(TRADES, BudgetReturned("alice", "USD", 0, 0, 8))
+    assert [each.status.name for each in await payout] == ["ACCOUNT_FROZEN"]
 
 
 async def test_only_a_provisional_answer_precedes_the_sync(venue: LedgerVenue) -> None:

@@ -1,0 +1,91 @@
+"""The submissions that wait, and the order among those that depend on each other."""
+
+from collections import OrderedDict, deque
+from collections.abc import Iterable
+
+import msgspec
+
+from ordinal.exchange.ledger.footprint import HOLD, Subject
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.ledger.operations import PlaceHold
+from ordinal.times import UtcNs
+
+_MAX_PARTIES = 16
+"""The accounts kept for one hold name. There are more than two only if several waiting holds compete for the name."""
+
+
+class WaitingSubmission(msgspec.Struct, array_like=True, gc=False):
+    """A record of an operations stream that has yet to execute. `number` gives the order of arrival."""
+
+    number: int
+    stream: str
+    stream_position: int
+    time: UtcNs
+    payload: bytes
+    subjects: list[Subject]
+    recalls: list[tuple[str, str]] = []
+    """The funds for which it has a demand, each an account and an asset."""
+    lacking: tuple[str, str] | None = None
+    """The funds that it lacked at its last attempt."""
+    blockers: int = 0
+    """The number of its subjects that an earlier waiting submission has too."""
+
+
+_decode = msgspec.msgpack.Decoder(tuple[int, list[WaitingSubmission], dict[str, list[str]]]).decode
+
+
+class Backlog:
+    """Keeps a queue for each subject. A submission may execute once it is the first in all of its queues.
+
+    Adding or removing a submission takes time in proportion to its own subjects, however many others wait.
+    """
+
+    def __init__(self) -> None:
+        self.next_number = 1
+        self.submissions: OrderedDict[int, WaitingSubmission] = OrderedDict()
+        """By number. Unlike a dict, it finds its first item at once after many removals."""
+        self.parties: dict[str, list[str]] = {}
+        """By name, the accounts of the holds that waiting submissions place."""
+        self._queues: dict[Subject, deque[WaitingSubmission]] = {}
+
+    def find_first(self, subject: Subject) -> WaitingSubmission | None:
+        """Return the earliest waiting submission with a subject."""
+        return self._queues[subject][0] if subject in self._queues else None
+
+    def add(self, submission: WaitingSubmission, placed: Iterable[PlaceHold] = ()) -> None:
+        """Add the latest submission, which places the given holds."""
+        self.submissions[submission.number] = submission
+        self.next_number = submission.number + 1
+        submission.blockers = sum(subject in self._queues for subject in submission.subjects)
+        for subject in submission.subjects:
+            self._queues.setdefault(subject, deque()).append(submission)
+        for hold in placed:
+            self.parties[hold.hold] = [*self.parties.get(hold.hold, ()), hold.source, hold.target][:_MAX_PARTIES]
+
+    def remove(self, submission: WaitingSubmission) -> list[int]:
+        """Remove a submission without blockers, and return the numbers of those for which it was the last blocker."""
+        del self.submissions[submission.number]
+        unblocked = []
+        for subject in submission.subjects:
+            queue = self._queues[subject]
+            queue.popleft()
+            if queue:
+                queue[0].blockers -= 1
+                if not queue[0].blockers:
+                    unblocked.append(queue[0].number)
+            else:
+                del self._queues[subject]
+                if subject[0] == HOLD:
+                    self.parties.pop(subject[1], None)
+        return unblocked
+
+    def encode(self) -> bytes:
+        """Return the content of a snapshot part."""
+        return encode((self.next_number, list(self.submissions.values()), self.parties))
+
+    def restore(self, content: bytes) -> None:
+        """Restore a new backlog. Raises ValueError if the content has another format."""
+        next_number, submissions, self.parties = _decode(content)
+        for submission in submissions:
+            self.add(submission)
+        self.next_number = next_number

@@ -1,0 +1,65 @@
+"""The rule of release 1.0 for waiting submissions, which older logs need: a whole stream waits for each recall."""
+
+from collections import deque
+from functools import partial
+
+from ordinal.exchange.ledger.transactor.allocator import Allocator, is_overdue
+from ordinal.exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger, QueuedSubmission
+from ordinal.exchange.ledger.transactor.scheduler import Execute
+from ordinal.times import UtcNs
+
+MAX_RECALLS = 3
+"""How often the same funds are recalled for one submission."""
+
+
+class StreamQueues:
+    """Executes submissions, and keeps those that must wait in the ledger's `queued`."""
+
+    def __init__(self, ledger: Ledger, allocator: Allocator, execute: Execute) -> None:
+        self._ledger = ledger
+        self._allocator = allocator
+        self._execute = execute
+
+    def submit(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
+        """Execute a submission, or queue it if it or an earlier one of its stream waits for a recall of budgets."""
+        queued = self._ledger.queued
+        if stream in queued:
+            queued[stream].append(QueuedSubmission(stream_position, now, payload))
+            self._allocator.expire()  # so that the queue stays bounded even without clock ticks
+            self._allocator.serve(now)
+        elif lacking := self._execute(stream, stream_position, now, payload, lambda key: True):
+            queued[stream] = deque([QueuedSubmission(stream_position, now, payload, [lacking])])
+            self._allocator.add(lacking, Demand(stream, now))
+            self._allocator.serve(now)
+
+    def resume(self, stream: str, now: UtcNs, has_timed_out: bool) -> None:
+        """Execute the queued submissions of a stream, until one needs another recall.
+
+        While recalls succeed, each has its full time. After a timeout, the time in the queue counts too.
+        """
+        queue = self._ledger.queued[stream]
+        while queue:
+            first = queue[0]
+            since = first.time if has_timed_out else now
+            may_wait = partial(_may_recall, first, is_overdue(since, now))
+            if lacking := self._execute(stream, first.stream_position, now, first.payload, may_wait):
+                first.recalled.append(lacking)
+                self._allocator.add(lacking, Demand(stream, since))
+                return
+            queue.popleft()
+        del self._ledger.queued[stream]
+
+    def take_all(self) -> list[tuple[str, QueuedSubmission]]:
+        """Remove and return the queued submissions, each with its stream."""
+        queued = self._ledger.queued
+        taken = [(stream, each) for stream, queue in queued.items() for each in queue]
+        for stream in queued:
+            self._allocator.remove(stream)
+        queued.clear()
+        return taken
+
+
+def _may_recall(submission: QueuedSubmission, is_late: bool, key: FundsKey) -> bool:
+    """While a chain waits for one account's funds, an order can take back another's, so those get a further recall."""
+    recalled = submission.recalled
+    return not is_late and recalled[-1:] != [key] and recalled.count(key) != MAX_RECALLS
