@@ -115,12 +115,17 @@ def read_table(model: type[_Table], values: Mapping[str, object]) -> _Table:
 
     The rules of `find_problems` are checked once all keys are valid by themselves.
     """
+    return model(**_read_keys(model, values))
+
+
+def _read_keys(model: type[Table], values: Mapping[str, object], is_partial: bool = False) -> dict[str, Any]:
+    """Return the converted values that are not defaults. With `is_partial`, a required key may be missing."""
     keys = list_keys(model)
     problems: list[Problem] = []
     read = {}
     for name, key in keys.items():
         if name not in values:
-            if key.default is msgspec.NODEFAULT:
+            if key.default is msgspec.NODEFAULT and not is_partial:
                 problems.append(Problem(name, f"missing; allowed: {key.allowed}"))
             continue
         try:
@@ -136,27 +141,48 @@ def read_table(model: type[_Table], values: Mapping[str, object]) -> _Table:
     problems += (Problem(name, f"no such key; allowed: {', '.join(keys)}") for name in unknown)
     if problems:
         raise InvalidKeysError(problems)
-    return model(**read)
+    return read
 
 
-def read_row(model: type[_Table], cells: Mapping[str, str]) -> _Table:
-    """Build a table from the cells of a CSV row, by column name. Raises InvalidKeysError as `read_table` does.
+def merge_patch(model: type[Table], values: Mapping[str, Any], patch: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values of a table after a JSON merge patch (RFC 7396), for `read_table`.
 
-    An empty cell is an absent key, the items of a list are separated by spaces, and a key of a nested table or of a
-    map has a column such as `identifiers.isin` or `credit_lines.USD`.
+    A null removes a key or an entry of a map. The null of an unknown key stays, so that a misspelling is rejected.
+    """
+    keys, merged = list_keys(model), dict(values)
+    for name, value in patch.items():
+        key = keys.get(name)
+        if key is not None and value is None:
+            merged.pop(name, None)
+        elif key is not None and key.nested is not None and isinstance(value, dict):
+            merged[name] = merge_patch(key.nested, merged.get(name, {}), value)
+        elif key is not None and key.is_map and isinstance(value, dict):
+            merged[name] = {entry: each for entry, each in (merged.get(name, {}) | value).items() if each is not None}
+        else:
+            merged[name] = value
+    return merged
+
+
+def read_row(model: type[Table], cells: Mapping[str, str]) -> dict[str, Any]:
+    """Convert the cells of a CSV row, by column name, to a merge patch. Raises InvalidKeysError for an invalid cell.
+
+    An empty cell is a null, the items of a list are separated by spaces, and a key of a nested table or of a map has a
+    column such as `identifiers.isin` or `credit_lines.USD`.
     """
     keys = list_keys(model)
     values: dict[str, object] = {}
-    nested: dict[str, dict[str, str]] = {}
-    for column, text in cells.items():
-        name, _, inner = column.partition(".")
-        if not (text := text.strip()):
-            continue
+    nested: dict[str, dict[str, str | None]] = {}
+    for column, cell in cells.items():
+        (name, _, inner), text = column.partition("."), cell.strip()
         if inner and name in keys and (keys[name].nested is not None or keys[name].is_map):
-            nested.setdefault(name, {})[inner] = text
-        else:
-            values[column] = _parse_cell(keys[column], text) if column in keys else text
-    return read_table(model, nested | values)
+            nested.setdefault(name, {})[inner] = text or None
+        elif column in keys:
+            values[column] = _parse_cell(keys[column], text) if text else None
+        elif text:
+            values[column] = text
+    patch = values | {name: entries for name, entries in nested.items() if values.get(name) is None}
+    _read_keys(model, merge_patch(model, {}, patch), is_partial=True)
+    return patch
 
 
 def _parse_cell(key: Key, text: str) -> object:

@@ -27,6 +27,9 @@ from ordinal.exchange.records.trading.rules import RULES, Rules
 DEFAULT_CALENDAR = CalendarSet(Calendar(), UTC)
 """What applies until a calendar is set."""
 
+SUBMITTER_ROLES = ("treasury", "administrator")
+"""The roles that may submit ledger operations."""
+
 
 class VenueState:
     """The entities that `records` define, of a whole venue or of one partition.
@@ -58,6 +61,10 @@ class VenueState:
         self.calendar = DEFAULT_CALENDAR
         self.password_hashes: dict[str, list[str]] = {}
         """Every hash that a CompID has had, oldest first."""
+        self.password_owners: dict[tuple[str, str], str] = {}
+        """The participant that last had each of those, by CompID and hash."""
+        self.submitters: set[str] = set()
+        """Every name that a token with one of SUBMITTER_ROLES has had. The ledger keeps references under it."""
         self.token_hashes: set[str] = set()
         """Every hash that a token has had."""
         for record in records:
@@ -105,6 +112,7 @@ class VenueState:
                 hashes = self.password_hashes.setdefault(record.session.comp_id, [])
                 if record.password_hash not in hashes:
                     hashes.append(record.password_hash)
+                self.password_owners[record.session.comp_id, record.password_hash] = record.session.participant
             case SessionRemoved():
                 self.removed[record.session] = record
                 self.sessions.pop(record.session, None)
@@ -116,6 +124,8 @@ class VenueState:
             case TokenSet():
                 self.tokens[record.token.name] = record
                 self.token_hashes.add(record.token_hash)
+                if record.token.role in SUBMITTER_ROLES:
+                    self.submitters.add(record.token.name)
             case TokenRevoked():
                 self.tokens.pop(record.name, None)
             case LimitSet():

@@ -31,6 +31,7 @@ HTTP_STATUSES = {
     "confirmation_required": 409,
     "overdraft_not_allowed": 409,
     "history_removed": 410,
+    "already_exists": 412,
     "too_large": 413,
     "rejected": 422,
     "overloaded": 429,

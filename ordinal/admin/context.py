@@ -12,7 +12,7 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
-from ordinal.exchange.records.trading.entities import Session, Token
+from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
 from ordinal.gateway.http.schemas import Request
@@ -55,6 +55,8 @@ class Context:
 
     Call it after a wait.
     """
+    creates_only: bool = False
+    """Whether the request has the header `If-None-Match: *`."""
 
     @property
     def venue(self) -> Venue:
@@ -105,6 +107,21 @@ def find_partition(state: VenueState, symbol: str) -> str:
     if symbol in state.delisted:
         raise UsageError(f"instrument[{symbol}]: is delisted; `instrument add` lists it again")
     raise UnknownNameError(f"no instrument {symbol}; allowed: {list_names(state.instruments)}")
+
+
+def find_participant(state: VenueState, name: str) -> Participant:
+    """Return a participant. Raise UnknownNameError if there is none."""
+    if name not in state.participants:
+        raise UnknownNameError(f"no participant {name}; allowed: {list_names(state.participants)}")
+    return state.participants[name].participant
+
+
+def find_instrument(state: VenueState, symbol: str) -> Instrument:
+    """Return a listed instrument. Raise UnknownNameError if there is none."""
+    if symbol in state.delisted:
+        raise UnknownNameError(f"instrument[{symbol}]: is delisted; a PUT or `instrument add` lists it again")
+    find_partition(state, symbol)
+    return state.instruments[symbol].instrument
 
 
 def find_session(state: VenueState, comp_id: str) -> Session:

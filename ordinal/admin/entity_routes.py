@@ -1,12 +1,13 @@
 """The routes of the operator API that change entities. Docstrings appear in the OpenAPI document."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Annotated, Any, NamedTuple, TypeVar
 
 import msgspec
+from msgspec import UNSET, Meta, UnsetType
 
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import (
@@ -14,6 +15,8 @@ from ordinal.admin.context import (
     ByName,
     BySymbol,
     Context,
+    find_instrument,
+    find_participant,
     find_partition,
     find_session,
     wait_for_gateways,
@@ -23,6 +26,8 @@ from ordinal.admin.halts import lock_halts, replay_sequenced
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import check_settlement, guard_overdrafts
 from ordinal.admin.plan import Plan, Wanted, list_absent
+from ordinal.admin.taken_names import find_ledger_accounts
+from ordinal.admin.updates import NAME_KEYS, UpdateReader
 from ordinal.admin.writer import WILL_COMPLETE
 from ordinal.client.admin_messages import (
     PREFIX,
@@ -42,19 +47,17 @@ from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import (
-    LISTED_PROBLEMS,
     InvalidKeysError,
     Problem,
     Table,
     format_value,
     list_keys,
+    merge_patch,
     not_allowed,
-    read_table,
 )
 from ordinal.exchange.records.trading.entities import (
     Account,
     Asset,
-    Calendar,
     Instrument,
     Participant,
     Session,
@@ -72,7 +75,9 @@ from ordinal.gateway.http.tokens import DEMO, generate_token, hash_token
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
 
 _Table = TypeVar("_Table", bound=Table)
+_Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]
 _MAX_PASSWORD_LENGTH = 1024
+_HAS_ACCOUNT = "the ledger has an account of this name, which the new member would own"
 
 
 class _PutInstrument(BySymbol, frozen=True):
@@ -85,6 +90,18 @@ class _PutNamed(ByName, frozen=True):
 
 class _PutSession(ByCompId, frozen=True):
     only_new: bool = False
+
+
+class _PatchInstrument(BySymbol, frozen=True):
+    replace: _Replaced = ""
+
+
+class _PatchParticipant(ByName, frozen=True):
+    replace: _Replaced = ""
+
+
+class _PatchSession(ByCompId, frozen=True):
+    replace: _Replaced = ""
 
 
 @asynccontextmanager
@@ -132,43 +149,82 @@ async def _publish(context: Context, peer: OperatorPeer, records: Sequence[Refda
 
 async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str, outcome: str) -> Result:
     plan = await context.writer.plan_with_halts(peer, wanted, context.who, why)
+    return await _carry_out(context, peer, plan, outcome)
+
+
+async def _carry_out(context: Context, peer: OperatorPeer, plan: Plan, outcome: str) -> Result:
     location = await _publish(context, peer, plan.records)
     return Result(f"{outcome}: {location}" if plan.records else "nothing to change", [*map(str, plan.changes)])
 
 
-def _read_entity(model: type[_Table], key: str, name: str, body: Keys) -> tuple[_Table, str]:
-    """Return the entity of a body whose `key` is `name` in the path, and its `why`. Raises InvalidKeysError."""
-    values, problems = {key: name} | body, []
-    why = values.pop("why", "")
+async def _plan_confirmed(planning: Awaitable[Plan], unconfirmed: Sequence[Problem]) -> Plan:
+    """Return a plan, unless it has effects that its request must confirm. An error names those too."""
+    try:
+        plan = await planning
+    except InvalidKeysError as error:
+        raise InvalidKeysError([*error.problems, *unconfirmed]) from error
+    if unconfirmed:
+        raise ApiError("confirmation_required", str(InvalidKeysError(unconfirmed)))
+    return plan
+
+
+class _Body(NamedTuple):
+    """The body of a PUT or a PATCH. `table` has the entity's keys, including the name in the path."""
+
+    table: Keys
+    why: str
+    confirm: bool
+
+
+def _split_body(model: type[Table], name: str, body: Keys) -> _Body:
+    """Separate an entity's keys from those of the request. Raises InvalidKeysError."""
+    key = NAME_KEYS[model]
+    table: Keys = {key: name} | body
+    problems = []
+    why, confirm = table.pop("why", ""), table.pop("confirm", False)
     if not isinstance(why, str):
         problems.append(not_allowed("why", why, "text"))
-    if values[key] != name:
-        problems.append(not_allowed(key, values[key], f"{format_value(name)} as in the path, or no such key"))
-    entities = _read_tables(model, key, [values | {key: name}], problems)
+    if not isinstance(confirm, bool):
+        problems.append(not_allowed("confirm", confirm, "true or false"))
+    if table[key] != name:
+        problems.append(not_allowed(key, table[key], f"{format_value(name)} as in the path, or no such key"))
     if problems:
         raise InvalidKeysError(problems)
-    return entities[0], why
+    return _Body(table, why, confirm)
 
 
-def _read_tables(model: type[_Table], key: str, tables: Iterable[Keys], problems: list[Problem]) -> tuple[_Table, ...]:
-    """Return the valid tables, which are named by their `key`, and add the problems of the others."""
-    entities = []
-    for number, values in enumerate(tables, 1):
-        if len(problems) > LISTED_PROBLEMS:
-            break
-        try:
-            entities.append(read_table(model, values))
-        except InvalidKeysError as error:
-            table = f"{model.__name__.lower()}[{str(values.get(key, number))[:64]}]"
-            problems += (Problem(f"{table}.{each.key}", each.message) for each in error.problems)
-    return tuple(entities)
+def _read_entity(context: Context, model: type[_Table], body: _Body) -> tuple[_Table, list[Problem]]:
+    """Return the entity of a PUT, and what it loosens without `confirm`. Raises InvalidKeysError."""
+    reader = UpdateReader(context.writer.log.state, context.venue.facts)
+    entities = reader.read(model, [body.table])
+    if reader.problems:
+        raise InvalidKeysError(reader.problems)
+    return entities[0], [] if body.confirm else reader.loosened
 
 
-def _describe_upsert(table: str, name: str, exists: bool, only_new: bool) -> str:
-    """Return what an upsert does. Raise InvalidKeysError if it may only add, and the entity exists."""
-    if exists and only_new:
-        remedy = f"choose a new name, or change it with {'a PUT' if table == 'token' else '`ordinal apply`'}"
-        raise InvalidKeysError([Problem(f"{table}[{name}]", f"already exists; {remedy}", is_conflict=True)])
+def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> _Table:
+    """Return an entity after a PATCH. The keys in `replaced` start from their defaults. Raises InvalidKeysError."""
+    model, names = type(old), replaced.split(",") if replaced else []
+    if absent := [name for name in names if name not in body.table]:
+        raise InvalidKeysError(not_allowed("replace", name, "keys of the body, separated by commas") for name in absent)
+    kept = {name: value for name, value in msgspec.to_builtins(old).items() if name not in names}
+    # A patch names every key that it changes, so there is nothing to confirm.
+    return _read_entity(context, model, body._replace(table=merge_patch(model, kept, body.table)))[0]
+
+
+def _reject_taken(context: Context, only_new: bool, key: str, problem: str) -> None:
+    """Reject a PUT of a name that is taken, if it may only create."""
+    if context.creates_only:
+        raise ApiError("already_exists", f"{key}: {problem}")
+    if only_new:
+        raise InvalidKeysError([Problem(key, problem, is_conflict=True)])
+
+
+def _describe_upsert(context: Context, table: str, name: str, exists: bool, only_new: bool) -> str:
+    """Return what a PUT does. Raise ApiError or InvalidKeysError if it may only create, and the entity exists."""
+    if exists:
+        remedy = {"token": ", or change it with a PUT", "account": ""}.get(table, f", or use `{table} change` (PATCH)")
+        _reject_taken(context, only_new, f"{table}[{name}]", f"already exists; choose a new name{remedy}")
     return f"{name} changed" if exists else f"{name} added"
 
 
@@ -177,30 +233,61 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
 
     A new tick, lot or partition needs a halt, and cancels the orders. A delisted instrument is listed again, halted.
     """
-    instrument, why = _read_entity(Instrument, "symbol", parameters.symbol, body)
+    symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with _claim(context) as peer:
-        symbol, state = instrument.symbol, context.writer.log.state
-        outcome = _describe_upsert("instrument", symbol, symbol in state.instruments, parameters.only_new)
+        state = context.writer.log.state
+        outcome = _describe_upsert(context, "instrument", symbol, symbol in state.instruments, parameters.only_new)
         if symbol in state.delisted:
+            problem = "was delisted, and members may still hold it; choose a new symbol"
+            _reject_taken(context, False, f"instrument[{symbol}]", problem)
             outcome = f"{symbol} listed again, halted"
-        return await _change(context, peer, Wanted(Entities(instruments=(instrument,))), why, outcome)
+        instrument, unconfirmed = _read_entity(context, Instrument, request)
+        wanted = Wanted(Entities(instruments=(instrument,)))
+        planning = context.writer.plan_with_halts(peer, wanted, context.who, request.why)
+        return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+
+
+async def patch_instrument(context: Context, parameters: _PatchInstrument, body: Keys) -> Result:
+    """Change some keys of a listed instrument with a JSON merge patch. A new tick, lot or partition needs a halt."""
+    symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
+    async with _claim(context) as peer:
+        new = _merge_entity(context, find_instrument(context.writer.log.state, symbol), request, parameters.replace)
+        return await _change(context, peer, Wanted(Entities(instruments=(new,))), request.why, f"{symbol} changed")
 
 
 async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -> Result:
     """Add a participant, or replace its limits, fees and credit settings."""
-    participant, why = _read_entity(Participant, "name", parameters.name, body)
+    name, request = parameters.name, _split_body(Participant, parameters.name, body)
     async with _claim(context) as peer:
-        exists = participant.name in context.writer.log.state.participants
-        outcome = _describe_upsert("participant", participant.name, exists, parameters.only_new)
-        return await _change(context, peer, Wanted(Entities(participants=(participant,))), why, outcome)
+        exists = name in context.writer.log.state.participants
+        outcome = _describe_upsert(context, "participant", name, exists, parameters.only_new)
+        participant, unconfirmed = _read_entity(context, Participant, request)
+        for problem in await _find_takeovers(context, [participant]):
+            _reject_taken(context, parameters.only_new, problem.key, f"{_HAS_ACCOUNT}; choose a new name")
+            unconfirmed += [] if request.confirm else [problem]
+        wanted = Wanted(Entities(participants=(participant,)))
+        planning = context.writer.plan_with_halts(peer, wanted, context.who, request.why)
+        return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+
+
+async def _find_takeovers(context: Context, participants: Iterable[Participant]) -> list[Problem]:
+    """Return a problem for each new participant that would own an existing ledger account."""
+    new = [each.name for each in participants if each.name not in context.writer.log.state.participants]
+    message = f"{_HAS_ACCOUNT}; choose a new name, or hand the account over with `confirm` (--confirm)"
+    return [Problem(f"participant[{it}]", message, is_conflict=True) for it in await find_ledger_accounts(context, new)]
+
+
+async def patch_participant(context: Context, parameters: _PatchParticipant, body: Keys) -> Result:
+    """Change some keys of a participant with a JSON merge patch."""
+    name, request = parameters.name, _split_body(Participant, parameters.name, body)
+    async with _claim(context) as peer:
+        new = _merge_entity(context, find_participant(context.writer.log.state, name), request, parameters.replace)
+        return await _change(context, peer, Wanted(Entities(participants=(new,))), request.why, f"{name} changed")
 
 
 def _select_participants(state: VenueState, names: Sequence[str]) -> list[Participant]:
     """Return the named participants, or all if there are no names. Raises UnknownNameError."""
-    for name in names:
-        if name not in state.participants:
-            raise UnknownNameError(f"no participant {name}; allowed: {list_names(state.participants)}")
-    return [state.participants[name].participant for name in dict.fromkeys(names or state.participants)]
+    return [find_participant(state, name) for name in dict.fromkeys(names or state.participants)]
 
 
 async def set_leaderboard(context: Context, parameters: Request, body: SetLeaderboard) -> Result:
@@ -214,25 +301,46 @@ async def set_leaderboard(context: Context, parameters: Request, body: SetLeader
 
 async def put_account(context: Context, parameters: _PutNamed, body: Keys) -> Result:
     """Register a value of Account(1) for a participant."""
-    account, why = _read_entity(Account, "name", parameters.name, body)
+    name, request = parameters.name, _split_body(Account, parameters.name, body)
     async with _claim(context) as peer:
-        exists = account.name in context.writer.log.state.accounts
-        outcome = _describe_upsert("account", account.name, exists, parameters.only_new)
-        return await _change(context, peer, Wanted(Entities(accounts=(account,))), why, outcome)
+        exists = name in context.writer.log.state.accounts
+        outcome = _describe_upsert(context, "account", name, exists, parameters.only_new)
+        account, _ = _read_entity(context, Account, request)
+        return await _change(context, peer, Wanted(Entities(accounts=(account,))), request.why, outcome)
 
 
 async def put_session(context: Context, parameters: _PutSession, body: Keys) -> Result:
     """Add a FIX session, or replace its settings. A new session needs a `password`, and another one keeps its own."""
     password = body.pop("password", None)
-    session, why = _read_entity(Session, "comp_id", parameters.comp_id, body)
-    hashes = {} if password is None else {session.comp_id: await _hash_password(context, password)}
+    comp_id, request = parameters.comp_id, _split_body(Session, parameters.comp_id, body)
+    hashes = {} if password is None else {comp_id: await _hash_password(context, password)}
     async with _claim(context) as peer:
-        record = context.writer.log.state.sessions.get(session.comp_id)
-        outcome = _describe_upsert("session", session.comp_id, record is not None, parameters.only_new)
-        if password is not None and record is not None:
-            is_unchanged = await asyncio.to_thread(verify_password, record.password_hash, password.encode())
-            hashes = {} if is_unchanged else hashes
-        return await _change(context, peer, Wanted(Entities(sessions=(session,)), hashes), why, outcome)
+        exists = comp_id in context.writer.log.state.sessions
+        outcome = _describe_upsert(context, "session", comp_id, exists, parameters.only_new)
+        session, unconfirmed = _read_entity(context, Session, request)
+        wanted = Wanted(Entities(sessions=(session,)), {} if await _is_current(context, comp_id, password) else hashes)
+        planning = context.writer.plan_with_halts(peer, wanted, context.who, request.why)
+        return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+
+
+async def patch_session(context: Context, parameters: _PatchSession, body: Keys) -> Result:
+    """Change some keys of a FIX session, or its `password`, with a JSON merge patch."""
+    comp_id = parameters.comp_id
+    hashes = {comp_id: await _hash_password(context, body["password"])} if "password" in body else {}
+    password = body.pop("password", None)
+    request = _split_body(Session, comp_id, body)
+    async with _claim(context) as peer:
+        new = _merge_entity(context, find_session(context.writer.log.state, comp_id), request, parameters.replace)
+        wanted = Wanted(Entities(sessions=(new,)), {} if await _is_current(context, comp_id, password) else hashes)
+        return await _change(context, peer, wanted, request.why, f"{comp_id} changed")
+
+
+async def _is_current(context: Context, comp_id: str, password: str | None) -> bool:
+    """Return whether a session has this password already."""
+    record = context.writer.log.state.sessions.get(comp_id)
+    if record is None or password is None:
+        return False
+    return await asyncio.to_thread(verify_password, record.password_hash, password.encode())
 
 
 async def _hash_password(context: Context, password: object) -> str:
@@ -323,13 +431,18 @@ async def _publish_token_sessions(context: Context, plan: Plan) -> str:
 
 async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> TokenResult:
     """Create a token and return its secret, or change the role of an operator's token."""
-    token, why = _read_entity(Token, "name", parameters.name, body)
+    name, request = parameters.name, _split_body(Token, parameters.name, body)
     async with context.connect(COMMAND) as peer:
-        exists = token.name in (await _claim_log(context, peer)).tokens
-        outcome = _describe_upsert("token", token.name, exists, parameters.only_new)
+        state = await _claim_log(context, peer)
+        exists = name in state.tokens
+        outcome = _describe_upsert(context, "token", name, exists, parameters.only_new)
+        if name in state.submitters:
+            problem = "was revoked, and the ledger keeps its references under this name; choose a new name"
+            _reject_taken(context, False, f"token[{name}]", problem)
+        token, unconfirmed = _read_entity(context, Token, request)
         secret = None if exists else generate_token()
-        wanted = Wanted(Entities(tokens=(token,)), token_hashes={token.name: hash_token(secret)} if secret else {})
-        plan = await context.writer.plan(wanted, context.who, why)
+        wanted = Wanted(Entities(tokens=(token,)), token_hashes={name: hash_token(secret)} if secret else {})
+        plan = await _plan_confirmed(context.writer.plan(wanted, context.who, request.why), unconfirmed)
         await context.writer.commit(peer, plan.records)
         warning = await wait_for_tokens(peer, context.writer.log.end)
     warning = warning or await _publish_token_sessions(context, plan)
@@ -374,22 +487,25 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
     """Add and change many entities: all of them or none.
 
     A delisted instrument stays delisted. `prune` removes the sessions and delists the halted instruments that are not
-    given. `dry_run` only validates and describes the changes.
+    given. `dry_run` only validates and describes the changes. Loosening a risk control by omission needs `confirm`.
     """
     passwords = {str(table.get("comp_id")): table.pop("password") for table in body.session if "password" in table}
-    wanted = _read_wanted(body)
-    if passwords:
-        wanted = replace(wanted, password_hashes=body.password_hashes | await _find_hashes(context, passwords))
+    hashes = body.password_hashes | (await _find_hashes(context, passwords) if passwords else {})
+    given_hashes = body.password_hashes.items()
+    if problems := [Problem(f"passwords.{name}", it) for name, text in given_hashes if (it := find_hash_problem(text))]:
+        raise InvalidKeysError(problems)
     if find_guarded_host(context.venue) is not None:
         await asyncio.to_thread(check_demo_credentials, replace(context.venue, password_hashes=body.password_hashes))
     async with _claim(context) as peer:
-        state, given = context.writer.log.state, wanted.entities
+        state = context.writer.log.state
+        given, loosened = _read_entities(context, body)
         notes = [f"instrument[{it.symbol}] stays delisted" for it in given.instruments if it.symbol in state.delisted]
         listed = tuple(each for each in given.instruments if each.symbol not in state.delisted)
-        wanted = replace(wanted, entities=replace(given, instruments=listed))
+        wanted = Wanted(replace(given, instruments=listed), hashes)
         if body.prune:
             wanted = await _prune(context, peer, wanted)
-        plan = await context.writer.plan_with_halts(peer, wanted, context.who, body.why)
+        unconfirmed = [] if body.confirm else loosened + await _find_takeovers(context, given.participants)
+        plan = await _plan_confirmed(context.writer.plan_with_halts(peer, wanted, context.who, body.why), unconfirmed)
         counts = await _count_resting(peer, plan) if body.dry_run else {}
         notes += (
             f"instrument[{symbol}]: cancels {counts.get(symbol, 'its resting orders')}"
@@ -432,29 +548,22 @@ async def _count_resting(peer: OperatorPeer, plan: Plan) -> dict[str, str]:
     return counts
 
 
-def _read_wanted(body: Apply) -> Wanted:
-    problems = [
-        Problem(f"passwords.{name}", problem)
-        for name, text in body.password_hashes.items()
-        if (problem := find_hash_problem(text))
-    ]
-    calendar = None
-    try:
-        calendar = None if body.calendar is None else read_table(Calendar, body.calendar)
-    except InvalidKeysError as error:  # the config file has these keys in [venue] and [schedule]
-        for key, message, _ in error.problems:
-            problems.append(Problem(key if key.startswith("schedule") else f"venue.{key}", message))
+def _read_entities(context: Context, body: Apply) -> tuple[Entities, list[Problem]]:
+    """Return the entities of an apply, and the controls that it loosens by omission. Raises InvalidKeysError."""
+    state = context.writer.log.state
+    reader = UpdateReader(state, context.venue.facts)
     entities = Entities(
-        instruments=_read_tables(Instrument, "symbol", body.instrument, problems),
-        participants=_read_tables(Participant, "name", body.participant, problems),
-        accounts=_read_tables(Account, "name", body.account, problems),
-        sessions=_read_tables(Session, "comp_id", body.session, problems),
-        assets=_read_tables(Asset, "name", body.asset, problems),
-        calendar=calendar,
+        calendar=None if body.calendar is None else reader.read_calendar(body.calendar, body.merge),
+        instruments=reader.read(Instrument, body.instrument, body.merge),
+        participants=reader.read(Participant, body.participant, body.merge),
+        accounts=reader.read(Account, body.account, body.merge),
+        sessions=reader.read(Session, body.session, body.merge),
+        assets=reader.read(Asset, body.asset, body.merge),
     )
-    if problems:
-        raise InvalidKeysError(problems)
-    return Wanted(entities, body.password_hashes)
+    if reader.problems:
+        raise InvalidKeysError(reader.problems)
+    reader.ignore_loosened(state.delisted)
+    return entities, reader.loosened
 
 
 async def _prune(context: Context, peer: OperatorPeer, wanted: Wanted) -> Wanted:
@@ -482,15 +591,26 @@ def _explain_unpruned(absent: Iterable[str], plan: Plan) -> list[str]:
 
 
 def _route_upsert(path: str, handler: Callable[..., Any], role: TokenRole, model: type[Table], *more: str) -> Route:
-    """Return the route of a PUT, whose body has the keys of `model` that are not in the path, `why`, and `more`."""
+    """Return the route of a PUT, whose body has the keys of `model` that are not in the path, and the request's."""
     fields: list[Any] = [
         (each.name, each.type) if each.required else (each.name, each.type, list_keys(model)[each.name].default)
         for each in msgspec.structs.fields(model)
         if f"{{{each.name}}}" not in path
     ]
-    fields += [("why", str, ""), *((name, str | None, None) for name in more)]
+    fields += [("why", str, ""), ("confirm", bool, False), *((name, str | None, None) for name in more)]
     body = msgspec.defstruct(f"Put{model.__name__}", fields, kw_only=True)
     return Route("PUT", path, handler, role, table=body)
+
+
+def _route_patch(path: str, handler: Callable[..., Any], role: TokenRole, model: type[Table], *more: str) -> Route:
+    """Return the route of a PATCH. Each key of its body is optional, and a null resets one that has a default."""
+    fields: list[Any] = []
+    for name, key in list_keys(model).items():
+        entries = dict[str, str | int | None] if key.is_map or key.nested else key.annotation
+        if f"{{{name}}}" not in path:
+            fields.append((name, (entries if key.default is msgspec.NODEFAULT else entries | None) | UnsetType, UNSET))
+    fields += [("why", str, ""), *((name, str | UnsetType, UNSET) for name in more)]
+    return Route("PATCH", path, handler, role, table=msgspec.defstruct(f"Patch{model.__name__}", fields, kw_only=True))
 
 
 _PRICE = {"price`": 'allowed: decimal text such as "0.5", without a sign, up to 9 digits and 9 decimal places'}
@@ -501,6 +621,9 @@ ENTITY_ROUTES = (
     _route_upsert(f"{PREFIX}/accounts/{{name}}", put_account, "administrator", Account),
     _route_upsert(f"{PREFIX}/sessions/{{comp_id}}", put_session, "administrator", Session, "password"),
     _route_upsert(f"{PREFIX}/tokens/{{name}}", put_token, "administrator", Token),
+    _route_patch(f"{PREFIX}/instruments/{{symbol}}", patch_instrument, "market_operator", Instrument),
+    _route_patch(f"{PREFIX}/participants/{{name}}", patch_participant, "administrator", Participant),
+    _route_patch(f"{PREFIX}/sessions/{{comp_id}}", patch_session, "administrator", Session, "password"),
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/delist", delist_instrument, "market_operator"),
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/settle", settle_instrument, "market_operator", remedies=_PRICE),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/password", change_password, "administrator"),

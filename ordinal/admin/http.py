@@ -9,7 +9,7 @@ from aiohttp import web
 
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.admin.sign_in import SIGN_IN_ROUTE
-from ordinal.client.admin_messages import KEY_HEADER, AdminCall
+from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.application import (
     Identify,
@@ -46,6 +46,16 @@ def add_socket_routes(application: web.Application, service: OperatorService, ti
     _add_routes(application, service, timeout_ms, identify_unix_user, "")
 
 
+def _is_create_only(route: Route, request: web.Request) -> bool:
+    """Return whether a request has `If-None-Match: *`. Raise ApiError for a condition that would be ignored."""
+    values = request.headers.getall(CREATE_HEADER, [])
+    if not values or route.method == "GET":
+        return False
+    if route.method != "PUT" or set(values) != {"*"}:
+        raise ApiError("invalid_request", f"{CREATE_HEADER}: not allowed; allowed: *, without quotes, in a PUT")
+    return True
+
+
 def _add_routes(
     application: web.Application,
     service: OperatorService,
@@ -63,7 +73,8 @@ def _add_routes(
         running[who] += 1
         try:
             key = request.headers.get(KEY_HEADER, "")
-            admin_call = AdminCall(route.method, route.path, collect_parameters(parameters), body, key)
+            values, creates_only = collect_parameters(parameters), _is_create_only(route, request)
+            admin_call = AdminCall(route.method, route.path, values, body, key, creates_only)
             return await service.call(who, admin_call, partial(authorize, route, request, identify))
         finally:
             running[who] -= 1

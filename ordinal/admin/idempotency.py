@@ -90,6 +90,8 @@ def _digest(who: str, call: AdminCall) -> str:
     except (msgspec.DecodeError, UnicodeError, RecursionError):
         body = call.body  # the route rejects it
     request = ascii((call.path, sorted(call.parameters.items()))).encode() + body
+    if call.method == "PATCH" or call.creates_only:  # the digests of other requests are those that 1.0 has stored
+        request = f"{call.method} {call.creates_only} ".encode() + request
     if b"password" in body:
         request = hashed_password(request, hashlib.sha256(f"{who} {call.idempotency_key}".encode()).digest()).encode()
     return hashlib.sha256(request).hexdigest()

@@ -7,7 +7,16 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict
 
-from ordinal.admin.context import Context, find_partition
+from ordinal.admin.context import (
+    ByCompId,
+    ByName,
+    BySymbol,
+    Context,
+    find_instrument,
+    find_participant,
+    find_partition,
+    find_session,
+)
 from ordinal.admin.halts import replay_sequenced
 from ordinal.admin.operator_peer import TIMEOUT_S
 from ordinal.client.admin_messages import (
@@ -22,11 +31,11 @@ from ordinal.client.admin_messages import (
     PastCommands,
     SessionEntry,
     Sessions,
+    SessionSettings,
     Tokens,
     VenueEntities,
 )
-from ordinal.config.entity_checks import Entities, list_names
-from ordinal.errors import UnknownNameError
+from ordinal.config.entity_checks import Entities
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.record_text import describe_payload, price_text, printable, quantity_text, time_text
 from ordinal.exchange.records.partitions import COMMAND, SESSION
@@ -87,6 +96,21 @@ async def list_participants(context: Context, parameters: Search) -> Participant
     return Participants([ParticipantEntry(**asdict(it.participant)) for it in page], total)
 
 
+async def get_instrument_settings(context: Context, parameters: BySymbol) -> InstrumentEntry:
+    """Return all settings of a listed instrument, as a PUT takes them."""
+    return InstrumentEntry(**asdict(find_instrument(await _read_state(context), parameters.symbol)))
+
+
+async def get_participant(context: Context, parameters: ByName) -> ParticipantEntry:
+    """Return all settings of a participant, as a PUT takes them."""
+    return ParticipantEntry(**asdict(find_participant(await _read_state(context), parameters.name)))
+
+
+async def get_session(context: Context, parameters: ByCompId) -> SessionSettings:
+    """Return all settings of a FIX session, as a PUT takes them."""
+    return SessionSettings(**asdict(find_session(await _read_state(context), parameters.comp_id)))
+
+
 async def list_tokens(context: Context, parameters: Request) -> Tokens:
     """List the tokens that are not revoked, without their secrets."""
     return Tokens([record.token for record in (await _read_state(context)).tokens.values()])
@@ -113,8 +137,8 @@ async def list_open_orders(context: Context, parameters: _OrdersQuery) -> OpenOr
     total, symbol, participant = 0, parameters.symbol, parameters.participant
     async with context.replaying, context.connect() as peer:
         state = await context.writer.log.update(peer)
-        if participant and participant not in state.participants:
-            raise UnknownNameError(f"no participant {participant}; allowed: {list_names(state.participants)}")
+        if participant:
+            find_participant(state, participant)
         for partition in [find_partition(state, symbol)] if symbol else context.venue.symbol_partitions:
             matcher = await replay_sequenced(peer, partition)
             for instrument in (it for name, it in matcher.instruments.items() if symbol in ("", name)):
@@ -179,6 +203,9 @@ LIST_ROUTES = (
     Route("GET", f"{PREFIX}/instruments", list_instrument_settings, "viewer"),
     Route("GET", f"{PREFIX}/participants", list_participants, "viewer"),
     Route("GET", f"{PREFIX}/sessions", list_stored_sessions, "viewer"),
+    Route("GET", f"{PREFIX}/instruments/{{symbol}}", get_instrument_settings, "viewer"),
+    Route("GET", f"{PREFIX}/participants/{{name}}", get_participant, "viewer"),
+    Route("GET", f"{PREFIX}/sessions/{{comp_id}}", get_session, "viewer"),
     Route("GET", f"{PREFIX}/orders", list_open_orders, "viewer"),
     Route("GET", f"{PREFIX}/commands", list_commands, "viewer"),
     Route("GET", f"{PREFIX}/tokens", list_tokens, "administrator"),

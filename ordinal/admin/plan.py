@@ -49,7 +49,7 @@ from ordinal.exchange.records.trading.reference_data import (
     TokenSet,
 )
 from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, VenueState
+from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.times import UtcSeconds
 
@@ -189,7 +189,7 @@ class _Planner:
     def _keep(self, key: str, old: object, new: object, remedy: str = "") -> None:
         """Reject a change of a setting that cannot change."""
         if old != new:
-            message = f"changed to {_format(new)}; must keep the published value {_format(old)}{remedy}"
+            message = f"changed to {format_setting(new)}; must keep the published value {format_setting(old)}{remedy}"
             self._problems.append(Problem(key, message, is_conflict=True))
 
     def _set_rules(self, rules: Rules) -> None:
@@ -305,12 +305,16 @@ class _Planner:
                 password_hash = record.password_hash
             else:
                 changes.append(Change(f"{key}.password", "changed"))
+        last_owner = self._state.password_owners.get((new.comp_id, password_hash or ""))
         if password_hash is None:
             self._problems.append(Problem(f"{key}.password", _NO_PASSWORD))
         elif password_hash in earlier_hashes[:-1]:
             self._problems.append(
                 Problem(f"{key}.password", "was replaced before the session's removal; set a new one")
             )
+        elif record is None and last_owner not in (None, new.participant):
+            message = "is that of the removed session, which another participant had; set a new one"
+            self._problems.append(Problem(f"{key}.password", message, is_conflict=True))
         else:
             self._add(self._references.build_record(new, password_hash), changes)
 
@@ -344,6 +348,9 @@ class _Planner:
             if token_hash is None:  # otherwise it stays revoked
                 self._problems.append(Problem(f"{key}.secret", "missing; a new token needs one"))
             return
+        if record is None and new.name in self._state.submitters and new.role not in SUBMITTER_ROLES:
+            message = "was the name of a token that could move funds, whose references it would see; choose a new name"
+            self._problems.append(Problem(key, message, is_conflict=True))
         self._add(TokenSet(new, token_hash), changes)
         if new.participant is not None and self._facts.symbol_partitions:
             self._set_token_sessions(new, new.participant, TOKEN_HASH_PREFIX + token_hash)
@@ -384,13 +391,14 @@ def _list_settings(table: Table) -> dict[str, object]:
 
 def _compare(key: str, old: Mapping[str, object], new: Mapping[str, object]) -> list[Change]:
     return [
-        Change(f"{key}.{name}", "changed", _format(old.get(name)), _format(new.get(name)))
+        Change(f"{key}.{name}", "changed", format_setting(old.get(name)), format_setting(new.get(name)))
         for name in {**old, **new}
         if old.get(name) != new.get(name)
     ]
 
 
-def _format(value: object) -> str:
+def format_setting(value: object) -> str:
+    """Format a setting's value in config syntax."""
     return _ABSENT if value is None else json.dumps(msgspec.to_builtins(value), ensure_ascii=False)
 
 

@@ -46,7 +46,8 @@ class OperatorService:
 
     async def call(self, who: str, call: AdminCall, authorize: Callable[[], Token | None] = lambda: None) -> bytes:
         """Run a request of `who`, and return its JSON. Raises ApiError. `authorize` is that of the Context."""
-        route, context = _ROUTES[call.method, call.path], replace(self._context, who=who, authorize=authorize)
+        route = _ROUTES[call.method, call.path]
+        context = replace(self._context, who=who, authorize=authorize, creates_only=call.creates_only)
         body = call.body or (b"" if route.body is None else b"{}")
 
         async def run() -> bytes:

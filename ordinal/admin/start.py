@@ -8,7 +8,7 @@ from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.plan import Wanted, list_absent, plan_changes
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.demo_credentials import check_stored_credentials
-from ordinal.config.entity_checks import Entities, check_entities
+from ordinal.config.entity_checks import Entities, check_entities, list_names
 from ordinal.config.loader import check_self_contained
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors
@@ -49,6 +49,7 @@ async def publish_reference_data(venue: Venue, data_dir: Path, warns: bool = Tru
         is_new = state.is_new
         if is_new:
             check_self_contained(venue)
+        _check_all_are_checked(venue, state)
         errors.extend(check_entities(state, replace(Entities.of(state), assets=()), venue.facts))
         errors.raise_if_any()
         try:
@@ -67,6 +68,18 @@ async def publish_reference_data(venue: Venue, data_dir: Path, warns: bool = Tru
         remedy = f"`ordinal apply {venue.file}` changes the venue, and `ordinal config dump` prints its entities"
         log.warning("the config differs from the venue", differences=shown, remedy=remedy)
     return is_new
+
+
+def _check_all_are_checked(venue: Venue, state: VenueState) -> None:
+    """Raise ConfigError if the venue requires a check that a participant lacks.
+
+    A start does not turn the check on, because that can cancel orders.
+    """
+    unchecked = [name for name, record in state.participants.items() if not record.participant.credit_check]
+    if venue.require_credit_check and unchecked:
+        problem = f"true, but these participants have no credit check: {list_names(unchecked)}"
+        remedy = "start without the key, and run `ordinal admin participant change NAME --set credit_check=true` first"
+        raise ConfigError(f"{venue.file}: venue.require_credit_check: {problem}; {remedy}")
 
 
 def select_from_config(venue: Venue, state: VenueState) -> Wanted:

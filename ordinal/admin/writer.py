@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.queries import open_stored_queries
+from ordinal.exchange.ledger.service.queries import LedgerQueries, open_stored_queries
 from ordinal.exchange.records.codec import Payload, encode, try_decode
 from ordinal.exchange.records.ledger.operations import DefineAsset, decode_ledger_refdata
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
@@ -124,13 +124,14 @@ class VenueWriter:
         state, facts = self.log.state, self._venue.facts
         new_assets = resolve_scales(state, wanted.entities, facts).keys() - state.assets.keys()
         if facts.has_ledger and new_assets and not state.is_new:  # a submitter may have defined one
-            facts = replace(facts, booked_scales=await asyncio.to_thread(self._read_scales))
+            facts = replace(facts, booked_scales=(await asyncio.to_thread(self.read_ledger)).scales)
         return plan_changes(state, wanted, facts, int(time.time()), who, why)
 
-    def _read_scales(self) -> Mapping[str, int]:
+    def read_ledger(self) -> LedgerQueries:
+        """Replay the ledger from its last checkpoint, which blocks. Raises CheckFailedError."""
         history = read_log(observer_config(self._venue, self._data_dir))
         try:
-            return open_stored_queries(history, self._venue.limits.select(LedgerServiceLimits)).scales
+            return open_stored_queries(history, self._venue.limits.select(LedgerServiceLimits))
         except HistoryUnavailableError as error:
             raise CheckFailedError(f"{error}; nothing was published") from error
 

@@ -1,7 +1,7 @@
 """The `ordinal admin CONFIG ...` commands, which parse arguments and call the operator API."""
 
 import tomllib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
 
@@ -12,7 +12,7 @@ from msgspec import structs
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.loss import accept_loss
 from ordinal.cli import completion
-from ordinal.cli.admin_target import By, Why, api_command
+from ordinal.cli.admin_target import By, Confirm, Why, api_command
 from ordinal.cli.parameters import Config, Data, read_password
 from ordinal.client.admin import AdminClient
 from ordinal.client.admin_messages import (
@@ -31,11 +31,10 @@ from ordinal.client.admin_messages import (
     Tokens,
     Valuation,
 )
-from ordinal.config.entity_checks import list_names
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
 from ordinal.config.process_plan import default_data_dir
-from ordinal.errors import UnknownNameError, UsageError
+from ordinal.errors import UsageError
 from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
 from ordinal.exchange.records.trading.entities import (
     DEFAULT_SYMBOL_PARTITION,
@@ -66,6 +65,9 @@ ScopeName = Annotated[str, typer.Argument(metavar="NAME", help="The session or p
 _Assignments = Annotated[
     list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="A key in config syntax. Repeatable.")
 ]
+_Removals = Annotated[
+    list[str] | None, typer.Option("--unset", metavar="KEY", help="A key to reset to its default. Repeatable.")
+]
 _Members = Annotated[list[str] | None, typer.Argument(metavar="PARTICIPANT", help="Default: all.")]
 _Limit = Annotated[int, typer.Option(min=1, max=10_000, help="The most to list.")]
 _Table = TypeVar("_Table", bound=Table)
@@ -73,11 +75,11 @@ _EITHER_SPELLING = {"token_normalize_func": lambda word: word.replace("_", "-")}
 """Status and the HTTP API spell the phases with underscores."""
 
 admin_app = typer.Typer(no_args_is_help=True)
-_instrument = typer.Typer(name="instrument", help="List, add, halt, resume, delist and settle instruments.")
+_instrument = typer.Typer(name="instrument", help="List, add, change, halt, resume, delist and settle instruments.")
 _participant = typer.Typer(name="participant", help="List, add and change participants.")
 _token = typer.Typer(name="token", help="List, add and revoke the tokens of the APIs and the console.")
 _session = typer.Typer(
-    name="session", help="List, add, remove, disable, enable and reset FIX sessions; change passwords."
+    name="session", help="List, add, change, remove, disable, enable and reset FIX sessions; change passwords."
 )
 for _group in (_instrument, _participant, _token, _session):
     admin_app.add_typer(_group, no_args_is_help=True)
@@ -113,6 +115,7 @@ async def add_instrument(
     ] = None,
     taker_fee: Annotated[str | None, typer.Option(help="Percent of an incoming order's fill.")] = None,
     cash_settled: Annotated[bool, typer.Option("--cash-settled", help="A contract that ends with `settle`.")] = False,
+    confirm: Confirm = False,
     why: Why = "",
 ) -> Result:
     """Add an instrument in the scheduled phase. A delisted instrument is listed again, halted."""
@@ -122,7 +125,17 @@ async def add_instrument(
         "reference_price": reference_price, "volatility_auction_s": volatility_auction_s, "min_notional": min_notional,
         "name": name, "maker_fee": maker_fee, "taker_fee": taker_fee, "cash_settled": cash_settled,
     }  # fmt: skip
-    return await admin.set_instrument(_read_table(Instrument, f"instrument[{symbol}]", table), why, only_new=True)
+    instrument = _read_table(Instrument, f"instrument[{symbol}]", table)
+    return await admin.set_instrument(instrument, why, only_new=True, confirm=confirm)
+
+
+@api_command(_instrument, "change", "ALFA --set largest_order=5000 --unset price_band")
+async def change_instrument(
+    admin: AdminClient, symbol: Symbol, options: _Assignments = None, unset: _Removals = None, why: Why = ""
+) -> Result:
+    """Change some of an instrument's keys, and keep the others. A new tick, lot or partition needs a halt."""
+    patch, replaced = _build_patch(options or (), unset or ())
+    return await admin.change_instrument(symbol, patch, why, replaced)
 
 
 @api_command(_instrument, "halt", 'ALFA --why "news pending"', is_direct=True)
@@ -194,25 +207,24 @@ async def add_participant(
 ) -> Result:
     """Add a participant. Add its sessions afterwards."""
     table = {
-        "name": name, "user_partition": user_partition, "credit_check": credit_check, "max_notional": max_notional,
-        "max_open_orders": max_open_orders,
+        "name": name, "user_partition": user_partition, "max_notional": max_notional,
+        "max_open_orders": max_open_orders, **({"credit_check": True} if credit_check else {}),
     } | _parse_assignments(options or ())  # fmt: skip
-    return await admin.set_participant(_read_table(Participant, f"participant[{name}]", table), why, only_new=True)
+    _read_table(Participant, f"participant[{name}]", table)
+    return await admin.add_participant(name, table, why)
 
 
 @api_command(_participant, "change", "DUNE --set credit_check=true --set credit_lines.ALFA=100")
 async def change_participant(
     admin: AdminClient,
     name: Annotated[str, typer.Argument(metavar="NAME", help="Such as DUNE.")],
-    options: _Assignments,
+    options: _Assignments = None,
+    unset: _Removals = None,
     why: Why = "",
 ) -> Result:
     """Change some of a participant's keys, and keep the others. A later `ordinal apply` sets them as in its file."""
-    participants = {each.name: each for each in (await admin.dump_config()).participant}
-    if name not in participants:
-        raise UnknownNameError(f"no participant {name}; allowed: {list_names(participants)}")
-    table = _parse_assignments(options or (), msgspec.to_builtins(participants[name])) | {"name": name}
-    return await admin.set_participant(_read_table(Participant, f"participant[{name}]", table), why)
+    patch, replaced = _build_patch(options or (), unset or ())
+    return await admin.change_participant(name, patch, why, replaced)
 
 
 @api_command(_session, "add", "DUNE-1 --participant DUNE --set cancel_on_disconnect=true")
@@ -235,13 +247,42 @@ async def add_session(
     return await admin.set_session(session, read_password("session add", f"Password for {comp_id}"), why, only_new=True)
 
 
-def _parse_assignments(assignments: Iterable[str], table: Mapping[str, Any] | None = None) -> dict[str, Any]:
-    """Return `table` with the `--set` values, which are lines of TOML. `KEY.NAME=VALUE` sets one entry of a map."""
-    options = dict(table or {})
+@api_command(_session, "change", "ACME-1 --set cancel_on_disconnect=true")
+async def change_session(
+    admin: AdminClient, comp_id: CompId, options: _Assignments = None, unset: _Removals = None, why: Why = ""
+) -> Result:
+    """Change some of a FIX session's keys, and keep the others. Most apply from its next Logon."""
+    patch, replaced = _build_patch(options or (), unset or ())
+    return await admin.change_session(comp_id, patch, why, replaced)
+
+
+def _build_patch(assignments: Sequence[str], removals: Sequence[str]) -> tuple[dict[str, Any], list[str]]:
+    """Return the merge patch of `--set` and `--unset`, and the maps that `KEY={...}` replaces as a whole."""
+    if not assignments and not removals:
+        raise UsageError("--set: missing; give at least one --set KEY=VALUE or --unset KEY")
+    patch = _parse_assignments(assignments)
+    whole = [key for it in assignments if not _sets_entry(it) for key in _parse_assignments([it])]
+    replaced = [key for key in dict.fromkeys(whole) if isinstance(patch[key], dict)]
+    for removal in removals:
+        key, _, entry = removal.partition(".")
+        table, name = (patch.setdefault(key, {}), entry.strip("\"'")) if entry else (patch, key)
+        if not isinstance(table, dict) or table.get(name) is not None:
+            raise UsageError(f"--unset {removal}: {key} is in another --set or --unset; give only one of them")
+        table[name] = None
+    return patch, replaced
+
+
+def _sets_entry(assignment: str) -> bool:
+    return "." in assignment.partition("=")[0]
+
+
+def _parse_assignments(assignments: Iterable[str]) -> dict[str, Any]:
+    """Return the table of the `--set` values, which are lines of TOML. `KEY.NAME=VALUE` sets one entry of a map."""
+    options: dict[str, Any] = {}
     for assignment in assignments:
         try:
             for key, value in tomllib.loads(assignment).items():
-                is_entry = "." in assignment.partition("=")[0] and isinstance(options.get(key), dict)
+                is_entry = _sets_entry(assignment) and isinstance(options.get(key), dict)
                 options[key] = options[key] | value if is_entry else value
         except tomllib.TOMLDecodeError as error:
             message = f"--set: {assignment} is not valid TOML; expected KEY=VALUE, with strings in quotes"

@@ -42,6 +42,7 @@ Why = Annotated[str, typer.Option("--why", metavar="TEXT", help="Reason to recor
 Url = Annotated[
     str | None, typer.Option("--url", metavar="URL", help=f"The venue's HTTP port. Needs a token in {TOKEN_VARIABLE}.")
 ]
+Confirm = Annotated[bool, typer.Option("--confirm", help="Allow loosening a risk control by omitting it.")]
 _Key = Annotated[str, typer.Option("--key", metavar="KEY", help="An idempotency key, which makes repeating safe.")]
 
 _Response = TypeVar("_Response")
@@ -55,6 +56,7 @@ _ERRORS: dict[str, type[CommandError]] = {
     "internal_error": CheckFailedError,
 }
 """Any other code is a UsageError."""
+_INPUT_ERRORS = ("invalid_request", "conflict", "confirmation_required")
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +82,7 @@ class AdminTarget:
         try:
             return uvloop.run(request(AdminClient(partial(self._send, is_direct))))
         except ApiError as error:
-            prefix = f"{source}: " if source and error.code in ("invalid_request", "conflict") else ""
+            prefix = f"{source}: " if source and error.code in _INPUT_ERRORS else ""
             raise _ERRORS.get(error.code, UsageError)(prefix + it for it in error.message.split("\n")) from error
         except UnicodeEncodeError as error:
             raise UsageError(f"{error.object!a}: invalid encoding; use UTF-8") from error

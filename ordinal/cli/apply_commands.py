@@ -12,11 +12,18 @@ import msgspec
 import typer
 
 from ordinal.admin.attribution import build_attribution
-from ordinal.cli.admin_target import AdminTarget, By, Url, Why, print_response
+from ordinal.cli.admin_target import AdminTarget, By, Confirm, Url, Why, print_response
 from ordinal.cli.parameters import Config, Data, Json, PortBase
 from ordinal.client.admin_messages import Apply, Keys
 from ordinal.config.deployment import load_deployment, resolve_deployment
-from ordinal.config.loader import TABLES, check_not_world_writable, default_credentials_file, load_venue, parse_toml
+from ordinal.config.loader import (
+    TABLES,
+    apply_venue_defaults,
+    check_not_world_writable,
+    default_credentials_file,
+    load_venue,
+    parse_toml,
+)
 from ordinal.config.process_plan import default_data_dir
 from ordinal.config.tables import VenueTable
 from ordinal.errors import ConfigError, ConfigErrors, UsageError
@@ -43,6 +50,7 @@ _START_TABLES = {
 """The tables that only a start reads, with their attributes of Venue."""
 _START_KEYS = {
     **{f"venue.{key}": key for key in ("name", "comp_id", "http_hosts", "cors_origins", "public_host", "message_log")},
+    "venue.require_credit_check": "require_credit_check",
     **{f"durability.{key}": key for key in ("settle_level", "history")},
 }
 """Likewise for single keys. `host`, `port_base` and `plain_tcp` are absent, because options override them."""
@@ -61,6 +69,7 @@ def apply(
     prune: Annotated[
         bool, typer.Option("--prune", help="Also remove the sessions and halted instruments that CONFIG lacks.")
     ] = False,
+    confirm: Confirm = False,
     why: Why = "",
     data: Data = None,
     port_base: PortBase = None,
@@ -71,7 +80,8 @@ def apply(
     """Apply the config's instruments, participants, accounts, sessions, assets and calendar to the running venue.
 
     If any change is invalid, none is applied. A new tick, lot or partition needs a halt, and cancels the orders. Other
-    changes of the config need a restart.
+    changes of the config need a restart. A table of CONFIG replaces all settings of its entity, whereas a CSV file
+    keeps those for which it has no column.
 
     Example: ordinal apply config/demo.toml --dry-run
     """
@@ -80,7 +90,7 @@ def apply(
     values = _read_csv_files(files) if files else _read_config(config, prune)
     source = ", ".join(map(str, files or [config]))
     try:
-        request = msgspec.convert(values | {"dry_run": dry_run, "prune": prune}, Apply)
+        request = msgspec.convert(values | {"dry_run": dry_run, "prune": prune, "confirm": confirm}, Apply)
     except msgspec.ValidationError as error:
         raise ConfigError(f"{source}: {reason_of(error)}") from error
     request = msgspec.structs.replace(request, why=build_attribution(by, why).why)
@@ -123,7 +133,8 @@ def _read_config(config: Path, prune: bool) -> Keys:
     """Return the body of an apply. The service validates the entities, so that they may refer to those that it has."""
     if config.suffix.lower() == ".csv":
         raise UsageError(f"{config}: not a config; import a CSV file with --csv {config}")
-    text, errors = parse_toml(config), ConfigErrors(config)
+    # The file's defaults count even if the venue was started without them.
+    text, errors = apply_venue_defaults(parse_toml(config)), ConfigErrors(config)
     settings = text.get("venue", {})
     if not isinstance(settings, dict):
         raise ConfigError(f"{config}: venue: not a table; allowed: [venue]")
@@ -144,17 +155,17 @@ def _read_config(config: Path, prune: bool) -> Keys:
 
 def _read_csv_files(files: list[Path]) -> Keys:
     """Return the body of an apply. The columns are the keys of a table, and a session's may include `password`."""
-    values: Keys = {}
+    values: Keys = {"merge": True}
     problems: list[str] = []
     for file in files:
         for number, model, cells in _read_rows(file):
             password = cells.pop("password", "") if model is Session else ""
             try:
-                entity = read_row(model, cells)
+                patch = read_row(model, cells)
             except InvalidKeysError as error:
                 problems += (f"{file}: line {number}: {it.key}: {it.message}" for it in error.problems)
                 continue
-            table = msgspec.to_builtins(entity) | ({"password": password} if password else {})
+            table = patch | ({"password": password} if password else {})
             values.setdefault(model.__name__.lower(), []).append(table)
     if problems:
         raise ConfigError(problems)

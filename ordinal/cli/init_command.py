@@ -29,6 +29,7 @@ _CONFIG = """\
 name = "venue"
 comp_id = "ORDINAL"                     # clients send it as TargetCompID(56)
 port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, ledger 9070, console 9080
+require_credit_check = true             # every member trades only with its funds and its credit lines
 # layout = "single"                     # one process, for a laptop; or "low-latency"; the default is "standard"
 # day_end = "17:00"                     # when Day orders expire
 # time_zone = "America/New_York"
@@ -52,7 +53,7 @@ largest_order = "100"                   # in BTC
 [[participant]]
 name = "ACME"
 opening_balances = { USD = 10_000_000, BTC = 100 }  # deposited once; remove them before a start with real funds
-# credit_check = true                   # rejects the orders that its funds do not cover
+# credit_lines = { BTC = 5 }            # lets it sell short
 
 [[participant]]
 name = "BOLT"

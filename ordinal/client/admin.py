@@ -1,7 +1,7 @@
 """An asynchronous client for the operator API.
 
     async with connect_admin("http://127.0.0.1:9080", "demo") as admin:
-        await admin.set_instrument(Instrument(symbol="EPSI", tick="0.01", lot="1", largest_order="1000"))
+        await admin.change_instrument("EPSI", {"largest_order": 5000})
         await admin.halt("EPSI", why="news pending")
 
 Every method raises ApiError if its request fails. None is retried.
@@ -18,6 +18,7 @@ from typing import Literal, TypeVar
 import msgspec
 
 from ordinal.client.admin_messages import (
+    CREATE_HEADER,
     KEY_HEADER,
     PREFIX,
     RANKING_PATH,
@@ -29,17 +30,20 @@ from ordinal.client.admin_messages import (
     Apply,
     Command,
     CorrectTrade,
+    InstrumentEntry,
     InstrumentList,
     Keys,
     MemberTokens,
     MoveFunds,
     OpenOrders,
+    ParticipantEntry,
     Participants,
     PastCommands,
     Quarantine,
     Ranking,
     Result,
     Sessions,
+    SessionSettings,
     SetLeaderboard,
     SetPassword,
     SetPhase,
@@ -62,6 +66,10 @@ class AdminClient:
     """Runs operator commands. Create it with `connect_admin`. Tasks may share one client.
 
     A `set_` method adds an entity or replaces all of its settings. With `only_new`, it fails if the entity exists.
+    A key at its default counts as omitted, so loosening a risk control to its default needs `confirm`.
+
+    A `change_` method sends a JSON merge patch, which the venue applies to the entity as it is then. None resets a key,
+    or removes an entry of a map. A map is merged, unless `replace` names it.
     """
 
     def __init__(self, send: Callable[[AdminCall], Awaitable[bytes]], idempotency_key: str = "") -> None:
@@ -74,27 +82,57 @@ class AdminClient:
 
     # --- entities
 
-    async def set_instrument(self, instrument: Instrument, why: str = "", only_new: bool = False) -> Result:
-        """List or change an instrument. A new tick, lot or partition needs a halt."""
-        return await self._put(Result, "/instruments/{symbol}", instrument, {"why": why}, only_new)
+    async def set_instrument(
+        self, instrument: Instrument, why: str = "", only_new: bool = False, confirm: bool = False
+    ) -> Result:
+        """List an instrument, or replace its settings. A new tick, lot or partition needs a halt."""
+        return await self._put(Result, "/instruments/{symbol}", instrument, {"why": why}, only_new, confirm)
 
-    async def set_participant(self, participant: Participant, why: str = "", only_new: bool = False) -> Result:
-        """Add or change a participant."""
-        return await self._put(Result, "/participants/{name}", participant, {"why": why}, only_new)
+    async def set_participant(
+        self, participant: Participant, why: str = "", only_new: bool = False, confirm: bool = False
+    ) -> Result:
+        """Add a participant, or replace its settings."""
+        return await self._put(Result, "/participants/{name}", participant, {"why": why}, only_new, confirm)
 
     async def set_account(self, account: Account, why: str = "") -> Result:
         """Register an account."""
-        return await self._put(Result, "/accounts/{name}", account, {"why": why}, False)
+        return await self._put(Result, "/accounts/{name}", account, {"why": why}, False, False)
 
     async def set_session(
-        self, session: Session, password: str | None = None, why: str = "", only_new: bool = False
+        self,
+        session: Session,
+        password: str | None = None,
+        why: str = "",
+        only_new: bool = False,
+        confirm: bool = False,
     ) -> Result:
-        """Add or change a FIX session. A new one needs a password."""
-        return await self._put(Result, "/sessions/{comp_id}", session, {"why": why, "password": password}, only_new)
+        """Add a FIX session, or replace its settings. A new one needs a password."""
+        extra = {"why": why, "password": password}
+        return await self._put(Result, "/sessions/{comp_id}", session, extra, only_new, confirm)
 
-    async def set_token(self, token: Token, why: str = "", only_new: bool = False) -> TokenResult:
+    async def set_token(
+        self, token: Token, why: str = "", only_new: bool = False, confirm: bool = False
+    ) -> TokenResult:
         """Create a token and return its secret, or change its role."""
-        return await self._put(TokenResult, "/tokens/{name}", token, {"why": why}, only_new)
+        return await self._put(TokenResult, "/tokens/{name}", token, {"why": why}, only_new, confirm)
+
+    async def add_participant(self, name: str, keys: Keys, why: str = "") -> Result:
+        """Add a participant with these keys of its config table. Fails with `already_exists` if the name is taken."""
+        body = msgspec.json.encode({"why": why} | keys)
+        call = AdminCall("PUT", f"{PREFIX}/participants/{{name}}", {"name": name}, body, self._key, creates_only=True)
+        return msgspec.json.decode(await self.send(call), type=Result)
+
+    async def change_instrument(self, symbol: str, patch: Keys, why: str = "", replace: Iterable[str] = ()) -> Result:
+        """Change some keys of a listed instrument."""
+        return await self._patch("/instruments/{symbol}", patch, why, replace, symbol=symbol)
+
+    async def change_participant(self, name: str, patch: Keys, why: str = "", replace: Iterable[str] = ()) -> Result:
+        """Change some keys of a participant."""
+        return await self._patch("/participants/{name}", patch, why, replace, name=name)
+
+    async def change_session(self, comp_id: str, patch: Keys, why: str = "", replace: Iterable[str] = ()) -> Result:
+        """Change some keys of a FIX session."""
+        return await self._patch("/sessions/{comp_id}", patch, why, replace, comp_id=comp_id)
 
     async def add_member_tokens(self, participants: Iterable[str] = (), why: str = "") -> MemberTokens:
         """Create a trader's token for each participant that has none: of the named ones, or else of all."""
@@ -200,6 +238,18 @@ class AdminClient:
         """Return the entities, which `apply` would leave unchanged."""
         return await self._get(VenueEntities, "/config")
 
+    async def get_instrument(self, symbol: str) -> InstrumentEntry:
+        """Return a listed instrument."""
+        return await self._get(InstrumentEntry, "/instruments/{symbol}", symbol=symbol)
+
+    async def get_participant(self, name: str) -> ParticipantEntry:
+        """Return a participant."""
+        return await self._get(ParticipantEntry, "/participants/{name}", name=name)
+
+    async def get_session(self, comp_id: str) -> SessionSettings:
+        """Return the settings of a FIX session."""
+        return await self._get(SessionSettings, "/sessions/{comp_id}", comp_id=comp_id)
+
     async def list_instruments(self) -> InstrumentList:
         """Return the instruments."""
         return await self._get(InstrumentList, "/instruments")
@@ -241,12 +291,19 @@ class AdminClient:
         call = AdminCall("POST", PREFIX + path, parameters, msgspec.json.encode(body), self._key)
         return msgspec.json.decode(await self.send(call), type=Result)
 
-    async def _put(self, schema: type[_Response], path: str, entity: Table, extra: Keys, only_new: bool) -> _Response:
+    async def _put(
+        self, schema: type[_Response], path: str, entity: Table, extra: Keys, only_new: bool, confirm: bool
+    ) -> _Response:
         name = path.partition("{")[2].removesuffix("}")
         parameters = {name: getattr(entity, name), "only_new": str(only_new).lower()}
-        body = msgspec.json.encode(msgspec.to_builtins(entity) | extra)
+        body = msgspec.json.encode(msgspec.to_builtins(entity) | extra | ({"confirm": True} if confirm else {}))
         call = AdminCall("PUT", PREFIX + path, parameters, body, self._key)
         return msgspec.json.decode(await self.send(call), type=schema)
+
+    async def _patch(self, path: str, patch: Keys, why: str, replace: Iterable[str], **parameters: str) -> Result:
+        parameters |= {"replace": keys} if (keys := ",".join(replace)) else {}
+        call = AdminCall("PATCH", PREFIX + path, parameters, msgspec.json.encode({"why": why} | patch), self._key)
+        return msgspec.json.decode(await self.send(call), type=Result)
 
 
 @asynccontextmanager
@@ -261,6 +318,7 @@ async def connect_admin(
     async def send(call: AdminCall) -> bytes:
         target, data = url + format_target(call.path, call.parameters), io.BytesIO(call.body) if call.body else None
         headers = {KEY_HEADER: call.idempotency_key} if call.idempotency_key else {}
+        headers |= {CREATE_HEADER: "*"} if call.creates_only else {}
         try:
             with convert_client_errors():
                 async with (

@@ -22,6 +22,7 @@ PREFIX = "/api/v1/admin"
 RANKING_PATH = "/api/v1/operator/ranking"
 VALUATION_PATH = "/api/v1/operator/valuation"
 KEY_HEADER = "Idempotency-Key"
+CREATE_HEADER = "If-None-Match"
 
 Keys = dict[str, Any]
 """The keys of a config table. The service validates them, and reports all that are wrong."""
@@ -29,13 +30,17 @@ Phase = Literal["closed", "opening_auction", "continuous", "reopening_auction", 
 
 
 class AdminCall(NamedTuple):
-    """A request. `path` is that of its route, and `parameters` has the values of the path and the query."""
+    """A request. `path` is that of its route, and `parameters` has the values of the path and the query.
+
+    `creates_only` stands for the header `If-None-Match: *`.
+    """
 
     method: str
     path: str
     parameters: dict[str, str]
     body: bytes = b""
     idempotency_key: str = ""
+    creates_only: bool = False
 
 
 class Command(Request, frozen=True, kw_only=True):
@@ -126,6 +131,9 @@ class Apply(Command, frozen=True, kw_only=True):
 
     `password_hashes` is as `[passwords]` in the credentials file, and a session's table may have a `password` instead.
     One that its session has had before is ignored.
+
+    A table replaces all settings of its entity. With `merge`, it is a JSON merge patch, and the keys that it lacks
+    stay. `confirm` allows loosening a risk control by omitting its key or, with `merge`, by a null.
     """
 
     instrument: list[Keys] = field(default_factory=list)
@@ -137,6 +145,8 @@ class Apply(Command, frozen=True, kw_only=True):
     password_hashes: dict[str, str] = field(default_factory=dict)
     dry_run: bool = False
     prune: bool = False
+    merge: bool = False
+    confirm: bool = False
 
 
 class Result(Struct, frozen=True):
@@ -175,6 +185,10 @@ class InstrumentEntry(Instrument, frozen=True, kw_only=True, omit_defaults=False
 
 class ParticipantEntry(Participant, frozen=True, kw_only=True, omit_defaults=False):
     """A participant."""
+
+
+class SessionSettings(Session, frozen=True, kw_only=True, omit_defaults=False):
+    """The settings of a FIX session, without its password."""
 
 
 class SessionEntry(Session, frozen=True, kw_only=True, omit_defaults=False):

@@ -86,6 +86,7 @@ class VenueFacts:
     ledger_assets: int
     monitors: tuple[str, ...]
     """The processes that serve the member API."""
+    requires_credit_check: bool = False
     booked_scales: Mapping[str, int] = field(default_factory=dict)
     """The scales of the assets that the ledger has, which include those that its submitters have defined."""
 
@@ -178,10 +179,21 @@ def _check_calendar(calendar: Calendar) -> Iterator[Problem]:
         yield not_allowed("venue.session_reset", calendar.session_reset, reason_of(error))
 
 
+def default_to_credit_check(participant: Mapping[str, object]) -> dict[str, object]:
+    """Return a participant's table as a venue with `require_credit_check` reads it."""
+    return {"credit_check": True, **participant}
+
+
 def _check_participants(given: Entities, facts: VenueFacts) -> Iterator[Problem]:
+    if facts.requires_credit_check and not (facts.has_ledger and facts.supports_credit):
+        needed = "true requires the risk decoder; add the role risk:clearing:a" if facts.has_ledger else _NEEDS_LEDGER
+        yield Problem("venue.require_credit_check", needed)
     for participant in given.participants:
         key = f"participant[{participant.name}]"
         yield from check_one_of(f"{key}.user_partition", participant.user_partition, facts.user_partitions)
+        if facts.requires_credit_check and not participant.credit_check:
+            message = "false is not allowed, because the venue has require_credit_check; give it a credit line instead"
+            yield Problem(f"{key}.credit_check", message, is_conflict=True)
         if participant.credit_check and facts.has_ledger and not facts.supports_credit:
             yield Problem(f"{key}.credit_check", "true requires the risk decoder; add the role risk:clearing:a")
         for name in () if facts.has_ledger else ("credit_check", "credit_lines", "opening_balances"):

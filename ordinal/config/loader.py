@@ -29,7 +29,7 @@ from ordinal.config.checks import (
     check_streams_tls,
 )
 from ordinal.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
-from ordinal.config.entity_checks import check_entities
+from ordinal.config.entity_checks import check_entities, default_to_credit_check
 from ordinal.config.layouts import add_layout
 from ordinal.config.limits import check_limits, read_limits
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
@@ -205,7 +205,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     processes = _read_named(ProcessTable, text, "process", errors)
     instruments = _read_array(Instrument, text, "instrument", "symbol", errors)
     assets = _read_array(Asset, text, "asset", "name", errors)
-    participants = _read_array(Participant, text, "participant", "name", errors)
+    participants = _read_array(Participant, apply_venue_defaults(text), "participant", "name", errors)
     accounts = _read_array(Account, text, "account", "name", errors)
     sessions = _read_array(Session, text, "session", "comp_id", errors)
     bots, bot_instruments = _read_bots(text["bots"], errors) if "bots" in text else (None, ())
@@ -241,6 +241,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         projections={name: table.entry for name, table in projections.items()},
         accounts=accounts,
         message_log=venue.message_log,
+        require_credit_check=venue.require_credit_check,
         tls=tls,
         assets=assets,
         http_hosts=venue.http_hosts,
@@ -251,6 +252,15 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         jetstream=jetstream,
         nodes=nodes,
     )
+
+
+def apply_venue_defaults(text: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a parsed config whose participants have the defaults that its `[venue]` sets. It is not validated yet."""
+    settings, tables = text.get("venue"), text.get("participant")
+    is_required = isinstance(settings, dict) and settings.get("require_credit_check") is True
+    if not is_required or not isinstance(tables, list):
+        return text
+    return {**text, "participant": [default_to_credit_check(it) if isinstance(it, dict) else it for it in tables]}
 
 
 def _read_jetstream(text: object, errors: ConfigErrors) -> JetStreamTable | None:

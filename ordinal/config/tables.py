@@ -44,6 +44,7 @@ class VenueTable(Table, frozen=True, kw_only=True):
     session_reset: ResetScheduleText = ""
     plain_tcp: bool = False
     message_log: bool = True
+    require_credit_check: bool = False
     http_hosts: Annotated[
         tuple[Annotated[str, matching(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")], ...],
         Meta(description='lower-case host names without a port, in brackets, such as ["venue.example.com"]'),

@@ -86,6 +86,7 @@ class Venue:
     cors_origins: tuple[str, ...] = ()
     public_host: str = ""
     message_log: bool = True
+    require_credit_check: bool = False
     bots: BotsTable | None = None
     bot_instruments: tuple[BotInstrumentTable, ...] = ()
     jetstream: JetStreamTable | None = None
@@ -115,6 +116,7 @@ class Venue:
             record_bytes=self.limits.select(StreamLimits).record_bytes,
             ledger_assets=self.limits.select(LedgerLimits).ledger_assets,
             monitors=tuple(process.name for process in self.processes_running("monitor")),
+            requires_credit_check=self.require_credit_check,
         )
 
     @property

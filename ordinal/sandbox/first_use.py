@@ -122,7 +122,7 @@ class FirstUse:
 
     async def _apply(self, **tables: object) -> None:
         body = msgspec.convert(msgspec.json.decode(msgspec.json.encode(tables)) | {"why": "first use"}, Apply)
-        body = replace(body, password_hashes={table["comp_id"]: PASSWORD_HASH for table in body.session})
+        body = replace(body, password_hashes={table["comp_id"]: PASSWORD_HASH for table in body.session}, confirm=True)
         await self._operator.call(AUTHOR, AdminCall("POST", f"{PREFIX}/apply", {}, msgspec.json.encode(body)))
 
 

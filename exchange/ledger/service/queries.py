@@ -185,6 +185,10 @@ class LedgerQueries:
         """The frozen accounts."""
         return self._state.frozen
 
+    def has_account(self, account: str) -> bool:
+        """Return whether an account is open."""
+        return account in self._state.accounts
+
     def balances(self, account: str) -> dict[str, Balance]:
         """Return an account's balance in each asset in which it has had an entry or has a credit line, by asset."""
         state, stored, balances = self._state, self._require_account(account), {}

@@ -3,7 +3,7 @@
 from typing import get_args
 
 from ordinal.client import member_messages
-from ordinal.client.admin_messages import KEY_HEADER
+from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER
 from ordinal.client.member_messages import MemberMessage, VenueMessage
 from ordinal.gateway.http.errors import REJECTED, Error
 from ordinal.gateway.http.openapi import (
@@ -41,11 +41,13 @@ _ERROR_CODES = (
     "conflict",
     "confirmation_required",
     "overdraft_not_allowed",
+    "already_exists",
     "too_large",
     "rejected",
     "outcome_unknown",
 )
 _KEY_PARAMETER = {"name": KEY_HEADER, "in": "header", "required": False, "schema": {"type": "string", "maxLength": 128}}
+_CREATE_PARAMETER = {"name": CREATE_HEADER, "in": "header", "required": False, "schema": {"enum": ["*"]}}
 
 
 def build_document(admin_routes: tuple[Route, ...] = ()) -> Json:
@@ -54,6 +56,8 @@ def build_document(admin_routes: tuple[Route, ...] = ()) -> Json:
     for route in admin_routes:
         if route.method != "GET" and route.role:
             document["paths"][route.path][route.method.lower()]["parameters"].append(_KEY_PARAMETER)
+        if route.method == "PUT" and route.role:
+            document["paths"][route.path]["put"]["parameters"].append(_CREATE_PARAMETER)
     return document
 
 

@@ -14,7 +14,7 @@ from tests.kit.operations import USER, admin, apply, edit_config, run_admin
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, records, running_venue
 
-EXISTS = "already exists; choose a new name, or change it with `ordinal apply`"
+EXISTS = "already exists; choose a new name, or use `{} change` (PATCH)"
 EPSI = ("--partition", "sym-1", "--tick", "0.05", "--lot", "1", "--largest-order", "1000", "--price-band", "2.5")
 
 
@@ -231,7 +231,7 @@ def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
     command = ("participant", "add", "FERN", "--user-partition", "user-1")
     with running_venue(tmp_path / "data", SINGLE) as venue, ThreadPoolExecutor(3) as operators:
         outcomes = sorted(operators.map(lambda _: admin(venue, *command), range(3)))
-    duplicate = (2, f"participant[FERN]: {EXISTS}\n")
+    duplicate = (2, f"participant[FERN]: {EXISTS.format('participant')}\n")
     assert outcomes == [(0, "FERN added: sym-1 position N, sym-2 position N\n"), duplicate, duplicate]
     for partition in ("sym-1", "sym-2"):
         participants = [
@@ -244,7 +244,7 @@ def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
     ("arguments", "output"),
     [
         (["instrument", "halt", "NOPE"], "no instrument NOPE; allowed: ALFA, BETA, GAMA, DLTA"),
-        (["instrument", "add", "ALFA", *EPSI], f"instrument[ALFA]: {EXISTS}"),
+        (["instrument", "add", "ALFA", *EPSI], f"instrument[ALFA]: {EXISTS.format('instrument')}"),
         (["instrument", "add", "X", *EPSI, "--tick", "0.00"],
          "instrument[X].tick: zero; allowed: a decimal above zero in quotes"),
         (["instrument", "add", "X", *EPSI, "--partition", "sym-9"],
@@ -252,9 +252,9 @@ def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
         (["participant", "add", "A/B", "--user-partition", "user-1"],
          'participant[A/B].name: "A/B" is not allowed; allowed: 1 to 32 of A-Z a-z 0-9 _ . - in quotes'),
         (["participant", "add", "ACME", "--user-partition", "user-2"],
-         f"participant[ACME]: {EXISTS}"),
+         f"participant[ACME]: {EXISTS.format('participant')}"),
         (["session", "add", "ACME-1", "--participant", "ACME"],
-         f"session[ACME-1]: {EXISTS}"),
+         f"session[ACME-1]: {EXISTS.format('session')}"),
         (["session", "add", "GNU-1", "--participant", "GNU"],
          'session[GNU-1].participant: "GNU" is not allowed; allowed: ACME, BOLT, CRUX'),
         (["session", "reset", "NOPE"], "no session NOPE; allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2, "

@@ -24,16 +24,19 @@ EPSI = {"tick": "0.01", "lot": "1", "largest_order": 1000}
 UNUSABLE_HASH = "$argon2id$v=19$m=8,t=1,p=1$!$!"
 LARGE_HASH = PASSWORD_HASH.replace("m=8,", "m=4194304,")
 SLOW_HASH = PASSWORD_HASH.replace(",t=1,", ",t=9999,")
-VIEWER = {"GET config", "GET instruments", "GET participants", "GET sessions", "GET orders", "GET commands"}
+VIEWER = {
+    "GET config", "GET instruments", "GET participants", "GET sessions", "GET orders", "GET commands",
+    "GET instruments/X", "GET participants/X", "GET sessions/X",
+}  # fmt: skip
 MARKET_OPERATOR = {
     "PUT instruments/X", "POST instruments/X/halt", "POST instruments/X/resume", "POST instruments/X/delist",
-    "POST instruments/X/settle",
+    "POST instruments/X/settle", "PATCH instruments/X",
     "POST phase", "POST orders/X/cancel", "POST trades/X/bust", "POST trades/X/correct", "POST sessions/X/kill",
     "POST sessions/X/unkill", "POST sessions/X/disable", "POST sessions/X/enable", "POST sessions/X/reset",
     "POST participants/X/kill", "POST participants/X/unkill", "POST venue/kill", "POST venue/unkill",
 }  # fmt: skip
 ADMINISTRATOR = {
-    "POST leaderboard", "POST member-tokens",
+    "POST leaderboard", "POST member-tokens", "PATCH participants/X", "PATCH sessions/X",
     "GET tokens", "PUT tokens/X", "POST tokens/X/revoke", "PUT participants/X", "PUT accounts/X", "PUT sessions/X",
     "POST sessions/X/password", "POST sessions/X/remove", "POST apply", "POST quarantine", "POST activate",
     "POST accept-clock", "POST accept-damage",

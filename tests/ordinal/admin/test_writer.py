@@ -346,3 +346,14 @@ async def test_another_service_knows_keys_and_completes_a_plan(
         finally:
             following.cancel()
             await asyncio.wait([following])
+
+
+async def test_start_that_requires_the_credit_check_names_who_lacks_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        with pytest.raises(
+            ConfigError, match=r"require_credit_check: .* have no credit check: ACME, BOLT, CRUX; start"
+        ):
+            await publish_reference_data(replace(VENUE, require_credit_check=True), tmp_path)

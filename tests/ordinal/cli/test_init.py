@@ -10,6 +10,7 @@ import pytest
 
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
+from ordinal.errors import ConfigError
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.supervisor.data_directory import write_deployment
 from tests.kit.configs import DEMO
@@ -147,3 +148,18 @@ def test_config_defaults_to_the_working_directory(
 def test_a_command_without_a_config_ignores_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ORDINAL_CONFIG", str(DEMO))
     assert run_command(["init", str(tmp_path)]) == 0
+
+
+def test_required_check_needs_the_ledger_and_rejects_an_unchecked_member(tmp_path: Path) -> None:
+    config = tmp_path / "venue.toml"
+    text = '[venue]\nrequire_credit_check = true\n[[participant]]\nname = "A"\n'
+    ledger = '[[asset]]\nname = "USD"\nscale = 2\n'
+    config.write_text(text + ledger)
+    assert load_venue(config).participants[0].credit_check
+    for wrong, error in (
+        (text, "venue.require_credit_check: needs a ledger"),
+        (f"{text}credit_check = false\n{ledger}", r"participant\[A].credit_check: false is not allowed"),
+    ):
+        config.write_text(wrong)
+        with pytest.raises(ConfigError, match=error):
+            load_venue(config)

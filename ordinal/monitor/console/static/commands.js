@@ -13,6 +13,7 @@ const PHASES = {
 };
 const ACCESS = { trade: "Trading token", read: "Read-only token", fix: "FIX session" };
 const OVERDRAFT = { "": "Stop, and name the members", allow: "Allow the overdraft (administrators only)" };
+const CREDIT_CHECK = { "": "Off, unless the venue requires it", yes: "On: limited to its balances" };
 const NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.\\-]*";
 const NAME_RULE = "Letters, digits, and _ . -";
 const MAX_NAME_LENGTH = 32;
@@ -140,7 +141,7 @@ export function addMember() {
       field("Access", select("access", ACCESS)),
       input("amount", "Opening balance", { inputmode: "decimal", placeholder: "None" }),
       input("asset", "Asset", { value: "USD" }),
-      field("Credit check", select("credit", { "": "Off: may overdraw", yes: "On: limited to its balances" }), "wide"),
+      field("Credit check", select("credit", CREDIT_CHECK), "wide"),
     ],
     async run({ name, access, amount, asset, credit }, call) {
       const body = omitEmpty({ credit_check: Boolean(credit), opening_balances: amount && { [asset]: amount } });

@@ -1,0 +1,153 @@
+"""The keys of entities that are risk controls, and when a change loosens one (decision 158).
+
+Every key of an entity is either in CONTROLS or in OTHER_KEYS. A test fails for one that is in neither.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from ordinal.exchange.matching.limits import MatcherLimits
+from ordinal.exchange.records.tables import Table, list_keys
+from ordinal.exchange.records.trading.entities import (
+    ALL_SYMBOLS,
+    Account,
+    Asset,
+    Calendar,
+    Instrument,
+    Participant,
+    Session,
+    Token,
+    TradingHours,
+    parse_rate,
+)
+from ordinal.exchange.records.trading.reference_data import MAX_OPEN_ORDERS
+from ordinal.exchange.reference.venue_state import VenueState
+
+_IsLooser = Callable[[Any, VenueState], bool]
+"""Given a key's old value, which is not its default, returns whether the default is looser."""
+
+
+def _always(old: object, state: VenueState) -> bool:
+    return True
+
+
+def _is_charge(old: str, state: VenueState) -> bool:
+    """A fee that falls to zero loses money. A rebate that ends does not."""
+    return parse_rate(old) > 0
+
+
+def _is_below_venue_limit(old: int, state: VenueState) -> bool:
+    limit = state.limits.get(MAX_OPEN_ORDERS)
+    return old < (MatcherLimits().max_open_orders if limit is None else limit.value)
+
+
+def _is_below_default_age(old: int, state: VenueState) -> bool:
+    default = list_keys(Session)["stale_after_s"].default
+    return isinstance(default, int) and 0 < old < default
+
+
+def _lacks_a_weekday(old: tuple[str, ...], state: VenueState) -> bool:
+    default = list_keys(TradingHours)["weekdays"].default
+    return isinstance(default, tuple) and not set(default) <= set(old)
+
+
+def _sets_hours(old: str, state: VenueState) -> bool:
+    """In another time zone, the market would open and orders would expire at other times."""
+    calendar = state.calendar.calendar
+    return calendar.schedule is not None or calendar.day_end is not None
+
+
+CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
+    Instrument: {
+        "price_band": _always,
+        "price_protection": _always,
+        "reference_price": _always,
+        "volatility_auction_s": _always,
+        "min_notional": _always,
+        "maker_fee": _is_charge,
+        "taker_fee": _is_charge,
+    },
+    Participant: {"credit_check": _always, "max_notional": _always, "max_open_orders": _is_below_venue_limit},
+    Session: {
+        "committed": _always,
+        "cancel_on_disconnect": _always,
+        "cancel_good_till_cancel": _always,
+        "cancel_on_logout": _always,
+        "mass_cancel": _always,  # it would leave the orders of the member's other sessions in the book
+        "throttle": _always,
+        "default_account": _always,  # a drop copy of that account would miss the orders
+        "stale_after_s": _is_below_default_age,
+        "self_trade_prevention": _always,
+        "scope_participants": _always,  # a drop copy would miss trades, or see its own participant's in their place
+        "scope_accounts": _always,
+        "scope_sessions": _always,
+        "feed_heartbeat_s": _always,
+        "addresses": _always,
+        "versions": _always,
+        "sequence_reset": _always,
+        "read_only": _always,
+    },
+    Token: {
+        "accounts": _always,
+        "shared_references": _always,  # a retry of an operation that another token has submitted would pay twice
+    },
+    Calendar: {"day_end": _always, "time_zone": _sets_hours, "schedule": _always},
+    TradingHours: {
+        "opening_auction": _always,
+        "closing_auction": _always,
+        "weekdays": _lacks_a_weekday,
+        "holidays": _always,
+    },
+}
+OWN_RATES = ("maker_fees", "taker_fees")
+"""The controls of a participant that are compared entry by entry."""
+
+OTHER_KEYS: Mapping[type[Table], tuple[str, ...]] = {
+    Instrument: (
+        "symbol", "name", "identifiers", "partition", "tick", "lot", "largest_order", "base", "quote", "cash_settled",
+    ),
+    Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard"),
+    Session: (
+        "comp_id", "participant", "purpose", "home_partition", "disconnect_grace_s", "orders_at_logon", "dialect",
+        "time_decimals", "ignored_tags", "echo_tags", "reset_notice_s", "password_change",
+    ),
+    Token: ("name", "role", "participant"),
+    Calendar: ("session_reset",),
+    TradingHours: ("continuous", "close"),
+    Account: ("name", "participant"),
+    Asset: ("name", "scale"),
+}  # fmt: skip
+"""The keys that are required, cannot change, have the strictest value as their default, or limit nothing."""
+
+
+def find_loosened(
+    old: Table, new: Table, stated: Mapping[str, Any], state: VenueState
+) -> Iterator[tuple[str, object, object]]:
+    """Yield the key, the old and the new value of each control that is looser in `new` although `stated` lacks it."""
+    controls = CONTROLS.get(type(old), {})
+    for name, key in list_keys(type(old)).items():
+        before, after = getattr(old, name), getattr(new, name)
+        if before == after:
+            continue
+        if isinstance(before, Table) and isinstance(after, Table):
+            nested = find_loosened(before, after, stated.get(name) or {}, state)
+            yield from ((f"{name}.{inner}", was, becomes) for inner, was, becomes in nested)
+        elif name in OWN_RATES:
+            lowered = () if stated.get(name) == {} else _find_lowered_rates(name, before, after, state)
+            yield from ((f"{name}.{symbol}", before[symbol], None) for symbol in lowered)
+        elif name in controls and name not in stated and after == key.default and controls[name](before, state):
+            yield name, before, after
+
+
+def _find_lowered_rates(name: str, old: Mapping[str, str], new: Mapping[str, str], state: VenueState) -> Iterator[str]:
+    """Yield the entries that a participant's table of rates has lost, and for which it now pays less."""
+    side = OWN_RATES.index(name)
+    for symbol in (symbol for symbol in old if symbol not in new):
+        if ALL_SYMBOLS in new:
+            rates = [parse_rate(new[ALL_SYMBOLS])]
+        elif symbol == ALL_SYMBOLS:
+            rates = [it.instrument.fee_rates[side] for each, it in state.instruments.items() if each not in new]
+        else:
+            rates = [state.last_settings[symbol].fee_rates[side]]
+        if min(rates, default=0) < parse_rate(old[symbol]):
+            yield symbol

@@ -1,0 +1,101 @@
+"""Reads the tables of a request against the venue's state: as replacements, or as merge patches (decision 158)."""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, TypeVar
+
+import msgspec
+
+from ordinal.admin.plan import format_setting
+from ordinal.admin.risk_controls import find_loosened
+from ordinal.client.admin_messages import Keys
+from ordinal.config.entity_checks import VenueFacts, default_to_credit_check
+from ordinal.exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table
+from ordinal.exchange.records.trading.entities import Account, Asset, Calendar, Instrument, Participant, Session, Token
+from ordinal.exchange.reference.venue_state import VenueState
+
+_Table = TypeVar("_Table", bound=Table)
+_REMEDY = "state its value, or repeat the command with `confirm` (--confirm)"
+
+NAME_KEYS: Mapping[type[Table], str] = {
+    Instrument: "symbol",
+    Participant: "name",
+    Account: "name",
+    Session: "comp_id",
+    Asset: "name",
+    Token: "name",
+}
+"""The key that names each kind of entity."""
+
+
+def find_entity(state: VenueState, model: type[Table], name: object) -> Table | None:
+    """Return the entity of this kind and name, which may be a delisted instrument."""
+    if not isinstance(name, str):
+        return None
+    if model is Instrument:
+        return state.last_settings.get(name)
+    table = model.__name__.lower()
+    record = getattr(state, f"{table}s").get(name)
+    return None if record is None else getattr(record, table)
+
+
+class UpdateReader:
+    """Turns tables into entities. Use it while holding the claim, so that no other change comes between.
+
+    `problems` collects what is invalid, and `loosened` the risk controls that the tables loosen without naming them.
+    """
+
+    def __init__(self, state: VenueState, facts: VenueFacts) -> None:
+        self._state = state
+        self._facts = facts
+        self.problems: list[Problem] = []
+        self.loosened: list[Problem] = []
+
+    def read(self, model: type[_Table], tables: Iterable[Keys], merges: bool = False) -> tuple[_Table, ...]:
+        """Return the valid entities. With `merges`, each table is a merge patch of the entity that has its name."""
+        entities = []
+        for number, table in enumerate(tables, 1):
+            if len(self.problems) > LISTED_PROBLEMS:
+                break
+            name = table.get(NAME_KEYS[model], number)
+            key, old = f"{model.__name__.lower()}[{str(name)[:64]}]", find_entity(self._state, model, name)
+            try:
+                entities.append(self._read(model, key, old, table, merges))
+            except InvalidKeysError as error:
+                self.problems += (Problem(f"{key}.{each.key}", each.message) for each in error.problems)
+        return tuple(entities)
+
+    def read_calendar(self, table: Keys, merges: bool) -> Calendar | None:
+        """Return the calendar if it is valid. Problems have the keys of a config file, in [venue] and [schedule]."""
+        first, calendar = len(self.loosened), None
+        try:
+            calendar = self._read(Calendar, "venue", self._state.calendar.calendar, table, merges)
+        except InvalidKeysError as error:
+            self.problems += _move_schedule(Problem(f"venue.{each.key}", each.message) for each in error.problems)
+        self.loosened[first:] = _move_schedule(self.loosened[first:])
+        return calendar
+
+    def _read(self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool) -> _Table:
+        values = merge_patch(model, {} if old is None else msgspec.to_builtins(old), table) if merges else table
+        if model is Participant and self._facts.requires_credit_check:
+            values = default_to_credit_check(values)
+        new = read_table(model, values)
+        if old is not None and old != new:
+            for name, before, after in find_loosened(old, new, _omit_nulls(table) if merges else table, self._state):
+                change = f"omitted, which would loosen it from {format_setting(before)} to {format_setting(after)}"
+                self.loosened.append(Problem(f"{key}.{name}", f"{change}; {_REMEDY}", is_conflict=True))
+        return new
+
+    def ignore_loosened(self, symbols: Collection[str]) -> None:
+        """Forget what the tables of these instruments loosen, because they will not be applied."""
+        keys = tuple(f"instrument[{symbol}]." for symbol in symbols)
+        self.loosened = [problem for problem in self.loosened if not problem.key.startswith(keys)]
+
+
+def _omit_nulls(patch: Mapping[str, Any]) -> Keys:
+    """Return the keys that a patch gives a value. A null comes from an empty cell, which may be an oversight."""
+    given = {key: value for key, value in patch.items() if value is not None}
+    return given | ({"schedule": _omit_nulls(given["schedule"])} if "schedule" in given else {})
+
+
+def _move_schedule(problems: Iterable[Problem]) -> list[Problem]:
+    return [each._replace(key=each.key.replace("venue.schedule", "schedule", 1)) for each in problems]

@@ -1,0 +1,136 @@
+"""Which omissions loosen a risk control."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ordinal.admin.risk_controls import CONTROLS, OTHER_KEYS, OWN_RATES
+from ordinal.admin.updates import NAME_KEYS, UpdateReader
+from ordinal.exchange.records.tables import Table, list_keys, read_table
+from ordinal.exchange.records.trading.entities import Calendar, Instrument, Participant, Session, Token, TradingHours
+from ordinal.exchange.records.trading.phases import UTC
+from ordinal.exchange.records.trading.reference_data import (
+    CalendarSet,
+    InstrumentSet,
+    ParticipantSet,
+    SessionSet,
+    TokenSet,
+)
+from ordinal.exchange.reference.venue_state import VenueState
+from tests.kit.configs import demo_venue
+
+FACTS = demo_venue(clearing=True).facts
+TERMS = {"tick": "0.01", "lot": "1", "largest_order": 10}
+REQUIRED: dict[type[Table], dict[str, Any]] = {
+    Instrument: {"symbol": "X", **TERMS},
+    Participant: {"name": "X"},
+    Session: {"comp_id": "X", "participant": "A"},
+    Token: {"name": "X", "role": "viewer"},
+    Calendar: {},
+}
+HOURS = {"continuous": "09:00", "close": "17:00"}
+DROP_COPY = {"purpose": "drop_copy"}
+STRICT_SESSION = {
+    "committed": 2, "cancel_on_disconnect": True, "cancel_good_till_cancel": True, "cancel_on_logout": True,
+    "mass_cancel": "participant", "throttle": True, "default_account": "A1", "stale_after_s": 29,
+    "self_trade_prevention": "cancel_both", "addresses": ["::1"], "versions": ["FIX.4.4"], "sequence_reset": False,
+    "read_only": True,
+}  # fmt: skip
+STRICT_INSTRUMENT = {
+    "price_band": "5", "price_protection": "1", "reference_price": "1", "volatility_auction_s": 5, "min_notional": "1",
+    "maker_fee": "0.1", "taker_fee": "0.1",
+}  # fmt: skip
+
+
+def find_loosened(model: type[Table], old: dict[str, Any], new: dict[str, Any], merges: bool = False) -> list[str]:
+    """Return the keys that need confirmation, on a venue whose instrument ALFA has a taker rate of 0.1 %."""
+    state = VenueState([InstrumentSet(read_table(Instrument, {"symbol": "ALFA", "taker_fee": "0.1", **TERMS}))])
+    match read_table(model, REQUIRED[model] | old):
+        case Instrument() as instrument:
+            state.apply(InstrumentSet(instrument))
+        case Participant() as participant:
+            state.apply(ParticipantSet(participant))
+        case Session() as it:
+            state.apply(SessionSet(it, "hash", ("A",) * len(it.scope_accounts), ("A",) * len(it.scope_sessions)))
+        case Token() as token:
+            state.apply(TokenSet(token, "hash"))
+        case Calendar() as calendar:
+            state.apply(CalendarSet(calendar, UTC))
+    reader = UpdateReader(state, FACTS)
+    if model is Calendar:
+        reader.read_calendar(new, merges)
+    else:
+        reader.read(model, [REQUIRED[model] | new], merges)
+    assert reader.problems == []
+    return [problem.key.rpartition("].")[2] for problem in reader.loosened]
+
+
+@pytest.mark.parametrize("model", [*NAME_KEYS, Calendar, TradingHours])
+def test_every_key_is_classified_and_every_control_is_documented(model: type[Table]) -> None:
+    controls = [*CONTROLS.get(model, ()), *(OWN_RATES if model is Participant else ())]
+    assert sorted([*controls, *OTHER_KEYS[model]]) == sorted(list_keys(model))
+    page = (Path(__file__).parents[3] / "docs/operators/reference-data.md").read_text()
+    section = page.partition("## Risk controls")[2].partition("\n## ")[0]
+    assert [key for key in controls if f"`{key}`" not in section and f"`[{key}]`" not in section] == []
+
+
+@pytest.mark.parametrize(
+    ("model", "controls", "others"),
+    [
+        (Instrument, STRICT_INSTRUMENT, {}),
+        (Participant, {"credit_check": True, "max_notional": "5", "max_open_orders": 1_999}, {}),
+        (Session, STRICT_SESSION, {}),
+        (
+            Session,
+            {"scope_participants": ["B"], "scope_accounts": ["A1"], "scope_sessions": ["A-1"], "feed_heartbeat_s": 1},
+            DROP_COPY,
+        ),
+        (Token, {"accounts": ["A"]}, {}),
+        (Token, {"shared_references": True}, {}),
+    ],
+)
+def test_omitted_controls_are_named(model: type[Table], controls: dict[str, Any], others: dict[str, Any]) -> None:
+    assert find_loosened(model, controls | others, others) == list(controls)
+    assert find_loosened(model, controls | others, dict.fromkeys(controls), merges=True) == list(controls)
+    assert find_loosened(model, controls | others, {}, merges=True) == []
+    stated = {name: list_keys(model)[name].default for name in controls}
+    assert find_loosened(model, controls | others, stated | others) == []
+
+
+@pytest.mark.parametrize(
+    ("model", "old"),
+    [
+        (Instrument, {"name": "Ex", "maker_fee": "-0.1", "taker_fee": "0"}),
+        (Participant, {"max_open_orders": 2_000, "credit_lines": {"USD": 5}, "leaderboard": True}),
+        (Session, {"stale_after_s": 0, "disconnect_grace_s": 9, "password_change": True, "ignored_tags": [5001]}),
+        (Session, {"stale_after_s": 31}),
+        (Calendar, {"time_zone": "Asia/Tokyo", "session_reset": "daily 17:00 UTC"}),
+    ],
+)
+def test_omission_that_tightens_or_limits_nothing_is_free(model: type[Table], old: dict[str, Any]) -> None:
+    assert find_loosened(model, old, {}) == []
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "loosened"),
+    [
+        ({"*": "0.2"}, None, ["taker_fees.*"]),
+        ({"*": "0.2"}, {}, []),
+        ({"*": "0.05"}, None, []),
+        ({"ALFA": "0.1"}, None, []),
+        ({"ALFA": "0.2"}, None, ["taker_fees.ALFA"]),
+        ({"ALFA": "0.1"}, {"*": "0.05"}, ["taker_fees.ALFA"]),
+        ({"ALFA": "0.2"}, {"ALFA": "0"}, []),
+    ],
+)
+def test_own_rate_counts_if_the_participant_would_pay_less(old: Any, new: Any, loosened: list[str]) -> None:
+    assert find_loosened(Participant, {"taker_fees": old}, {} if new is None else {"taker_fees": new}) == loosened
+
+
+def test_calendar_has_the_keys_of_the_config() -> None:
+    more = {"opening_auction": "08:00", "closing_auction": "16:00", "weekdays": ["Mon"], "holidays": ["2027-01-01"]}
+    old = {"day_end": "18:00", "time_zone": "Asia/Tokyo", "schedule": HOURS | more}
+    assert find_loosened(Calendar, old, {}) == ["venue.day_end", "venue.time_zone", "schedule"]
+    assert find_loosened(Calendar, old, old | {"schedule": HOURS}) == [f"schedule.{key}" for key in more]
+    assert find_loosened(Calendar, old, {"schedule": {"holidays": None}}, merges=True) == ["schedule.holidays"]
