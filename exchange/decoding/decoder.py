@@ -80,10 +80,11 @@ class Decoder(Protocol):
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Return the output for a quarantined record: a reject to its sender, and nothing else.
+        """Return the output for a quarantined record: usually only a reject to its sender.
 
         Called instead of `apply`. It must not raise, and should run as little as possible of the code that the record
-        may crash. It may change state only to record the reject, such as by counting it.
+        may crash. It may change state only to record the reject, such as by counting it, or to stop using state that
+        is wrong without the record, as a matcher does with a credit budget.
         """
 
     def snapshot(self) -> Iterator[Part]:

@@ -166,6 +166,7 @@ def _build_status(driver: Driver) -> DecoderStatus:
             orders=dict(matcher.activity.orders),
             trades=dict(matcher.activity.trades),
             volume=matcher.activity.sum_volumes(),
+            suspended=matcher.suspended_participants,
         )
     return status
 

@@ -92,7 +92,7 @@ def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, l
         else:
             funds.reprice(order, price)
     for order in unfunded:
-        live.cancel(order, CancelReason.INSUFFICIENT_CREDIT)
+        live.cancel(order, market.explain_unfunded(order))
     return bool(unfunded)
 
 

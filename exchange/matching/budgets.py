@@ -49,6 +49,13 @@ class ParkedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False, forb
     order_position: int
 
 
+class ParkedStop(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """The position and time at which a triggered stop began to wait for funds."""
+
+    position: int
+    time: UtcNs
+
+
 class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """A Credit. The reservations follow from the orders."""
 
@@ -56,12 +63,14 @@ class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
     budgets: dict[str, tuple[Amount, int, UtcNs, int, bool]]
     estimates: dict[int, int]
     parked: list[ParkedRequest]
+    parked_stops: dict[int, ParkedStop] = {}
+    is_suspended: bool = False
 
 
 class Credit:
-    """One participant's budgets by asset, and its parked requests. Its check was turned on at position `since`."""
+    """One participant's budgets by asset, and its parked requests. Its budgets were started at position `since`."""
 
-    __slots__ = ("_ids", "budgets", "estimates", "parked", "reservations", "since")
+    __slots__ = ("_ids", "budgets", "estimates", "is_suspended", "parked", "parked_stops", "reservations", "since")
 
     def __init__(self, since: int, ids: ClOrdIds) -> None:
         self._ids = ids
@@ -73,6 +82,10 @@ class Credit:
         """The price in ticks at which each live buy order without a limit is reserved, by order position."""
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
         """By position, oldest first."""
+        self.parked_stops: dict[int, ParkedStop] = {}
+        """By order position, in the order in which they were triggered. They go before the parked requests."""
+        self.is_suspended = False
+        """Whether the budgets may differ from the ledger's account of them, and so are not used."""
 
     def open_budget(self, asset: str) -> Budget:
         """Return a budget, which is empty on first use."""
@@ -102,14 +115,16 @@ class Credit:
             asset: (pack_amount(it.amount), it.scale, it.requested_at, it.refused_through, it.is_frozen)
             for asset, it in self.budgets.items()
         }
-        return CreditSnapshot(self.since, budgets, self.estimates, list(self.parked.values()))
+        parked = list(self.parked.values())
+        return CreditSnapshot(self.since, budgets, self.estimates, parked, self.parked_stops, self.is_suspended)
 
     @classmethod
     def restore(cls, state: CreditSnapshot, ids: ClOrdIds) -> "Credit":
         """Rebuild the result of `state`, without the reservations."""
         credit = cls(state.since, ids)
         credit.budgets = {asset: Budget(int(saved[0]), 0, *saved[1:]) for asset, saved in state.budgets.items()}
-        credit.estimates = state.estimates
+        credit.estimates, credit.parked_stops = state.estimates, state.parked_stops
+        credit.is_suspended = state.is_suspended
         for parked in state.parked:
             credit.park(parked)
         return credit

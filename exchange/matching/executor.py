@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from msgspec import structs
 
 from ordinal.exchange.matching.fee_rates import NO_FEES
+from ordinal.exchange.matching.fees import charge_fees
 from ordinal.exchange.matching.instrument import NO_RATES, TradedInstrument, find_price_bound
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
@@ -167,7 +168,7 @@ class Executor:
         fill = buy.level.side.fill(buy, price, lots)
         sell.level.side.fill(sell, price, lots)
         buy.peak, sell.peak = buy.max_floor, sell.max_floor
-        fees = market.funds.charge(instrument, buy, sell, price, lots, is_auction=True)
+        fees = charge_fees(market, instrument, buy, sell, price, lots, is_auction=True)
         trade = self._tape.write_trade(fill, sell, instrument.units, fees, is_auction=True)
         for order, fee in zip((buy, sell), fees, strict=True):
             self._finish_fill(order, price, lots, fee, trade)
@@ -177,7 +178,7 @@ class Executor:
         market, price, lots = self._market, other.price, other.attributes.quantity
         fill = order.level.side.fill(order, price, lots)
         instrument = market.instruments[order.attributes.symbol]
-        fees = market.funds.charge(instrument, order, other, price, lots)
+        fees = charge_fees(market, instrument, order, other, price, lots, is_auction=False)
         trade = self._tape.write_trade(fill, other, instrument.units, fees)
         self._finish_fill(order, price, lots, fees[0], trade)
 
@@ -230,7 +231,7 @@ class Executor:
             if not opposite.is_within(maker.price, limit):
                 break
             if not is_post_only:
-                if find_mode(taker) is not None and has_same_owner(taker, maker):
+                if find_mode(taker.attributes) is not None and has_same_owner(taker, maker):
                     break  # self-trade prevention comes first
                 can_start = _can_join_auction(attributes) and may_start_auction(market, instrument, taker, now)
                 if can_start and not is_barred(market, instrument, maker, now):
@@ -254,7 +255,8 @@ class Executor:
         """Return a limit in ticks, at most `limit`, within which a market buy can pay for `lots`."""
         funds = self._market.funds
         # Self-trade prevention can make the order reach further than the levels suggest.
-        cost = None if find_mode(taker) else self.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
+        has_prevention = find_mode(taker.attributes) is not None
+        cost = None if has_prevention else self.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
         if cost is not None and cost <= funds.find_budget(taker.participant, taker.attributes).unused:
             return limit
         return min(MAX_INT if limit is None else limit, funds.count_affordable(taker, 1) // lots)
@@ -284,7 +286,7 @@ class Executor:
         """
         if self._cause != self._tape.cause:
             self._cause, self._refills = self._tape.cause, 0
-        mode = find_mode(taker)
+        mode = find_mode(taker.attributes)
         lowest, highest = 1, MAX_INT
         if instrument.volatility_auction_s:  # the band as it is now, because each trade moves it
             lowest, highest = instrument.lowest_price, instrument.highest_price
@@ -298,7 +300,7 @@ class Executor:
             displayed = maker.displayed
             lots = min(taker.leaves, maker.leaves)
             if is_limited and not (lots := min(lots, self._market.funds.count_affordable(taker, maker.price))):
-                self._live.cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
+                self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
                 return False
             if displayed < lots and self._admit_refill(maker):
                 lots = displayed
@@ -325,9 +327,9 @@ class Executor:
         # With a bound it would rest like a limit order. Without one, its funds are checked again at the uncross.
         price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
         if is_limited and self._market.funds.count_affordable(taker, price) < lots:
-            self._live.cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
+            self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
             return False
-        if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade
+        if (mode := find_mode(taker.attributes)) is not None:  # now, because the uncross prevents no self-trade
             max_visits = self._find_search_limit(taker.participant)
             own_orders, visits = list_own_orders(taker, opposite, limit, max_visits)
             self._charge_search(taker.participant, visits)
@@ -369,7 +371,7 @@ class Executor:
             taker.leaves -= lots
             taker.notional += price * lots
             if market.fees.overrides or instrument.fee_rates != NO_RATES:
-                fees = market.funds.charge(instrument, maker, taker, price, lots)
+                fees = charge_fees(market, instrument, maker, taker, price, lots, is_auction=False)
             trade = self._tape.write_trade(fill, taker, instrument.units, fees)
             self._finish_fill(maker, price, lots, fees[0], trade)
             if taker.participant in market.credit:

@@ -18,7 +18,7 @@ class FeeRates(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
 
     overrides: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
     carried: dict[tuple[str, str], Amount] = {}
-    """By participant and asset, the exact fees of fills that were too small to pay a minor unit (decision 151)."""
+    """By participant and asset, the exact fees that fills have yet to report (ordinal.exchange.matching.fees)."""
 
     def set_participant(self, participant: Participant) -> None:
         """Replace a participant's own rates."""

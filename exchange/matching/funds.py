@@ -1,21 +1,18 @@
-"""The fees of fills, and what checked participants' orders reserve and spend (docs/members/rules.md, credit checks)."""
+"""What checked participants' orders reserve and spend (docs/members/rules.md, credit checks)."""
 
 from collections.abc import Mapping
 
-from msgspec import structs
-
 from ordinal.exchange.matching.budgets import Budget, Credit, find_lot_cost, find_spent_asset
-from ordinal.exchange.matching.fee_rates import FeeRates, Fees
+from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.amounts import pack_amount, to_exact
-from ordinal.exchange.records.trading.entities import RATE_DECIMALS
-from ordinal.exchange.records.trading.fees import Fee, compute_fee
+from ordinal.exchange.records.amounts import to_exact
+from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 
 
 class Funds:
-    """The budgets of a partition's credit-checked participants. Only `charge` concerns the other participants."""
+    """The budgets of a partition's credit-checked participants."""
 
     def __init__(self, instruments: Mapping[str, TradedInstrument], fees: FeeRates) -> None:
         self._instruments = instruments
@@ -79,47 +76,6 @@ class Funds:
     def find_increase(self, order: Order, price: int) -> int:
         """Return what a checked participant's live order would cost at `price` ticks, beyond its reservation."""
         return self.find_cost(order.participant, order.attributes, price, order.leaves) - self.find_reservation(order)
-
-    def charge(
-        self, instrument: TradedInstrument, maker: Order, taker: Order, price: int, lots: int, is_auction: bool = False
-    ) -> Fees:
-        """Return the fees of a trade, and carry forward those that round to zero.
-
-        Call it after the fill has reduced both orders' `leaves`, and before `reserve` and `spend`.
-        In an auction, both pay their maker rate. Neither gets a rebate, because no taker's fee would pay for it.
-        """
-        maker_rate = self._fees.find(maker.participant, instrument)[0]
-        taker_rate = self._fees.find(taker.participant, instrument)[not is_auction]
-        if is_auction:
-            maker_rate, taker_rate = max(maker_rate, 0), max(taker_rate, 0)
-        terms = price, lots, instrument.units, instrument.quote_asset, instrument.quote_scale
-        maker_fee = compute_fee(maker_rate, *terms) if maker_rate else None
-        taker_fee = compute_fee(taker_rate, *terms) if taker_rate else None
-        if maker_fee is not None and maker_rate > 0 and not maker_fee.amount:
-            maker_fee = self._carry(maker, maker_fee, price, lots, is_reserved=True)
-        if taker_fee is not None and taker_rate > 0 and not taker_fee.amount:
-            taker_fee = self._carry(taker, taker_fee, price, lots, is_reserved=is_auction)
-        return maker_fee, taker_fee
-
-    def _carry(self, order: Order, fee: Fee, price: int, lots: int, is_reserved: bool) -> Fee:
-        """Carry a fee that has been rounded to 0 forward. Charge one minor unit once that has accumulated."""
-        value = lots * find_lot_cost(self._instruments[order.attributes.symbol], Side.BUY, price)
-        key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
-        carried = int(self._fees.carried.get(key, 0)) + value * fee.rate // 10**RATE_DECIMALS
-        is_due = carried >= unit and self._find_leeway(order, value, is_reserved) >= unit
-        self._fees.carried[key] = pack_amount(carried - unit if is_due else carried)
-        return structs.replace(fee, amount=1) if is_due else fee
-
-    def _find_leeway(self, order: Order, value: int, is_reserved: bool) -> int:
-        """Return how much a fill of this exact value may pay beyond its reservation, without an overdraft."""
-        if order.attributes.side is not Side.BUY or order.participant not in self.credit:
-            return value
-        unused = self.find_budget(order.participant, order.attributes).unused
-        if is_reserved:
-            return unused
-        if order.leaves and not order.price:  # the rest of a market order may cost any amount
-            return 0
-        return unused - value - self.find_cost(order.participant, order.attributes, order.price, order.leaves)
 
     def spend(self, order: Order, price: int, lots: int, fee: Fee | None) -> None:
         """Deduct a fill and a buyer's fee. Proceeds and rebates become usable only through the ledger."""

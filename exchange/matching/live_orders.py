@@ -11,7 +11,7 @@ from msgspec import structs
 
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_book import Order, OrderQueue
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET, OVERNIGHT, STOP_TYPES
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus
@@ -84,6 +84,11 @@ class LiveOrders:
             if attributes.options is not None and (max_floor := attributes.options.max_floor):
                 side.show(order, max_floor - traded % max_floor)
 
+    def move(self, order: Order, queue: OrderQueue) -> None:
+        """Move a live order to the back of another queue. It keeps its reservation."""
+        order.level.side.remove(order)
+        queue.append(order)
+
     def park(self, order: Order) -> None:
         """Make a new order live without a report, a reservation or a place in the book."""
         order.set_overrides(b"", OrdStatus.PENDING_NEW)
@@ -113,8 +118,8 @@ class LiveOrders:
 
         Unless `ends_event` is set, the caller must go on to write a record that ends the event, such as a response.
         """
-        if self._market.credit:
-            self._accept_if_parked(order)
+        if order.participant in self._market.credit:
+            self._stop_waiting(order)
         self._end(order, self._tape.write_canceled(order, reason, requester, ends_event))
 
     def cancel_remainder(self, order: Order, reason: CancelReason) -> None:
@@ -124,8 +129,8 @@ class LiveOrders:
     def expire(self, orders: Sequence[Order]) -> None:
         """Expire live orders, in one event."""
         for order in orders:
-            if self._market.credit:
-                self._accept_if_parked(order)
+            if order.participant in self._market.credit:
+                self._stop_waiting(order)
             self._end(order, self._tape.write_expired(order, ends_event=order is orders[-1]))
 
     def expire_good_till_date(self, now: UtcNs) -> None:
@@ -150,10 +155,12 @@ class LiveOrders:
         ids = self._market.participants[order.participant]
         ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
 
-    def _accept_if_parked(self, order: Order) -> None:
-        """Acknowledge an order that ends while it waits for funds, so that its reports are the usual ones."""
-        if self._market.is_parked(order):
-            request = self._market.credit[order.participant].unpark(order.position).request
+    def _stop_waiting(self, order: Order) -> None:
+        """End any wait for funds of an order that ends. A new one is acknowledged, so that its reports are as usual."""
+        credit = self._market.credit[order.participant]
+        credit.parked_stops.pop(order.position, None)
+        if order.position in credit.parked:
+            request = credit.unpark(order.position).request
             assert isinstance(request, NewOrder)
             order.attributes = structs.replace(order.attributes, options=request.attributes.options)
             self._tape.write_accepted(order, request)

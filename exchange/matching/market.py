@@ -35,6 +35,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject
 from ordinal.exchange.records.trading.rules import RULES, Rules
+from ordinal.exchange.records.trading.trade_tape import CancelReason
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase
 from ordinal.times import MILLISECOND_NS, UtcNs
 
@@ -214,6 +215,18 @@ class Market:
     def is_parked(self, order: Order) -> bool:
         """Return whether a live order waits for funds, and so has had no report yet."""
         return order.level.side is self.instruments[order.attributes.symbol].waiting.parked
+
+    def explain_unfunded(self, order: Order) -> CancelReason:
+        """Return the reason for canceling a market buy that its budget does not cover.
+
+        Its funds are known to be lacking only if the ledger has said so since the order arrived or was triggered.
+        """
+        stop = self.credit[order.participant].parked_stops.get(order.position)
+        since = order.position if stop is None else stop.position
+        is_refused = self.funds.find_budget(order.participant, order.attributes).refused_through >= since
+        if is_refused or self.rules < Rules.RELEASE_1_1:
+            return CancelReason.INSUFFICIENT_CREDIT
+        return CancelReason.INSUFFICIENT_CREDIT_IN_PARTITION
 
     def share_values(self, order: Order) -> None:
         """Make a live order refer to the equal values of other orders instead of its own copies."""

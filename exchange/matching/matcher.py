@@ -44,7 +44,13 @@ from ordinal.exchange.records.trading import (
 from ordinal.exchange.records.trading.credit import CREDIT, BlockOrders
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, KillSwitchSet, decode_operator_command
+from ordinal.exchange.records.trading.operator_commands import (
+    AmendTrade,
+    KillSwitchSet,
+    ResetBudgets,
+    SuspendBudgets,
+    decode_operator_command,
+)
 from ordinal.exchange.records.trading.order_entry import (
     GATEWAY_STREAMS,
     CancelOrder,
@@ -74,6 +80,7 @@ from ordinal.exchange.records.trading.reference_data import (
     decode_reference_data,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.times import UtcNs
 
 VERSION = 12
@@ -101,7 +108,7 @@ class Matcher:
         live = LiveOrders(market, tape)
         executor = Executor(market, tape, live)
         self._credit = CreditHandler(market, tape, live, executor)
-        self._stops = StopHandler(market, tape, live, executor)
+        self._stops = StopHandler(market, tape, live, executor, self._credit)
         self._orders = OrderHandler(market, tape, live, executor, self._stops, self._credit)
         self._mass_requests = MassRequestHandler(market, tape, live)
         self._connections = ConnectionStateHandler(market, tape, live)
@@ -132,6 +139,11 @@ class Matcher:
     def credit(self) -> Mapping[str, Credit]:
         """The budgets of credit-checked participants, for inspection."""
         return self._market.credit
+
+    @property
+    def suspended_participants(self) -> list[str]:
+        """The participants whose budgets are suspended, for inspection."""
+        return [name for name, credit in self._market.credit.items() if credit.is_suspended]
 
     def export_cl_ord_ids(self, symbol: str) -> Iterator[ClOrdIdsMoved]:
         """Yield the ClOrdIDs that must follow a delisted instrument, as one record of any size per participant."""
@@ -204,6 +216,9 @@ class Matcher:
         """Return the reject for a quarantined record; see ordinal.exchange.decoding.decoder.Decoder."""
         outputs = self._tape.begin(position, now)
         _write_quarantine_reject(self._market, self._tape, stream, payload)
+        if stream == CREDIT and self._market.rules >= Rules.RELEASE_1_1:
+            for participant in self._credit.list_affected(payload):
+                self._suspend(participant)
         if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
             # A replica that did not crash on this tick has already published the heartbeat.
             outputs.append(self._acknowledge_tick(stream_position, now))
@@ -222,7 +237,7 @@ class Matcher:
         self._phases.apply_deadlines()
         self._connections.on_tick(now)
         for participant, credit in self._market.credit.items():
-            if credit.parked:
+            if credit.parked or credit.parked_stops:
                 self._orders.release(participant, credit)
         for instrument in self._market.instruments.values():
             if instrument.has_stops:
@@ -255,13 +270,7 @@ class Matcher:
                 block = instruction if isinstance(instruction, BlockOrders) else None
                 self._orders.release(instruction.account, self._market.credit[instruction.account], block)
         elif operator_commands.is_command_stream(stream):
-            command = decode_operator_command(payload)
-            if isinstance(command, AmendTrade):
-                self._amendments.on_command(command)
-            elif command:
-                self._operator.on_command(command)
-            else:
-                self._tape.write_input_rejected(stream)
+            self._on_command(stream, payload)
         elif stream == scripts.STREAM:
             self._on_script_step(payload)
         elif stream == venue_time.STREAM:
@@ -279,6 +288,31 @@ class Matcher:
                 self._tape.write_input_rejected(stream)
         elif stream.startswith(_ORDER_STREAMS):  # the name lacks a participant or session
             self._tape.write_input_rejected(stream)
+
+    def _on_command(self, stream: str, payload: bytes) -> None:
+        command = decode_operator_command(payload)
+        if command is None:
+            self._tape.write_input_rejected(stream)
+        elif isinstance(command, AmendTrade):
+            self._amendments.on_command(command)
+        elif isinstance(command, SuspendBudgets | ResetBudgets):
+            self._on_budget_command(command)
+        else:
+            self._operator.on_command(command)
+
+    def _on_budget_command(self, command: SuspendBudgets | ResetBudgets) -> None:
+        participant = command.participant
+        if participant not in self._market.participants:
+            self._tape.write_command_rejected(RejectReason.UNKNOWN_PARTICIPANT, participant)
+        elif isinstance(command, SuspendBudgets):
+            self._suspend(participant)
+        else:
+            if participant in self._market.credit:
+                self._suspend(participant)  # no order may be open while the budgets are empty
+            self._credit.reset(participant)
+
+    def _suspend(self, participant: str) -> None:
+        self._orders.release(participant, self._credit.suspend(participant))
 
     def _on_script_step(self, payload: bytes) -> None:
         step = try_decode(scripts.decode_script_step, payload)

@@ -367,6 +367,11 @@ class BookSide:
         run = self._ladder.last_run
         return self.sign * run[-1] if run else None
 
+    def worst(self) -> int | None:
+        """Return the worst price in ticks, or None if this side is empty."""
+        run = self._ladder.runs[0]
+        return self.sign * run[0] if run else None
+
     def best_from(self, price: int) -> int | None:
         """Return the best price in ticks that is no better than `price`, or None."""
         rank = self._ladder.find_at_most(self.sign * price)
@@ -430,6 +435,7 @@ class WaitingOrders:
         "market_buys",
         "market_sells",
         "parked",
+        "parked_stops",
         "queues",
         "scripted",
         "sell_stops",
@@ -448,6 +454,8 @@ class WaitingOrders:
         self.scripted = OrderQueue(1)
         self.parked = OrderQueue(1)
         """New orders that wait for funds. They are live only so that every kind of cancel finds them."""
+        self.parked_stops = OrderQueue(1)
+        """Triggered stops that wait for funds. They keep their reservations."""
         self.queues = (
             self.buy_stops,
             self.sell_stops,
@@ -457,6 +465,7 @@ class WaitingOrders:
             self.at_the_close,
             self.scripted,
             self.parked,
+            self.parked_stops,
         )
         """Snapshots identify a queue by its index here."""
 
@@ -480,7 +489,7 @@ class WaitingOrders:
                 self.triggered.append(order)
 
     def has_stops(self) -> bool:
-        """Return whether any stop has yet to execute."""
+        """Return whether any stop has yet to execute, apart from those that wait for funds."""
         return (
             self.buy_stops.best() is not None or self.sell_stops.best() is not None or self.triggered.best() is not None
         )

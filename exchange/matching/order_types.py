@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from ordinal.exchange.records.trading.order_entry import (
+    OrderAttributes,
     OrderType,
     TimeInForce,
 )
@@ -66,3 +67,10 @@ TIMES_IN_FORCE: _Row = {
     for order_type in OrderType
 }
 """The times in force that at least one phase accepts, by order type."""
+
+
+def find_minimum(attributes: OrderAttributes) -> int:
+    """Return the lots that must trade at once if any do: all of a fill-or-kill order, the MinQty, or else 0."""
+    if attributes.time_in_force == FILL_OR_KILL:
+        return attributes.quantity
+    return 0 if attributes.options is None else attributes.options.min_qty

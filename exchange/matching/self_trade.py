@@ -3,7 +3,7 @@
 from itertools import islice
 
 from ordinal.exchange.matching.order_book import BookSide, Order
-from ordinal.exchange.records.trading.order_entry import SelfTradeMode
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode
 
 FILL_OR_KILL_LEVELS = 1_000
 """The maximum number of price levels checked for a fill-or-kill order. Bounds the cost of a killed order."""
@@ -12,9 +12,9 @@ FILL_OR_KILL_ORDERS = 10_000
 """The maximum number of resting orders that self-trade prevention checks ahead: for FOK, MinQty or an auction."""
 
 
-def find_mode(taker: Order) -> SelfTradeMode | None:
+def find_mode(attributes: OrderAttributes) -> SelfTradeMode | None:
     """Return the mode of an incoming order, or None if it may trade with its owner."""
-    options = taker.attributes.options
+    options = attributes.options
     if options is None:
         return None
     return options.self_trade_mode or (None if options.self_trade_id is None else SelfTradeMode.CANCEL_NEWEST)
@@ -55,7 +55,7 @@ def search_minimum(
 
     Also return the number of price levels or orders that the search has visited, at most `max_visits`.
     """
-    mode = find_mode(taker)
+    mode = find_mode(taker.attributes)
     if mode is None:
         return opposite.search(limit, quantity, min(max_visits, FILL_OR_KILL_LEVELS))
     visits = 0

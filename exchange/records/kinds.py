@@ -186,3 +186,6 @@ class Kind(IntEnum):
     FORCED = 280
     BLOCK_ACCOUNT = 281
     BLOCK_ORDERS = 282
+
+    SUSPEND_BUDGETS = 290
+    RESET_BUDGETS = 291

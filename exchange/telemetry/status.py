@@ -202,6 +202,8 @@ class TradingStatus(Struct):
     trades: dict[str, int]
     volume: dict[str, Decimal]
     """In the unit of OrderQty(38)."""
+    suspended: list[str] = []
+    """The participants whose credit budgets are suspended."""
 
 
 class DecoderStatus(Struct, kw_only=True):

@@ -72,6 +72,11 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.THROUGH_BAND: "378=8\x0158=THROUGH_BAND: "
     "the order was met at a price outside the price band, and no volatility auction could start\x01",
     CancelReason.INSUFFICIENT_CREDIT: "378=8\x0158=INSUFFICIENT_CREDIT: the funds do not cover the rest\x01",
+    CancelReason.INSUFFICIENT_CREDIT_IN_PARTITION: "378=8\x0158=INSUFFICIENT_CREDIT_IN_PARTITION: "
+    "the funds in this partition did not cover the rest; any others were in another partition or in the ledger, "
+    "and the order could not wait for them\x01",
+    CancelReason.BUDGETS_SUSPENDED: "378=8\x0158=BUDGETS_SUSPENDED: "
+    "the venue must start the participant's credit budgets afresh\x01",
     CancelReason.THROTTLED: "378=8\x0158=THROTTLED: the participant has exceeded records_per_s\x01",
     CancelReason.INSTRUMENT_CHANGED: "378=8\x0158=INSTRUMENT_CHANGED: the tick size or lot size was changed\x01",
     CancelReason.DELISTED: "378=8\x0158=DELISTED: the instrument was delisted\x01",

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from ordinal.admin.activation import ReplicaPair, activate
 from ordinal.admin.attribution import Attribution, encode_checked
+from ordinal.admin.budgets import reset_budgets
 from ordinal.admin.clock import accept_clock
 from ordinal.admin.context import ByCompId, ByName, BySymbol, Context, find_partition, find_session, wait_for_gateways
 from ordinal.admin.emergency import run_emergency_command
@@ -29,7 +30,8 @@ from ordinal.client.admin_messages import (
     Result,
     SetPhase,
 )
-from ordinal.errors import CheckFailedError, RejectedError, UnreachableError, UsageError
+from ordinal.config.entity_checks import list_names
+from ordinal.errors import CheckFailedError, RejectedError, UnknownNameError, UnreachableError, UsageError
 from ordinal.exchange.hosting.local_storage import NotApplicableError, find_unaccepted_damage
 from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.partitions import COMMAND
@@ -49,6 +51,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     SessionReset,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
@@ -249,7 +252,23 @@ async def quarantine_record(context: Context, parameters: Request, body: Quarant
     """Skip a poison record that crashes both replicas of a decoder."""
     target = QuarantineTarget(body.decoder, body.partition, body.position)
     async with context.connect() as peer:
-        return Result(await quarantine(context.venue, context.data_dir, peer, target, context.who, body.why))
+        state = await context.writer.log.update(peer)
+        return Result(await quarantine(peer, state, target, context.who, body.why))
+
+
+async def reset_participant_budgets(context: Context, parameters: ByName, body: Command) -> Result:
+    """Start a participant's credit budgets afresh, as is necessary after a quarantine. Its open orders are canceled."""
+    name = parameters.name
+    async with context.connect() as peer:
+        state = await context.writer.log.update(peer)
+        if name not in state.participants:
+            raise UnknownNameError(f"no participant {name}; allowed: {list_names(state.participants)}")
+        if not context.venue.has_ledger or not context.venue.symbol_partitions:
+            raise UsageError("the venue has no credit budgets, which need a market and a ledger")
+        if state.rules < Rules.RELEASE_1_1:
+            raise ApiError("conflict", "the venue still follows the rules of release 1.0; complete the upgrade first")
+        locations = await reset_budgets(peer, name, Attribution(context.who, body.why))
+    return Result(f"budgets of {name} reset: {', '.join(locations)}")
 
 
 async def activate_version(context: Context, parameters: Request, body: Activate) -> Result:
@@ -296,6 +315,7 @@ COMMAND_ROUTES = (
     Route("POST", f"{PREFIX}/venue/unkill", unkill_venue, "market_operator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/reset", reset_session, "market_operator"),
     Route("POST", f"{PREFIX}/quarantine", quarantine_record, "administrator"),
+    Route("POST", f"{PREFIX}/participants/{{name}}/reset-budgets", reset_participant_budgets, "administrator"),
     Route("POST", f"{PREFIX}/activate", activate_version, "administrator"),
     Route("POST", f"{PREFIX}/accept-clock", accept_system_clock, "administrator"),
     Route("POST", f"{PREFIX}/accept-damage", accept_damage, "administrator"),

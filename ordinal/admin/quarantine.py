@@ -8,6 +8,8 @@ import asyncio
 from pathlib import Path
 from typing import NamedTuple
 
+from ordinal.admin.attribution import Attribution
+from ordinal.admin.budgets import list_affected, suspend_budgets
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
 from ordinal.admin.replicas import fetch_replica_status, poll_replica_status
 from ordinal.config.venue import Venue
@@ -20,6 +22,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
 from ordinal.exchange.records.positions import End, Position, Record
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.history.audit.replay import published_input_end
 from ordinal.history.venue_log import observer_config, read_log, read_settled_log
 
@@ -35,13 +38,13 @@ class QuarantineTarget(NamedTuple):
         return f"{self.partition} position {self.position}"
 
 
-async def quarantine(
-    venue: Venue, data_dir: Path, peer: OperatorPeer, target: QuarantineTarget, who: str, why: str
-) -> str:
+async def quarantine(peer: OperatorPeer, state: VenueState, target: QuarantineTarget, who: str, why: str) -> str:
     """Publish the quarantine, wait until every running replica has passed the position, and return a summary.
 
-    Raises UsageError if the position cannot be quarantined, and CheckFailedError if a replica does not resume.
+    The participants whose credit the record concerns are suspended first. Raises UsageError if the position cannot be
+    quarantined, and CheckFailedError if a replica does not resume.
     """
+    venue, data_dir = peer.venue, peer.data_dir
     record = await _record_at(venue, data_dir, target)
     await peer.open(COMMAND, STREAM)  # locks out other operators
     decision_records = map(decode_decision, await peer.read(COMMAND, STREAM))
@@ -55,11 +58,15 @@ async def quarantine(
     end = await asyncio.to_thread(published_input_end, venue_log, venue.decoders[target.kind], target.partition)
     if end > target.position:
         raise _usage_error(target, f"the output of position {end - 1} is already published and cannot change")
+    if affected := list_affected(state, target.kind, record):
+        await suspend_budgets(peer, affected, Attribution(who, why))
     payload = encode(PositionQuarantined(target.kind, target.partition, target.position, who, why))
     publication = await peer.publish(COMMAND, STREAM, [payload])
     decision = f"{target} quarantined: {publication.location}"
     await _wait_until_passed(venue, peer.statuses, target, running, decision)
-    return f"{decision}\nskipped record: {record.stream}[{record.stream_position}] {payload_text(record.payload)}"
+    lines = [decision, f"skipped record: {record.stream}[{record.stream_position}] {payload_text(record.payload)}"]
+    lines += (f"{name} is suspended until: ordinal admin {venue.file} reset-budgets {name}" for name in affected)
+    return "\n".join(lines)
 
 
 async def _record_at(venue: Venue, data_dir: Path, target: QuarantineTarget) -> Record:

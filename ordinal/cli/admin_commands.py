@@ -387,6 +387,16 @@ async def quarantine_position(
     return await admin.quarantine(Quarantine(partition=partition, position=position, decoder=decoder, why=why))
 
 
+@api_command(admin_app, "reset-budgets", 'DUNE --why "a grant was quarantined"')
+async def reset_budgets(
+    admin: AdminClient,
+    participant: Annotated[str, typer.Argument(metavar="PARTICIPANT", help="The participant that health names.")],
+    why: Why = "",
+) -> Result:
+    """Start a participant's credit budgets afresh after a quarantine. Its open orders are canceled."""
+    return await admin.reset_budgets(participant, why)
+
+
 @api_command(admin_app, "activate", 'matcher sym-1 --version 2 --why "release 12"', is_direct=True)
 async def activate_version(
     admin: AdminClient,

@@ -220,6 +220,10 @@ class AdminClient:
         """Make a decoder skip a record that crashes it."""
         return await self._post("/quarantine", record)
 
+    async def reset_budgets(self, participant: str, why: str = "") -> Result:
+        """Start a participant's credit budgets afresh, and end their suspension. Its open orders are canceled."""
+        return await self._post("/participants/{name}/reset-budgets", Command(why=why), name=participant)
+
     async def activate(self, activation: Activate) -> Result:
         """Switch a decoder to the version that the service's own process has loaded."""
         return await self._post("/activate", activation)

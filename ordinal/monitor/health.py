@@ -167,7 +167,7 @@ class HealthEvaluator:
         checks = (*check_stores(polled), *lost, *self._check_nodes(polled, node), *partitions.values())
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers, *committers)
         clock = _check_clock(polled)
-        checks += tuple(filter(None, (*damaged.values(), clock)))
+        checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled))))
         states = tuple(self._states.differences.values())
         differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)
@@ -405,6 +405,18 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
         return None
     remedy = "restore the file or accept the loss (docs/operators/storage.md, Damaged segments)"
     return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*damage, remedy]))
+
+
+def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:
+    """Return a check that names the participants whose budgets are suspended, if there are any."""
+    replicas = (decoder for host in list_statuses(polled, DecoderHostStatus) for decoder in host.decoders)
+    suspended = sorted({name for replica in replicas if replica.trading for name in replica.trading.suspended})
+    if not suspended:
+        return None
+    names = ", ".join(suspended)
+    problem = f"the orders of {names} are rejected, because a record about their credit was quarantined"
+    remedy = f"ordinal admin CONFIG reset-budgets {suspended[0]}"
+    return Check("budgets", True, True, True, 0.0, f"{problem}: {remedy}")
 
 
 def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:

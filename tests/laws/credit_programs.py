@@ -6,6 +6,7 @@ from functools import cache
 from ordinal.exchange.records.ledger.names import EXTERNAL
 from ordinal.exchange.records.ledger.operations import Deposit, Forced, Leg, Reversal, Withdrawal
 from ordinal.exchange.records.positions import Record
+from ordinal.exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from tests.exchange.ledger.risk.credit_venue import CreditVenue, put_random_input
 from tests.kit.records import instrument_set
@@ -32,6 +33,10 @@ def _run_venue(seed: int, length: int) -> CreditVenue:
             venue.submit(Forced(Withdrawal("DUNE", "ALFA", 1)))
         if number == length // 2 + 10:
             venue.submit(Deposit("DUNE", "USD", 50_000))
+        if number == length // 4:
+            venue.put("sym-1", "operator", SuspendBudgets("DUNE", "jane", ""))
+        if number == length // 4 + 8:
+            venue.put("sym-1", "operator", ResetBudgets("DUNE", "jane", ""))
         if number == length:
             venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
             venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="1.015"))

@@ -16,6 +16,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.kinds import Kind
@@ -243,7 +244,8 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
 )
 @settings(max_examples=count_examples(300), deadline=None)
 def test_quarantined_record_is_rejected_without_changing_state(hostile: Hostile) -> None:
-    """The resulting rejects must also render as FIX messages."""
+    """The resulting rejects must also render as FIX messages. A skipped budget instruction suspends budgets."""
+    hostile = [(stream, payload) for stream, payload in hostile if stream != "credit"]
     for case in CASES:
         if case.name != "transactor":  # it counts its rejects; see the next test
             check_quarantine_reject(case, hostile)
@@ -283,6 +285,16 @@ def test_altered_and_reordered_credit_records_never_raise(hostile: Hostile) -> N
     for kind, partition in (("matcher", "sym-1"), ("transactor", "clearing"), ("risk", "clearing")):
         case = next(case for case in CASES if case.name == kind)
         check_survives_hostile_input(case._replace(inputs=partial(credit_program, partition)), hostile)
+
+
+@given(st.lists(hostile_credit_records, min_size=1, max_size=4))
+@settings(max_examples=count_examples(30), deadline=None)
+def test_quarantined_credit_records_never_raise(hostile: Hostile) -> None:
+    matcher, history = Matcher("sym-1"), credit_program("sym-1", 7, 60)
+    apply_all(matcher, history)
+    for position, (stream, payload) in enumerate(hostile, len(history)):
+        assert matcher.reject_quarantined(position, stream, 0, position, position, payload)
+    Matcher("sym-1").restore({part.name: part.encode() for part in matcher.snapshot()})
 
 
 rulebook_inputs = [record for record in rulebook_program(7, 100) if record.payload]

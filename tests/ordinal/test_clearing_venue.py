@@ -15,7 +15,7 @@ from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import LEDGER, demo_venue, write_demo
 from tests.kit.fix_client import trade_once
-from tests.kit.operations import admin, apply, run_admin
+from tests.kit.operations import admin, administer, apply, run_admin
 from tests.kit.program import checkout
 from tests.kit.running_venue import RunningVenue, read_totals, read_transactions, running_venue
 from tests.kit.waiting import until_equal
@@ -27,6 +27,10 @@ runs = ["sequencer"]
 [process.auditor-1]
 runs = ["auditor:sym-1", "auditor:clearing"]
 """
+SUSPENDED = (
+    "the orders of ECHO are rejected, because a record about their credit was quarantined: "
+    "ordinal admin CONFIG reset-budgets ECHO"
+)
 
 
 async def test_ledger_added_by_a_restart_clears_earlier_and_later_trades(tmp_path: Path) -> None:
@@ -141,6 +145,45 @@ async def test_quarantined_trade_raises_an_alert(tmp_path: Path, decoder: str, f
     reasons = [alert.reason for transaction in read_transactions(venue) for alert in transaction.details.alerts]
     assert reasons.count(AlertReason.NOT_BOOKED) == 1
     venue.output("audit")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("decoder", "file"), [("risk", "ledger/risk.py"), ("matcher", "matching/matcher.py")])
+async def test_quarantined_grant_suspends_its_member_until_a_reset(tmp_path: Path, decoder: str, file: str) -> None:
+    """The first grant for ECHO crashes the decoder. Its amount is the order's 9.90 USD and half of the other funds."""
+    crashing = """    def apply(self, *record):
+        assert record[1] not in ("credit", "transactions") or b"ECHO" not in record[-1] or b"5495000" not in record[-1]
+        return self.apply_unchecked(*record)
+
+    def apply_unchecked("""
+    sources = checkout(tmp_path / "crashing", (f"exchange/{file}", "    def apply(", crashing))
+    with running_venue(tmp_path / "data", write_demo(tmp_path, clearing=True, layout="single"), sources) as venue:
+        administer(venue, "participant", "add", "ECHO", "--credit-check")
+        administer(venue, "session", "add", "ECHO-1", "--participant", "ECHO", stdin="password-of-echo\n")
+        venue.output("ledger", "deposit", "ECHO", "100", "USD")
+        echo = await venue.logged_on("ECHO-1", "password-of-echo")
+
+        async def buy(cl_ord_id: str, lots: int) -> str:
+            await echo.order(cl_ord_id, f"buy {lots} ALFA 9.90")
+            return (await echo.until(f"|11={cl_ord_id}|"))[-1]
+
+        await echo.order("A", "buy 1 ALFA 9.90")
+        await until_equal(lambda: bool(venue.events("decoder crashed")), True)
+        crash = venue.events("decoder crashed")[0]
+        target = crash["partition"], str(crash["position"]), "--decoder", decoder
+        printed = administer(venue, "quarantine", *target, "--why", "crashes")
+        assert printed.endswith(f"ECHO is suspended until: ordinal admin {venue.config} reset-budgets ECHO\n")
+        await until_equal(lambda: list(filter(None, venue.reasons().values())), [SUSPENDED])
+        assert venue.health()["status"] == "degraded"
+        assert "the budgets are suspended" in await buy("B", 1)
+
+        assert admin(venue, "reset-budgets", "ECHO") == (
+            0,
+            "budgets of ECHO reset: sym-1 position N, sym-2 position N\n",
+        )
+        assert "|150=0|" in await buy("C", 10)
+        assert "required 9.90 USD, available 1.00 USD" in await buy("D", 1)
+        venue.wait_until_healthy()
 
 
 async def test_new_decoder_is_not_activated_if_its_input_was_removed(tmp_path: Path) -> None:

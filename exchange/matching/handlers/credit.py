@@ -13,7 +13,8 @@ from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bo
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET, STOP, find_minimum
+from ordinal.exchange.matching.self_trade import find_mode
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.amounts import pack_amount, round_up, to_exact
 from ordinal.exchange.records.codec import decimal_text, try_decode
@@ -30,7 +31,7 @@ from ordinal.exchange.records.trading.credit import (
     decode_budget_instruction,
 )
 from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, SelfTradeMode, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
@@ -44,6 +45,8 @@ MAX_PARKED = 2_000
 """The most requests of one participant that may be parked."""
 
 _TOO_MANY_PARKED = Reject(RejectReason.CREDIT_UNAVAILABLE, f"{MAX_PARKED} requests are waiting for funds already")
+
+_SUSPENDED = Reject(RejectReason.CREDIT_UNAVAILABLE, "the budgets are suspended until the operator resets them")
 
 
 class Wait(Enum):
@@ -72,13 +75,16 @@ class CreditHandler:
 
         `position` is that of the request, and `replaced` the live order that would get these attributes.
         """
+        credit = self._funds.credit[participant]
+        if credit.is_suspended:
+            return _SUSPENDED
         if replaced is not None and replaced.keeps_priority(attributes):
             return None  # it needs no more funds and takes no new place in the book
         lots = attributes.quantity - (0 if replaced is None else replaced.cum_qty)
         least, wanted = self._find_costs(
             participant, attributes, lots, 0 if replaced is None else replaced.market_bound
         )
-        budget, parked = self._funds.find_budget(participant, attributes), self._funds.credit[participant].parked
+        budget = self._funds.find_budget(participant, attributes)
         available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
         asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
         if wanted == 0 and self._market.rules >= Rules.RELEASE_1_1:
@@ -87,9 +93,30 @@ class CreditHandler:
         if (wanted is None or wanted > available) and position > budget.refused_through:
             self._request(participant, asset, None if wanted is None else wanted - available)
             return MUST_WAIT
-        if parked and position > next(iter(parked)):
+        if credit.parked_stops or (credit.parked and position > next(iter(credit.parked))):
             return MUST_WAIT  # so that a participant's orders execute in the order in which it sent them
         return None if least <= available else _build_reject(budget, asset, least, available)
+
+    def must_park_stop(self, order: Order, position: int) -> bool:
+        """Return whether a live stop that was triggered at `position` must wait for funds, and request them if so."""
+        participant, attributes = order.participant, order.attributes
+        credit, instrument = self._funds.credit.get(participant), self._market.instruments[attributes.symbol]
+        if credit is None or self._market.rules < Rules.RELEASE_1_1:
+            return False
+        if attributes.order_type != STOP or attributes.side is not Side.BUY or instrument.auction is not None:
+            return False  # its reservation covers all that it can spend now
+        if credit.parked_stops and order.position != next(iter(credit.parked_stops)):
+            return True
+        budget, bound = self._funds.find_budget(participant, attributes), order.price or None
+        if position <= budget.refused_through:
+            return False
+        sweep_cost = self._executor.find_sweep_cost(participant, attributes, bound, order.leaves)
+        wanted = self._find_most_cost(participant, attributes, bound, order.leaves, sweep_cost)
+        available = budget.unused + self._funds.find_reservation(order)
+        if wanted is not None and wanted <= available:
+            return False
+        self._request(participant, instrument.quote_asset, None if wanted is None else wanted - available)
+        return True
 
     def _find_costs(
         self, participant: str, attributes: OrderAttributes, lots: int, kept_bound: int
@@ -98,16 +125,45 @@ class CreditHandler:
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
         price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
         if attributes.side is Side.BUY and _sweeps_book(attributes, instrument):
-            min_qty = 0 if attributes.options is None else attributes.options.min_qty
-            least_lots = lots if attributes.time_in_force == FILL_OR_KILL else max(1, min_qty)
-            wanted = self._executor.find_sweep_cost(participant, attributes, price, lots)
+            least_lots = lots if attributes.time_in_force == FILL_OR_KILL else max(1, find_minimum(attributes))
+            sweep_cost = self._executor.find_sweep_cost(participant, attributes, price, lots)
+            wanted = self._find_most_cost(participant, attributes, price, lots, sweep_cost)
             if least_lots == lots:
-                return wanted or 0, wanted
+                return sweep_cost or 0, wanted
             return self._executor.find_sweep_cost(participant, attributes, price, least_lots) or 0, wanted
         if attributes.side is Side.BUY and not (price := price or estimate_price(attributes, instrument)):
             return funds.find_cost(participant, attributes, 1, lots), None
         cost = funds.find_cost(participant, attributes, price or 0, lots)
         return cost, cost
+
+    def _find_most_cost(
+        self, participant: str, attributes: OrderAttributes, bound: int | None, lots: int, sweep_cost: int | None
+    ) -> int | None:
+        """Return the funds that a market buy could use, or None if any amount. Usually that is its `sweep_cost`."""
+        instrument = self._market.instruments[attributes.symbol]
+        highest_offer = instrument.book.asks.worst()
+        if highest_offer is None or self._market.rules < Rules.RELEASE_1_1:
+            return sweep_cost
+        if instrument.volatility_auction_s and bound is not None and bound > instrument.highest_price:
+            price = bound  # it may start an auction, in which it reserves at its bound
+        elif self._may_pass_offers(participant, attributes, instrument):
+            price = highest_offer if bound is None else min(bound, highest_offer)
+        else:
+            return sweep_cost
+        return self._funds.find_cost(participant, attributes, price, lots)
+
+    def _may_pass_offers(self, participant: str, attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
+        """Return whether a market buy may have to be covered at higher prices than the best offers have."""
+        best_offer = instrument.book.asks.first()
+        if instrument.volatility_auction_s and best_offer is not None and instrument.is_through_band(best_offer):
+            return True  # that offer may be canceled instead of traded
+        mode = find_mode(attributes)
+        if mode is not None and find_minimum(attributes):
+            return True  # its whole minimum must be covered at the worst price
+        if mode is not SelfTradeMode.CANCEL_OLDEST:
+            return False
+        own_orders = self._market.participants[participant].group_live_orders()
+        return any(symbol == attributes.symbol and BOOK_SIDES[side] == Side.SELL for _, symbol, side in own_orders)
 
     def park(self, participant: str, parked: ParkedRequest, order: Order | None = None) -> Reject | None:
         """Park a request, with the order of a new one. Return a reject instead if too many are parked."""
@@ -141,6 +197,33 @@ class CreditHandler:
         self.reprice(self._market.participants[name].live_positions.values())
         return ended
 
+    def suspend(self, participant: str) -> Credit:
+        """Stop using a participant's budgets, cancel its orders, and return its state (decision 165).
+
+        The ledger keeps its account of the budgets, so their funds go nowhere else. The caller must release the parked
+        requests, which are then rejected.
+        """
+        ids = self._market.participants[participant]
+        credit = self._funds.credit.setdefault(participant, Credit(self._tape.cause, ids))
+        credit.is_suspended = True
+        self._cancel_open_orders(participant, CancelReason.BUDGETS_SUSPENDED)
+        for budget in credit.budgets.values():
+            budget.amount = 0  # so that a recall returns nothing
+        return credit
+
+    def reset(self, participant: str) -> None:
+        """Start a participant's budgets afresh, here and in the ledger. If it is checked, suspend it first."""
+        if participant in self._funds.credit:
+            self._close_budgets(participant)
+            self._funds.credit[participant] = Credit(self._tape.cause, self._market.participants[participant])
+        else:  # the ledger may have missed the end of its check
+            self._tape.write_budget_report(BudgetsClosed(participant))
+
+    def list_affected(self, payload: bytes) -> list[str]:
+        """Return the checked participants that a quarantined instruction may concern: all, if it is unreadable."""
+        record = try_decode(decode_budget_instruction, payload)
+        return [name for name in self._funds.credit if record is None or name == record.account]
+
     def _close_budgets(self, participant: str) -> Credit:
         """Drop a participant's budgets, here and in the ledger, and return its last state."""
         ended = self._funds.credit.pop(participant)
@@ -171,12 +254,12 @@ class CreditHandler:
         if isinstance(record, RecallBudget):
             budget = None if credit is None else credit.budgets.get(record.asset)
             self._return_unused(record, budget or Budget())
-        # The ledger has already dropped a grant for a request from before the check was last turned off.
-        elif credit is not None and record.request >= credit.since:
+        # The ledger has already dropped a grant for a request from before the budgets were last closed.
+        elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
                 self._apply_grant(record, credit.open_budget(record.asset))
             elif isinstance(record, BlockOrders):
-                self._cancel_open_orders(record.account)
+                self._cancel_open_orders(record.account, CancelReason.INSUFFICIENT_CREDIT)
             else:
                 credit.open_budget(record.asset).amount -= int(record.amount)
                 self._request_deficit(record.account, record.asset)
@@ -236,10 +319,10 @@ class CreditHandler:
             if spent == asset and not market.is_parked(order):
                 self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
 
-    def _cancel_open_orders(self, participant: str) -> None:
+    def _cancel_open_orders(self, participant: str, reason: CancelReason) -> None:
         for _, order in sorted(self._market.participants[participant].live_positions.items()):
             if not self._market.is_parked(order):
-                self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
+                self._live.cancel(order, reason, ends_event=True)
 
     def _request_deficit(self, participant: str, asset: str) -> None:
         budget = self._funds.credit[participant].budgets[asset]

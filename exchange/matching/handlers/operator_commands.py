@@ -5,6 +5,7 @@ from fractions import Fraction
 from msgspec import structs
 
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ResolvedOrder, resolve_last_report, resolve_order
+from ordinal.exchange.matching.fees import amend_carried
 from ordinal.exchange.matching.handlers.phases import PhaseHandler
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
@@ -177,6 +178,7 @@ class AmendmentHandler:
             maker_status=maker_status,
             taker_status=taker_status,
         )
+        amend_carried(self._market, amended, (latest.maker, latest.taker))
         self._market.trades.add_amendment(amended)
         self._tape.write_trade_amended(amended)
         cause, last_price = self._market.trades.find_last_price(trade.symbol) or (0, None)

@@ -188,10 +188,11 @@ class OrderHandler:
             self._reject_change(source, request, target, obstacle)
 
     def release(self, participant: str, credit: Credit, block: BlockOrders | None = None) -> None:
-        """Handle a participant's parked requests again, oldest first, until one still has to wait.
+        """Handle a participant's parked stops and requests again, oldest first, until one still has to wait.
 
-        Those to which a `block` of the ledger applies are rejected.
+        The requests to which a `block` of the ledger applies are rejected.
         """
+        self._stops.release(participant, credit)
         ids = self._market.participants[participant]
         while credit.parked:
             parked = credit.unpark(next(iter(credit.parked)))

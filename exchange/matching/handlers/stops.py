@@ -1,13 +1,19 @@
-"""Executes the stop orders that trades have triggered (docs/members/rules.md, stop orders)."""
+"""Executes the stop orders that trades have triggered (docs/members/rules.md, stop orders).
+
+A stop buy without a limit has reserved funds only at its stop price. If the book is dearer when it triggers, it is
+parked like a new market order until the ledger has answered, and the other stops go on (decision 164).
+"""
 
 from msgspec import structs
 
+from ordinal.exchange.matching.budgets import Credit, ParkedStop
 from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import FILL_OR_KILL, LIMIT, MARKET, STOP
+from ordinal.exchange.matching.order_types import LIMIT, MARKET, STOP, find_minimum
 from ordinal.exchange.matching.order_validation import validate_halt_and_band
 from ordinal.exchange.matching.self_trade import find_mode
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -26,11 +32,14 @@ _CONTINUOUS = TradingPhase.CONTINUOUS
 class StopHandler:
     """Turns triggered stops into incoming orders."""
 
-    def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders, executor: Executor) -> None:
+    def __init__(
+        self, market: Market, tape: TapeWriter, live: LiveOrders, executor: Executor, credit: CreditHandler
+    ) -> None:
         self._market = market
         self._tape = tape
         self._live = live
         self._executor = executor
+        self._credit = credit
         self._cause = -1
         self._executed = 0
         """The stops that the input record at position `_cause` has executed."""
@@ -40,8 +49,36 @@ class StopHandler:
         if instrument.phase is not _CONTINUOUS and instrument.auction is None:
             return
         while self._may_execute() and (order := instrument.waiting.triggered.first()) is not None:
-            self._execute(instrument, order)
+            if self._credit.must_park_stop(order, self._tape.cause):
+                self._park(instrument, order)
+            else:
+                self._execute(instrument, order)
         instrument.has_stops = instrument.waiting.has_stops()
+
+    def release(self, participant: str, credit: Credit) -> None:
+        """Execute a participant's parked stops, oldest first, until one still has to wait.
+
+        A stop that has waited too long buys what its budget covers. That serves its purpose better than a cancel.
+        """
+        while credit.parked_stops:
+            position, parked = next(iter(credit.parked_stops.items()))
+            order = self._market.participants[participant].live_positions[position]
+            instrument = self._market.instruments[order.attributes.symbol]
+            if instrument.phase is not _CONTINUOUS or not self._may_execute():
+                self._live.move(order, instrument.waiting.triggered)
+                instrument.has_stops = True
+            elif self._credit.check_wait(parked.time) is None and self._credit.must_park_stop(order, parked.position):
+                return
+            else:
+                self._execute(instrument, order)
+            del credit.parked_stops[position]
+            self.run(instrument)
+
+    def _park(self, instrument: TradedInstrument, order: Order) -> None:
+        self._executed += 1  # its search of the book takes as long as an execution
+        self._live.move(order, instrument.waiting.parked_stops)
+        parked_stops = self._market.credit[order.participant].parked_stops
+        parked_stops[order.position] = ParkedStop(self._tape.cause, self._tape.now)
 
     def _may_execute(self) -> bool:
         if self._cause != self._tape.cause:
@@ -62,7 +99,5 @@ class StopHandler:
 
 def _scans_orders(order: Order, instrument: TradedInstrument) -> bool:
     """Return whether self-trade prevention may check ahead, for a minimum quantity or for a volatility auction."""
-    options = order.attributes.options
-    has_minimum = order.attributes.time_in_force == FILL_OR_KILL or (options is not None and options.min_qty > 0)
     may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
-    return (has_minimum or may_interrupt) and find_mode(order) is not None
+    return (find_minimum(order.attributes) > 0 or may_interrupt) and find_mode(order.attributes) is not None

@@ -131,6 +131,28 @@ class KillSwitchSet(Payload, frozen=True, tag=Kind.KILL_SWITCH_SET.value):
         return self.name == (session if self.scope is KillScope.SESSION else participant)
 
 
+class SuspendBudgets(Payload, frozen=True, tag=Kind.SUSPEND_BUDGETS.value):
+    """Cancels a participant's orders and rejects new ones, because a record about its credit is being quarantined.
+
+    It also turns the participant's check on, in case that was the record. Written to every symbol partition.
+    """
+
+    participant: str
+    who: str
+    why: str
+
+
+class ResetBudgets(Payload, frozen=True, tag=Kind.RESET_BUDGETS.value):
+    """Starts a participant's budgets afresh, and ends their suspension. Written to every symbol partition.
+
+    Any open orders of a checked participant are canceled first.
+    """
+
+    participant: str
+    who: str
+    why: str
+
+
 OperatorCommand = (
     AmendTrade
     | RecordsLost
@@ -140,6 +162,8 @@ OperatorCommand = (
     | CancelOnBehalf
     | SessionReset
     | KillSwitchSet
+    | SuspendBudgets
+    | ResetBudgets
 )
 _decode: Callable[[bytes], OperatorCommand] = msgspec.msgpack.Decoder(OperatorCommand).decode
 

@@ -67,6 +67,10 @@ class CancelReason(IntEnum):
     """A resting bid above the price band or offer below it met an order, and no volatility auction could start."""
     INSUFFICIENT_CREDIT = 33
     """A credit-checked participant's funds cover no more of a market order, or no longer cover an open order."""
+    INSUFFICIENT_CREDIT_IN_PARTITION = 34
+    """The partition's budget did not cover a market buy that could not wait for the participant's other funds."""
+    BUDGETS_SUSPENDED = 35
+    """A record about the participant's credit was quarantined, or the operator has reset its budgets."""
     THROTTLED = 51
     """The order needed a long search of the book, and its participant had used up its quota for searches."""
     INSTRUMENT_CHANGED = 60

@@ -473,13 +473,13 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def release(self, participant: str, blocked_through: int = -1) -> list[Any]:
         """Handle a participant's parked requests again, until one stays parked."""
-        tape = []
+        limit = min(MAX_WAIT, (self.stall_timeout_ms or 5000) * 10**6)
+        tape = self.release_stops(participant, limit)
         for parked in self.parked_of(participant):
             self.parked.remove(parked)
             self.orders = [order for order in self.orders if order.position != parked.position]
             self.sender = participant, parked.session
             request, is_order = parked.request, isinstance(parked.request, NewOrder)
-            limit = min(MAX_WAIT, (self.stall_timeout_ms or 5000) * 10**6)
             is_blocked = parked.position <= blocked_through
             if 0 <= self.now - parked.time < limit and not is_blocked:
                 self.released = parked

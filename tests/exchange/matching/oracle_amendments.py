@@ -8,11 +8,12 @@ from msgspec import structs
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import TradeAmended
-from tests.exchange.matching.oracle_books import CANCELED, FILLED, SlowBooks, SlowOrder, SlowTrade
-from tests.exchange.matching.oracle_credit import reprice
+from tests.exchange.matching.oracle_books import CANCELED, FILLED, SlowOrder, SlowTrade
+from tests.exchange.matching.oracle_credit import SlowCredit, reprice
+from tests.exchange.matching.oracle_limits import value
 
 
-class SlowAmendments(SlowBooks):
+class SlowAmendments(SlowCredit):
     """Adds busts and corrections to the books."""
 
     def amend_trade(self, command: AmendTrade) -> list[Any]:
@@ -54,10 +55,12 @@ class SlowAmendments(SlowBooks):
         reference = (record.cause, self.ordinals[trade.key]) if reported_by is None else (reported_by, 0)
         originals = record.maker.fee, record.taker.fee
         is_corrected = reported_by is not None
-        fees = (
-            fee and (reprice(fee, record.units, price, lots or old[1]) if lots or is_corrected else fee)
-            for fee in originals
-        )
+        old_fees = [fee and (reprice(fee, record.units, *old) if is_corrected else fee) for fee in originals]
+        fees = [fee and (reprice(fee, record.units, price, lots) if lots else fee) for fee in old_fees]
+        for order, old_fee, fee in zip(trade.orders, old_fees, fees, strict=True):
+            if fee:
+                self.carry_amendment(order.participant, old_fee, value(record.units, *old), -1)
+                self.carry_amendment(order.participant, fee, value(record.units, price, lots), 1 if lots else 0)
         halves = (structs.replace(order.half(), fee=fee) for order, fee in zip(trade.orders, fees, strict=True))
         return TradeAmended(
             *self.head(), *trade.key, record.transact_time, *reference, record.is_auction, record.units,
@@ -69,6 +72,6 @@ def restore_last_report(order: SlowOrder) -> None:
     """Take a forgotten order as its last fill, bust or correction reported it."""
     half, status = order.last_report
     order.route, order.cl_ord_id = half.route, half.cl_ord_id
-    for name, value in structs.asdict(half.attributes).items():
-        setattr(order, name, value)
+    for name, attribute in structs.asdict(half.attributes).items():
+        setattr(order, name, attribute)
     order.terminal_status = CANCELED if half.leaves_qty else None if status == FILLED else status

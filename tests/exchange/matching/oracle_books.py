@@ -53,6 +53,7 @@ class Place(Enum):
     AWAITING_TRIGGER = 5
     TRIGGERED = 6
     PARKED = 7
+    PARKED_STOP = 8
 
 
 @dataclass
@@ -123,6 +124,8 @@ class SlowOrder:
     units: Units
     priority: int = 0
     place: Place = Place.INCOMING
+    parked_since: tuple[int, int] | None = None
+    """The position and time at which a stop was parked, until it has been released."""
     peak: int = 0
     book_price: int | None = None
     """The price bound with which a market order has joined an auction."""

@@ -13,10 +13,12 @@ from typing import Any
 
 from msgspec import structs
 
+from ordinal.exchange.matching.quotas import VISITS_PER_RECORD
 from ordinal.exchange.records.trading.credit import GrantBudget, RevokeBudget
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.fees import Fee
-from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder
+from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, SelfTradeMode
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderAccepted, OrderCanceled, OrderExpired, Trade
 from tests.exchange.matching.oracle_books import (
@@ -37,6 +39,7 @@ EXACT = 10**36
 WHOLE_RATE = 10**8
 MAX_WAIT = 5 * SECOND
 MAX_PARKED = 2_000
+SHORT_SEARCH = VISITS_PER_RECORD
 MUST_WAIT = RejectReason.CREDIT_UNAVAILABLE
 """A request with this reason is parked, unless too many are."""
 
@@ -77,7 +80,7 @@ class SlowCredit(SlowLimits):
         super().__init__()
         self.checked: dict[str, SlowAccount] = {}
         self.quote_scales: dict[str, int] = {}
-        self.small_fees: defaultdict[tuple[str, str], Fraction] = defaultdict(Fraction)
+        self.carried_fees: defaultdict[tuple[str, str], Fraction] = defaultdict(Fraction)
         self.parked: list[SlowParked] = []
         """Of all participants, oldest first."""
         self.released: SlowParked | None = None
@@ -98,36 +101,53 @@ class SlowCredit(SlowLimits):
     def fill(self, maker: SlowOrder, taker: SlowOrder, price: int, lots: int, is_auction: bool = False) -> Trade:
         record = super().fill(maker, taker, price, lots, is_auction)
         asset, scale = self.instruments[maker.symbol].options.quote_asset, self.quote_scales[maker.symbol]
-        for role, order in (("maker", maker), ("taker", taker)):
-            rate = max(0, self.rate(order, "maker")) if is_auction else self.rate(order, role)
-            fee = reprice(Fee(0, scale, asset, int(rate * WHOLE_RATE)), order.units, price, lots) if rate else None
-            if rate > 0 and not fee.amount:
-                worth, unit = value(order.units, price, lots), Fraction(1, 10**scale)
-                self.small_fees[order.participant, asset] += worth * rate
-                is_incoming = role == "taker" and not is_auction
-                if min(self.small_fees[order.participant, asset], self.leeway(order, price, lots, is_incoming)) >= unit:
-                    self.small_fees[order.participant, asset] -= unit
-                    self.reached["carried fee"] += 1
-                    fee = structs.replace(fee, amount=1)
+        orders, unit, worth = {"maker": maker, "taker": taker}, Fraction(1, 10**scale), value(maker.units, price, lots)
+        rates = {
+            role: max(0, self.rate(it, "maker")) if is_auction else self.rate(it, role) for role, it in orders.items()
+        }
+        paid: dict[str, Fraction] = {}
+        for role in sorted(orders, key=lambda role: rates[role] < 0):  # a rebate depends on the other side's fee
+            order, exact = orders[role], worth * rates[role]
+            rounded = int(exact / unit) * unit
+            carried = self.carried_fees[order.participant, asset] + exact - rounded
+            if exact > 0:
+                extra = max(0, min(carried, self.leeway(order, worth, rounded)) // unit)
+            else:
+                extra = -max(0, min(-carried, sum(paid.values()) + rounded) // unit) if exact else 0
+            self.reached["carried fee" if extra > 0 else "carried rebate" if extra else "rounded fee"] += 1
+            paid[role] = rounded + extra * unit
+            self.carried_fees[order.participant, asset] = carried - extra * unit
+        for role, order in orders.items():
+            fee = (
+                Fee(pack(int(paid[role] / unit)), scale, asset, int(rates[role] * WHOLE_RATE)) if rates[role] else None
+            )
             record = structs.replace(record, **{role: structs.replace(getattr(record, role), fee=fee)})
             if order.participant in self.checked:
-                paid = Fraction(int(fee.amount), 10**scale) if rate > 0 and order.side == BUY else 0
-                self.budget_of(order).amount -= principal(order, price, lots) + paid
+                self.budget_of(order).amount -= principal(order, price, lots) + max(0, paid[role]) * (order.side == BUY)
         self.trades[-1].record = record
         return record
 
-    def leeway(self, order: SlowOrder, price: int, lots: int, is_incoming: bool) -> Fraction:
-        """Return the funds from which an order that has just traded can pay a carried fee."""
-        worth = value(order.units, price, lots)
+    def leeway(self, order: SlowOrder, worth: Fraction, fee: Fraction) -> Fraction:
+        """Return the funds from which an order that has just traded can pay carried fees."""
         if order.side != BUY or order.participant not in self.checked:
-            return worth
-        unused = self.unused(order.participant, self.spent_asset(order))
-        if not is_incoming:
-            return unused - self.cost(order, order.limit or order.estimate, lots)
-        limit = order.limit or order.entry_bound
-        if order.leaves and not limit:
+            return worth - fee
+        spare = self.unused(order.participant, self.spent_asset(order)) - worth - fee
+        if order.place != Place.INCOMING or not order.leaves:
+            return spare
+        if order.order_type != MARKET:
+            return spare - self.cost(order, order.limit, order.leaves)
+        if order.cum_qty < minimum_of(order):
             return Fraction()
-        return unused - worth - self.cost(order, limit or 0, order.leaves)
+        offers = [it for it in self.opposite(order) if order.accepts_price(it.price, order.entry_bound)]
+        near = [it for it in offers if it.price in list(dict.fromkeys(it.price for it in offers))[:SHORT_SEARCH]]
+        is_deep = len(near) < len(offers) and sum(it.leaves for it in near) < order.leaves
+        rest = self.sweep_cost(order, near, order.leaves)
+        return spare if is_deep or rest > spare else spare - rest
+
+    def carry_amendment(self, participant: str, fee: Fee, worth: Fraction, sign: int) -> None:
+        """Add to the carried sum what the fee of a corrected trade leaves out, or take that of its old terms away."""
+        exact = worth * Fraction(fee.rate, WHOLE_RATE)
+        self.carried_fees[participant, fee.asset] += sign * (exact - Fraction(int(fee.amount), 10**fee.decimals))
 
     # Reservations
 
@@ -195,7 +215,43 @@ class SlowCredit(SlowLimits):
             else:
                 order.estimate = price
         self.reached["unfunded in an auction"] += len(unfunded)
-        return [self.mark_canceled(order, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT) for order in unfunded]
+        return [self.mark_canceled(order, UNSOLICITED, self.explain_unfunded(order)) for order in unfunded]
+
+    def explain_unfunded(self, order: SlowOrder) -> CancelReason:
+        since = order.position if order.parked_since is None else order.parked_since[0]
+        if self.budget_of(order).refused_through >= since:
+            return CancelReason.INSUFFICIENT_CREDIT
+        return CancelReason.INSUFFICIENT_CREDIT_IN_PARTITION
+
+    def find_wanted(self, order: SlowOrder, bound: int | None) -> Fraction:
+        """Return the funds for which a market buy waits in continuous trading."""
+        instrument, offers, mode = self.instruments[order.symbol], self.opposite(order), prevention_of(order)
+        band = instrument.band if instrument.options.volatility_auction_s and offers else None
+        own = [it for it in self.orders if it.leaves and it.participant == order.participant and it.side != BUY]
+        if band and bound and bound > band[-1]:
+            return self.cost(order, bound, order.leaves)
+        if offers and (
+            (band and offers[0].price < band[0])
+            or (mode and minimum_of(order))
+            or (mode == SelfTradeMode.CANCEL_OLDEST and any(it.symbol == order.symbol for it in own))
+        ):
+            return self.cost(order, min(bound or 2**63, offers[-1].limit), order.leaves)
+        return self.sweep_cost(order, [it for it in offers if order.accepts_price(it.price, bound)], order.leaves)
+
+    def parked_stops_of(self, participant: str) -> list[SlowOrder]:
+        stops = [it for it in self.orders if it.leaves and it.place == Place.PARKED_STOP]
+        return sorted((it for it in stops if it.participant == participant), key=lambda it: it.priority)
+
+    def must_park_stop(self, order: SlowOrder, position: int) -> bool:
+        if order.participant not in self.checked or (order.order_type, order.side) != (STOP, BUY):
+            return False
+        if self.instruments[order.symbol].phase != TradingPhase.CONTINUOUS:
+            return False
+        if self.parked_stops_of(order.participant)[:1] not in ([], [order]):
+            return True
+        available = self.unused(order.participant, self.spent_asset(order)) + self.reservation(order)
+        is_covered = self.find_wanted(order, order.stop_bound) <= available
+        return not is_covered and position > self.budget_of(order).refused_through
 
     # The check
 
@@ -205,9 +261,8 @@ class SlowCredit(SlowLimits):
             bound = self.price_bound(order)
             makers = [maker for maker in self.opposite(order) if order.accepts_price(maker.price, bound)]
             least = order.leaves if order.time_in_force == FILL_OR_KILL else order.terms.min_qty or 1
-            return self.sweep_cost(order, makers, least), self.sweep_cost(order, makers, order.leaves) or self.cost(
-                order, 1, 1
-            )
+            wanted = self.find_wanted(order, bound) or self.cost(order, 1, 1)
+            return self.sweep_cost(order, makers, least), wanted
         price = order.limit or order.stop_bound or self.estimate_price(order)
         if order.side == BUY and not price:
             return self.cost(order, 1, order.leaves), float("inf")
@@ -224,6 +279,8 @@ class SlowCredit(SlowLimits):
         if wanted > available and position > self.budget_of(order).refused_through:
             yield MUST_WAIT
         if any(parked.position < position for parked in self.parked_of(order.participant)):
+            yield MUST_WAIT
+        if self.parked_stops_of(order.participant):
             yield MUST_WAIT
         if required > available:
             self.shortfall = describe_shortfall(self.budget_of(order).last_grant, required, available)
@@ -307,7 +364,20 @@ def principal(order: SlowOrder, price: int, lots: int) -> Fraction:
 def reprice(fee: Fee, units: Units, price: int, lots: int) -> Fee:
     """Return a fee at the same rate for these terms, rounded towards zero."""
     amount = int(value(units, price, lots) * Fraction(fee.rate, WHOLE_RATE) * 10**fee.decimals)
-    return structs.replace(fee, amount=amount if abs(amount) < 2**63 else str(amount))
+    return structs.replace(fee, amount=pack(amount))
+
+
+def pack(amount: int) -> int | str:
+    return amount if abs(amount) < 2**63 else str(amount)
+
+
+def minimum_of(order: SlowOrder) -> int:
+    return order.quantity if order.time_in_force == FILL_OR_KILL else order.terms.min_qty
+
+
+def prevention_of(order: SlowOrder) -> SelfTradeMode | None:
+    has_id = order.terms.self_trade_id is not None
+    return order.terms.self_trade_mode or (SelfTradeMode.CANCEL_NEWEST if has_id else None)
 
 
 def describe_shortfall(grant: GrantBudget, required: Fraction, available: Fraction) -> str:

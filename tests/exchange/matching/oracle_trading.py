@@ -25,7 +25,7 @@ from tests.exchange.matching.oracle_books import (
     SlowOrder,
     sign,
 )
-from tests.exchange.matching.oracle_credit import SlowCredit
+from tests.exchange.matching.oracle_credit import SlowCredit, prevention_of
 
 FILL_OR_KILL_LEVELS = 1_000
 FILL_OR_KILL_ORDERS = 10_000
@@ -147,7 +147,7 @@ class SlowTrading(SlowCredit):
             return [self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED)]
         price, lots = (bound, order.leaves) if bound else (makers[0].price, 1)
         if self.is_limited_by_funds(order) and self.count_affordable(order, price) < lots:
-            return [self.mark_canceled(order, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT)]
+            return [self.mark_canceled(order, UNSOLICITED, self.explain_unfunded(order))]
         tape, ahead = [], 0
         for maker in makers[:FILL_OR_KILL_ORDERS] if prevention_of(order) else []:
             if not is_own(order, maker):
@@ -206,7 +206,7 @@ class SlowTrading(SlowCredit):
             lots = min(taker.leaves, maker.displayed if self.refills < MAX_REFILLS else maker.leaves)
             if self.is_limited_by_funds(taker) and not (lots := min(lots, self.count_affordable(taker, maker.price))):
                 self.reached["funds used up"] += 1
-                return [*tape, self.mark_canceled(taker, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT)]
+                return [*tape, self.mark_canceled(taker, UNSOLICITED, self.explain_unfunded(taker))]
             self.reached["refill bound"] += lots > maker.displayed
             trade = self.fill(maker, taker, maker.price, lots)
             self.trigger_stops(self.instruments[maker.symbol], maker.price)
@@ -251,26 +251,45 @@ class SlowTrading(SlowCredit):
                 self.reached["stop bound"] += 1
                 break
             order = min(queued, key=lambda order: order.priority)
-            has_minimum = order.time_in_force == FILL_OR_KILL or order.terms.min_qty
-            may_interrupt = instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS
-            self.stops_executed += 20 if (has_minimum or may_interrupt) and prevention_of(order) else 1
-            order.order_type = MARKET if order.order_type == STOP else LIMIT
-            order.place = Place.INCOMING
-            tape.append(OrderTriggered(*self.report(order)))
-            if order.price is not None and instrument.rejects_price(order.price):
-                tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND))
+            if self.must_park_stop(order, self.position):
+                self.stops_executed += 1
+                self.move(order, Place.PARKED_STOP)
+                order.parked_since = self.position, self.now
             else:
-                tape += self.execute(order)
+                tape += self.execute_stop(instrument, order)
+        return tape
+
+    def execute_stop(self, instrument: SlowInstrument, order: SlowOrder) -> list[Any]:
+        has_minimum = order.time_in_force == FILL_OR_KILL or order.terms.min_qty
+        may_interrupt = instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS
+        self.stops_executed += 20 if (has_minimum or may_interrupt) and prevention_of(order) else 1
+        order.order_type = MARKET if order.order_type == STOP else LIMIT
+        order.place = Place.INCOMING
+        triggered = OrderTriggered(*self.report(order))
+        if order.price is not None and instrument.rejects_price(order.price):
+            return [triggered, self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND)]
+        return [triggered, *self.execute(order)]
+
+    def release_stops(self, participant: str, max_wait: int) -> list[Any]:
+        """Execute a participant's parked stops, until one stays parked."""
+        tape: list[Any] = []
+        while stops := self.parked_stops_of(participant):
+            order, instrument = stops[0], self.instruments[stops[0].symbol]
+            position, time = order.parked_since
+            if instrument.phase != TradingPhase.CONTINUOUS or self.stops_executed >= MAX_STOPS_PER_RECORD:
+                self.move(order, Place.TRIGGERED)
+            elif 0 <= self.now - time < max_wait and self.must_park_stop(order, position):
+                break
+            else:
+                self.reached["released stop"] += 1
+                tape += self.execute_stop(instrument, order)
+            order.parked_since = None
+            tape += self.execute_stops(instrument)
         return tape
 
 
 def has_reached(price: int, side: int, stop_price: int) -> bool:
     return price >= stop_price if side == BUY else price <= stop_price
-
-
-def prevention_of(order: SlowOrder) -> SelfTradeMode | None:
-    has_id = order.terms.self_trade_id is not None
-    return order.terms.self_trade_mode or (SelfTradeMode.CANCEL_NEWEST if has_id else None)
 
 
 def is_own(taker: SlowOrder, maker: SlowOrder) -> bool:

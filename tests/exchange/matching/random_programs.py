@@ -136,7 +136,7 @@ class RandomProgram:
         self.is_short_of_cash = self.steps[self.change_budget] > 0 and self.one_in(2)
         """Whether buyers get little cash and send many market orders, also in auctions."""
         if self.is_short_of_cash:
-            self.steps[self.plan_auction] = 3
+            self.steps[self.plan_auction] = self.steps[self.plan_stop] = 3
         self.planned: list[Step] = []
         """Inputs that come next, with others in between."""
         self.fencing_token = self.instance_id = 1
@@ -169,7 +169,7 @@ class RandomProgram:
             return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
         if self.planned and not self.one_in(4):
             return self.planned.pop(0)
-        if self.slow.parked and self.one_in(2 if self.is_short_of_cash else 4):
+        if (self.slow.parked or self.slow.parked_stops_of("BOLT")) and self.one_in(2 if self.is_short_of_cash else 4):
             return self.change_budget()
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
         step = make()
@@ -545,6 +545,8 @@ class RandomProgram:
             terms = getattr(parked.request, "attributes", parked.request)
             account, asset = parked.participant, "USD" if terms.side == BUY or terms.symbol == "NONE" else terms.symbol
             request = self.choice.choice((parked.position, request))
+        elif (stops := self.slow.parked_stops_of(account)) and not self.one_in(5):
+            asset, request = "USD", self.choice.choice((stops[0].parked_since[0], request))
         if self.one_in(8):
             return 0, "credit", RecallBudget(account, asset, "sym-1", self.position)
         amount = self.choice.choice((-20, 0, 1, 5, 20, 20, 100)) * EXACT
@@ -572,6 +574,24 @@ class RandomProgram:
             (0, "operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", "")),
         ]
         return 0, "operator", PhaseSet("ALFA", TradingPhase.REOPENING_AUCTION, 0, "jane", "")
+
+    def plan_stop(self) -> Step:
+        """Trigger a stop buy in a book that may be dearer than its budget covers."""
+        price, lots, position = self.price(SELL) + 3, self.choice.randrange(1, 9), self.position
+        options = OrderOptions(stop_price=price)
+        stop = new_order(SEQ_INDEX, position, f"T{position}", None, "ALFA", BUY, STOP, DAY, lots, None, options)
+        sells = [
+            new_order(SEQ_INDEX, position, f"S{position}-{at}", None, "ALFA", SELL, LIMIT, DAY, quantity, at)
+            for quantity, at in ((3, price), (9, price + 2))
+        ]
+        buy = new_order(SEQ_INDEX, position, f"B{position}", None, "ALFA", BUY, LIMIT, IOC, 9, price)
+        amount = str(price * lots * EXACT // 50)
+        self.planned = [
+            (0, "credit", GrantBudget("BOLT", "USD", "sym-1", position, amount, SCALES["USD"], True)),
+            (0, "credit", RecallBudget("BOLT", "USD", "sym-1", position)),
+            *(self.request_step("CRUX-1", order) for order in (*sells, buy)),
+        ]
+        return self.request_step("BOLT-1", stop)
 
     def draw_instrument_options(self) -> dict[str, Any]:
         fees = {key: self.choice.choice(RATES) for key in ("maker_fee", "taker_fee") if self.has_fees}

@@ -6,12 +6,15 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from tests.exchange.matching.credit_market import CreditMarket
 from tests.kit.records import instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, SELL, CreditPartition, shortfall
+from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, CreditPartition, shortfall
 
 
 @pytest.fixture
@@ -58,6 +61,106 @@ def test_fills_too_small_for_a_fee_pay_it_together(market: CreditPartition) -> N
     assert fees(bust) == [(0, 1)]
 
 
+def sum_fees(records: list[Any]) -> tuple[int, int]:
+    """Return the total of the makers' and of the takers' fees, in minor units."""
+    return sum(maker or 0 for maker, _ in fees(records)), sum(taker or 0 for _, taker in fees(records))
+
+
+@pytest.mark.parametrize(("rules", "cents"), [(Rules.RELEASE_1_1, 196), (Rules.RELEASE_1_0, 100)])
+@pytest.mark.parametrize("buyer", ["BOLT-1", "DUNE-1"])
+@pytest.mark.parametrize("buyer_is_maker", [False, True])
+def test_small_orders_pay_as_much_as_a_large_one(rules: Rules, cents: int, buyer: str, buyer_is_maker: bool) -> None:
+    market = CreditPartition()
+    market.set_rules(rules)
+    market.put("refdata", instrument_set("ALFA", maker_fee="1", taker_fee="1"))
+    market.grant(9796)  # DUNE has exactly the price and the fee of 400 lots at 0.49
+    maker, taker = ((buyer, BUY), ("ACME-1", SELL)) if buyer_is_maker else (("ACME-1", SELL), (buyer, BUY))
+    market.order(maker[0], "M", maker[1], 400, 49)
+    trades = [market.order(taker[0], f"T{number}", taker[1], 4, 49)[-1] for number in range(100)]
+    assert sum_fees(trades) == (cents, cents)
+
+
+def test_both_sides_of_an_auction_pay_the_fractions() -> None:
+    market = CreditPartition()
+    market.put("refdata", instrument_set("ALFA", maker_fee="1"))
+    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    market.order("DUNE-1", "D", BUY, 100, 49)
+    for number in range(25):
+        market.order("ACME-1", f"A{number}", SELL, 4, 49)
+    assert sum_fees(market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))) == (49, 49)
+
+
+@pytest.mark.parametrize(("quantity", "terms"), [(4, {}), (5, {}), (5, {"min_qty": 4}), (99, {"self_trade_id": "x"})])
+def test_market_order_that_is_not_filled_completely_pays_too(quantity: int, terms: dict[str, Any]) -> None:
+    market = CreditMarket()
+    market.put("refdata", instrument_set("ALFA", taker_fee="1"))
+    if "self_trade_id" in terms:
+        market.enter("OWN", SELL, 10, 100_000, **terms)  # which ends each order, and which its funds do not cover
+    for number in range(25):
+        market.enter(f"a{number}", SELL, 4, 49)
+        if not market.enter(f"A{number}", BUY, quantity, None, IOC, **terms):
+            market.refuse()
+    assert market.budget() == (10_000 - 4900 - 49, 0)
+
+
+@pytest.mark.parametrize("time_in_force", [IOC, FOK])
+def test_carried_fee_does_not_cost_a_market_order_its_last_lot(time_in_force: int) -> None:
+    market = CreditPartition()
+    market.put("refdata", instrument_set("ALFA", taker_fee="1"))
+    for name, price in (("A", 90), ("B", 150), ("C", 250)):
+        market.order("ACME-1", name, SELL, 1, price)
+    market.order("DUNE-1", "D1", BUY, 1, 90)  # 0.9 cents are carried
+    market.revoke(10_000 - 90 - 404)
+    records = market.order("DUNE-1", "D2", BUY, 2, None, order_type=MARKET, time_in_force=time_in_force)
+    assert (fees(records), market.budget()) == ([(None, 1), (None, 3)], (0, 0))
+
+
+def test_sale_pays_all_that_purchases_could_not() -> None:
+    market = CreditPartition()
+    market.put("refdata", instrument_set("ALFA", taker_fee="1"))
+    market.order("ACME-1", "A", SELL, 99, 90)
+    market.revoke(10_000)
+    for number in range(4):  # each has the funds for its 90 cents and its fee of 0.9 cents, but no whole cent
+        market.put("credit", GrantBudget("DUNE", "USD", "sym-1", 99, str((909 if number == 0 else 900) * 10**33), 2))
+        assert fees(market.order("DUNE-1", f"D{number}", BUY, 1, 90)) == [(None, 0)]
+    market.order("ACME-1", "B", BUY, 1, 80)
+    assert fees(market.order("DUNE-1", "S", SELL, 1, 80)) == [(None, 4)]
+
+
+@pytest.mark.parametrize(("maker_fee", "taker_fee", "total"), [("-1", "1", (-49, 49)), ("1", "-0.5", (49, -24))])
+def test_small_fills_earn_the_whole_rebate(maker_fee: str, taker_fee: str, total: tuple[int, int]) -> None:
+    market = CreditPartition()
+    market.put("refdata", instrument_set("ALFA", maker_fee=maker_fee, taker_fee=taker_fee))
+    trades = [cross(market, 4, 49)[-1] for _ in range(25)]
+    assert sum_fees(trades) == total
+
+
+def test_carried_rebate_is_paid_only_from_the_fee_of_the_same_trade() -> None:
+    market = CreditPartition()
+    market.put("refdata", instrument_set("ALFA", maker_fee="-1", taker_fee="1"))
+    market.order("ACME-1", "A", SELL, 9, 90)
+    trades = [
+        market.order(session, name, BUY, 1, 90)[-1]
+        for session, name in zip(("BOLT-1", "CRUX-1") * 2, "ABCD", strict=True)
+    ]
+    assert fees(trades) == [(0, 0), (0, 0), (-1, 1), (-1, 1)]
+
+
+@pytest.mark.parametrize(
+    ("busted", "terms", "next_fees"),
+    [(0, (None, "0"), [1, 2]), (1, (None, "0"), [2, 2]), (1, (None, "2"), [3, 2]), (0, ("0.25", None), [1, 2])],
+)
+def test_carried_sum_follows_busts_and_corrections(
+    busted: int, terms: tuple[str | None, str | None], next_fees: list[int]
+) -> None:
+    """Two trades cost 1.96 cents each, and have reported 1 and 2. The total stays the exact one, rounded down."""
+    market = CreditPartition()
+    market.put("refdata", instrument_set("ALFA", taker_fee="1"))
+    trades = [cross(market, 4, 49)[-1] for _ in range(2)]
+    market.put("operator", AmendTrade(trades[busted].cause, 1, *terms, "jane", ""))
+    assert [fees(cross(market, 4, 49))[0][1] for _ in range(2)] == next_fees
+
+
 def test_carried_fee_waits_until_a_checked_buyer_can_pay_it(market: CreditPartition) -> None:
     market.order("ACME-1", "A", SELL, 9, 500)
     assert fees(market.order("DUNE-1", "D1", BUY, 1, 500)) == [(0, 0)]  # half a cent is carried
@@ -82,7 +185,7 @@ def test_own_rate_for_the_symbol_precedes_that_for_all_and_the_instruments(marke
     market.put("refdata", participant_set("ACME", maker_fees={"BETA": "-0.04"}, taker_fees={"*": "9"}))
     assert fees(cross(market) + cross(market, symbol="BETA")) == [(-84, 211), (-169, None)]
     market.put("refdata", participant_set("BOLT"))
-    assert fees(cross(market)) == [(-84, 422)]
+    assert fees(cross(market)) == [(-85, 422)]  # with the carried half cent of the first rebate
 
 
 def test_each_fill_has_the_rate_that_is_in_force_then(market: CreditPartition) -> None:

@@ -90,10 +90,26 @@ def test_funds_limit_the_refills_of_an_iceberg() -> None:
 
 def test_fill_or_kill_is_not_partly_filled_when_prevention_skips_cheap_offers(market: CreditMarket) -> None:
     market.enter("A", SELL, 5, 900)
-    assert market.enter("B", BUY, 8, None, FOK, self_trade_mode=SelfTradeMode.CANCEL_OLDEST) == [
-        "Accepted B",
-        "FILL_OR_KILL B",
-    ]
+    market.enter("B", BUY, 8, None, FOK, self_trade_mode=SelfTradeMode.CANCEL_OLDEST)
+    assert texts(market.refuse()) == ["Accepted B", "FILL_OR_KILL B"]
+
+
+@pytest.mark.parametrize("time_in_force", [IOC, FOK])
+def test_order_requests_funds_for_the_offers_behind_its_own(market: CreditMarket, time_in_force: int) -> None:
+    market.enter("A", SELL, 5, 900)
+    market.enter("B", BUY, 8, None, time_in_force, self_trade_mode=SelfTradeMode.CANCEL_OLDEST)
+    assert market.requests() == [("USD", 6000)]
+    assert texts(market.grant(6000)) == ["Accepted B", "SELF_TRADE A", "Trade a/B 5@1000", "Trade b/B 3@2000"]
+
+
+def test_order_requests_the_funds_with_which_it_would_join_a_volatility_auction() -> None:
+    market = CreditMarket()
+    market.put("refdata", instrument_set("ALFA", price_band_bps=500, volatility_auction_s=60, protection_ticks=1500))
+    trade_at(market, 1000)
+    market.enter("a", SELL, 1, 1000)
+    market.enter("b", SELL, 4, 1100)
+    assert (market.enter("A", BUY, 5, None), market.requests()) == ([], [("USD", 2500)])
+    assert texts(market.grant(2500))[1:] == ["Trade a/A 1@1000", "VOLATILITY_AUCTION", "displayed 4@2500"]
 
 
 @pytest.mark.parametrize(
@@ -105,14 +121,15 @@ def test_stop_reserves_at_its_stop_price_and_spends_the_unused_budget_too(
 ) -> None:
     market.enter("A", BUY, 8, None, time_in_force, stop_price=1000)
     assert market.budget() == (10_000, 8000)
-    assert market.enter("c", BUY, 1, 1000)[2:] == ["Triggered A", *expected]
+    market.enter("c", BUY, 1, 1000)
+    assert texts(market.refuse()) == ["Triggered A", *expected]
 
 
 @pytest.mark.parametrize(
     ("price", "expected", "left"),
     [
         (2000, "AuctionTrade A/a 5@2000", 0),
-        (2001, "INSUFFICIENT_CREDIT A", 10_000),
+        (2001, "INSUFFICIENT_CREDIT_IN_PARTITION A", 10_000),
         (900, "AuctionTrade A/a 5@900", 5500),
     ],
 )
@@ -148,7 +165,11 @@ def test_auction_price_is_found_again_without_an_unfunded_order() -> None:
         ("c", BUY, 1, 1000),
     ):
         market.enter(name, side, quantity, price)
-    assert market.set_phase("CONTINUOUS") == ["INSUFFICIENT_CREDIT A", "AuctionTrade c/a 1@1000", "CONTINUOUS"]
+    assert market.set_phase("CONTINUOUS") == [
+        "INSUFFICIENT_CREDIT_IN_PARTITION A",
+        "AuctionTrade c/a 1@1000",
+        "CONTINUOUS",
+    ]
 
 
 def test_order_in_an_auction_without_any_price_requests_all_funds() -> None:
@@ -194,7 +215,8 @@ def test_fill_or_kill_with_prevention_is_bounded_by_its_funds_and_its_protection
     market.put("refdata", instrument_set("ALFA", protection_ticks=500))
     market.revoke(5000)
     market.grant(grant)
-    assert market.enter("A", BUY, quantity, None, FOK, self_trade_id="desk") == ["Accepted A", outcome]
+    reports = market.enter("A", BUY, quantity, None, FOK, self_trade_id="desk") or texts(market.refuse())
+    assert reports == ["Accepted A", outcome]
 
 
 def test_triggered_stop_with_a_limit_trades_what_it_has_reserved_during_a_deficit(market: CreditMarket) -> None:
@@ -216,7 +238,14 @@ def auction() -> CreditMarket:
 
 def test_orders_in_an_auction_must_be_covered_together(auction: CreditMarket) -> None:
     auction.enter("a", SELL, 8, 1500)
-    assert auction.set_phase("CONTINUOUS") == ["INSUFFICIENT_CREDIT B", "AuctionTrade A/a 4@1500", "CONTINUOUS"]
+    assert auction.set_phase("CONTINUOUS")[:2] == ["INSUFFICIENT_CREDIT_IN_PARTITION B", "AuctionTrade A/a 4@1500"]
+
+
+def test_uncross_says_that_funds_are_lacking_once_the_ledger_has_said_so(auction: CreditMarket) -> None:
+    auction.enter("a", SELL, 8, 1500)
+    auction.tick()
+    auction.refuse()
+    assert auction.set_phase("CONTINUOUS")[0] == "INSUFFICIENT_CREDIT B"
 
 
 @pytest.mark.parametrize(("price", "requests"), [(1250, []), (1251, [("USD", 8)])])

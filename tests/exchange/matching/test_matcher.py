@@ -646,7 +646,7 @@ def test_snapshot_layout_is_stable() -> None:
         "trades": ((100_000, 0, 0, 0, ((), ())), (), {"ALFA": (2, 990)}),
         "max_open_orders": 10_000,
         "quotas": (5_000, {"ACME": [(400_000, 1_750_000_000_000_000_000)] * 4}),
-        "credit": {"ACME": (1, {"USD": ("1" + "0" * 38, 2, 0, -1, False)}, {}, ())},
+        "credit": {"ACME": (1, {"USD": ("1" + "0" * 38, 2, 0, -1, False)}, {}, (), {}, False)},
         "changed_budgets": [("ACME", "USD")],
         "fees": ({"ACME": ({"*": 100}, {})}, {}),
         "adopted_ids": {},

@@ -56,14 +56,16 @@ REJECTS = (
     RejectReason.CREDIT_UNAVAILABLE, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
     RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED,
 )  # fmt: skip
-CANCELS = sorted(set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED})
-"""test_poss_dup.py covers a loss, test_quotas.py the quota, and the sandbox's tests a scripted cancel."""
+TESTED_ELSEWHERE = CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED, CancelReason.BUDGETS_SUSPENDED
+"""By test_poss_dup.py, test_quotas.py, the sandbox's tests and test_suspended_budgets.py."""
+CANCELS = sorted(set(CancelReason) - set(TESTED_ELSEWHERE))
 EXPECTED_OUTCOMES = (
     *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),
     *(mode.name for mode in SelfTradeMode),
     "refill", "minimum with prevention", "price bound", "level bound", "order bound", "refill bound", "stop bound",
     "market order joins", "bounded order joins", "released order", "released replace", "parked order ends",
-    "too many parked", "uncovered", "funds used up", "unfunded in an auction", "carried fee",
+    "too many parked", "uncovered", "funds used up", "unfunded in an auction", "carried fee", "carried rebate",
+    "released stop",
 )  # fmt: skip
 
 
@@ -126,7 +128,7 @@ class Comparison:
                 assert budget.amount == self.slow.checked[participant].budgets[asset].amount * oracle_credit.EXACT
                 assert budget.unused == self.slow.unused(participant, asset) * oracle_credit.EXACT
                 assert stream != "clock" or budget.reserved == self.reserved.get((participant, asset), 0)
-            if stream == "clock" and state.parked:
+            if stream == "clock" and (state.parked or state.parked_stops):
                 assert any(budget.requested_at for budget in state.budgets.values()), "it waits for nothing"
 
 

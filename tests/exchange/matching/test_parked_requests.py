@@ -168,12 +168,6 @@ def test_number_of_parked_requests_is_bounded(market: CreditMarket, monkeypatch:
     assert texts(market.grant(1) + market.grant(1000)) == ["Accepted A", "Accepted B"]
 
 
-def test_order_survives_a_quarantined_grant_until_it_is_overdue(market: CreditMarket) -> None:
-    assert len(market.matcher.reject_quarantined(99, "credit", 0, market.now, market.now, b"grant")) == 1
-    market.time_offset += 5 * SECOND_NS
-    assert texts(market.tick()) == ["CREDIT_UNAVAILABLE"]
-
-
 def test_turning_the_check_off_releases_everything(market: CreditMarket) -> None:
     market.replace("DUNE-1", "B", "A", BUY, 50, 1000)
     market.enter("C", SELL, 99, 2000)

@@ -158,6 +158,13 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.THROTTLED), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=THROTTLED: the participant has exceeded records_per_s|"),
+    (amend(UNSOLICITED, reason=CancelReason.INSUFFICIENT_CREDIT_IN_PARTITION), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}378=8|"
+     "58=INSUFFICIENT_CREDIT_IN_PARTITION: the funds in this partition did not cover the rest; any others were in "
+     "another partition or in the ledger, and the order could not wait for them|"),
+    (amend(UNSOLICITED, reason=CancelReason.BUDGETS_SUSPENDED), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=BUDGETS_SUSPENDED: the venue must start the participant's credit budgets afresh|"),
     (TRIGGERED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
      "636=Y|378=99|58=TRIGGERED: a trade reached the stop price|"),

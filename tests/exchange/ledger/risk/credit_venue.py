@@ -22,6 +22,7 @@ from ordinal.exchange.records.trading.order_entry import (
     MassCancel,
     NewOrder,
     OrderAttributes,
+    OrderOptions,
     ReplaceOrder,
 )
 from ordinal.exchange.records.trading.reference_data import LimitSet
@@ -170,7 +171,10 @@ def put_random_input(venue: CreditVenue, choice: random.Random) -> None:
     asset = choice.choice(("USD", *ASSETS))
     amount = choice.randrange(1, 1500 if asset == "USD" else 15)
     lots, price = choice.randrange(1, 8), choice.randrange(97, 104)
-    if draw < 0.5:
+    if draw < 0.05:
+        stop = OrderAttributes(None, symbol, 1, 3, 0, lots, None, OrderOptions(stop_price=price))
+        venue.request(account, symbol, NewOrder, stop, INSTRUMENTS[symbol][1])
+    elif draw < 0.5:
         limit, lifetime = choice.choice((None, *[price] * 9)), choice.choice((0, 0, 0, 1, 3, 4))
         venue.order(choice.choice(("ACME", *CHECKED)), symbol, choice.choice((1, 2)), lots, limit, lifetime)
     elif draw < 0.62 and venue.orders:

@@ -1,10 +1,13 @@
 """Credit behaves like one balance, with the real decoders of two symbol partitions (docs/operators/credit.md)."""
 
+from collections import Counter
 from collections.abc import Collection
+from itertools import product
 from typing import Any
 
 import pytest
 
+from ordinal.admin.budgets import list_affected
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.operations import execute_operation
 from ordinal.exchange.records.amounts import to_exact
@@ -21,12 +24,14 @@ from ordinal.exchange.records.ledger.operations import (
     Withdrawal,
 )
 from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.credit import BudgetReturned, GrantBudget
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet, ResetBudgets, SuspendBudgets
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderRejected, Report, Trade, decode_tape
+from ordinal.exchange.reference.venue_state import VenueState
 from tests.exchange.ledger.functions.modules import load_example
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
 from tests.kit.records import instrument_set
@@ -377,9 +382,9 @@ def quarantine_next(venue: CreditVenue, role: str, stream: str) -> None:
         stage.outputs[destination].append(payload)
 
 
-def restart_budgets(venue: CreditVenue) -> None:
-    for credit_check in (False, True):
-        venue.set_participant("DUNE", credit_check=credit_check)
+def reset_budgets(venue: CreditVenue) -> None:
+    for partition in SYMBOL_PARTITIONS:
+        venue.put(partition, "operator", ResetBudgets("DUNE", "jane", ""))
     venue.run()
 
 
@@ -410,12 +415,12 @@ def test_quarantine_at_the_crash_also_rejects_the_queued_poison_operation(
     venue.tick(3)
     venue.run()
     assert [each.status for each in submitted(venue)[1:3]] == [Status.QUARANTINED] * 2
-    restart_budgets(venue)
+    reset_budgets(venue)
     assert submit(venue, Withdrawal("DUNE", "USD", 900)).status is Status.OK
 
 
 @pytest.mark.parametrize(("role", "stream"), [("risk:clearing", "transactions"), ("matcher:sym-2", "credit")])
-def test_switching_the_check_frees_the_funds_of_a_quarantined_grant(venue: CreditVenue, role: str, stream: str) -> None:
+def test_reset_frees_the_funds_of_a_quarantined_grant(venue: CreditVenue, role: str, stream: str) -> None:
     venue.order("DUNE", "BETA", BUY, 1, 1000)
     venue.run(["risk:clearing"])
     venue.run([role])
@@ -426,8 +431,84 @@ def test_switching_the_check_frees_the_funds_of_a_quarantined_grant(venue: Credi
     venue.run()
     assert last_report(venue, "BETA").startswith("CREDIT_UNAVAILABLE")
     assert submit(venue, Withdrawal("DUNE", "USD", 1000)).status is Status.INSUFFICIENT_FUNDS
-    restart_budgets(venue)
+    reset_budgets(venue)
     assert send(venue, "BETA", BUY, 1000) == ACCEPTED
+
+
+def test_quarantine_of_any_credit_record_loses_and_strands_nothing() -> None:
+    """Skip each record in turn that a decoder reads while DUNE's funds move between the partitions and out."""
+    skipped = Counter[str]()
+    roles = "matcher:sym-2", "clearer:sym-2", "transactor:clearing", "risk:clearing"
+    for role in roles:
+        for position in range(*list_positions_read(role)):
+            venue = CreditVenue()
+            submit(venue, Deposit("DUNE", "USD", 1000))
+            affected = arm_quarantine(venue, role, position)
+            move_funds(venue)
+            if not affected:
+                continue
+            skipped[role] += 1
+            for symbol in ("BETA", "DUST"):
+                assert send(venue, symbol, BUY, 1).startswith("CREDIT_UNAVAILABLE: the budgets are suspended")
+            reset_budgets(venue)
+            left = total(venue)
+            assert send(venue, "BETA", BUY, left + 1).startswith("INSUFFICIENT_CREDIT")
+            assert send(venue, "BETA", BUY, left) == ACCEPTED
+    assert min(skipped[role] for role in roles) >= 2
+
+
+def move_funds(venue: CreditVenue) -> None:
+    """Cause requests, grants, a recall, a return and revocations."""
+    venue.set_participant("DUNE", credit_check=True, credit_lines={"USD": 5})
+    send(venue, "BETA", BUY, 900)
+    send(venue, "DUST", BUY, 100, 200)
+    submit(venue, Withdrawal("DUNE", "USD", 1))
+    venue.set_participant("DUNE", credit_check=True)
+    venue.run()
+    venue.tick(6)
+    venue.run()
+
+
+def list_positions_read(role: str) -> tuple[int, int]:
+    venue = CreditVenue()
+    submit(venue, Deposit("DUNE", "USD", 1000))
+    first = venue.stages[role].position
+    move_funds(venue)
+    return first, venue.stages[role].position
+
+
+def arm_quarantine(venue: CreditVenue, role: str, position: int) -> list[str]:
+    """Have a decoder skip a position as the operator's command would. The result lists the suspended participants."""
+    stage, affected, state = venue.stages[role], list[str](), VenueState()
+    for payload in venue.logs["sym-1"].streams["refdata"]:
+        state.apply(decode_reference_data(payload))
+    apply = stage.decoder.apply
+
+    def skip_or_apply(*fields: Any) -> Any:
+        if fields[0] != position or fields[1] == "refdata":
+            return apply(*fields)
+        affected.extend(list_affected(state, stage.decoder.kind, Record(*fields)))
+        for partition, name in product(SYMBOL_PARTITIONS, affected):
+            venue.put(partition, "operator", SuspendBudgets(name, "jane", ""))
+        return stage.decoder.reject_quarantined(*fields)
+
+    stage.decoder.apply = skip_or_apply
+    return affected
+
+
+def test_stop_gets_the_funds_that_are_in_another_partition(venue: CreditVenue) -> None:
+    submit(venue, Deposit("DUNE", "USD", 999_000))
+    stop = OrderAttributes(None, "BETA", BUY, 3, 0, 10, None, OrderOptions(stop_price=10_000))
+    venue.request("DUNE", "BETA", NewOrder, stop, INSTRUMENTS["BETA"][1])
+    venue.run()
+    assert send(venue, "ALFA", BUY, 100, 8000) == ACCEPTED
+    venue.cancel_all("DUNE", "ALFA")
+    assert budgets(venue) == [860_000, 100_000]
+    venue.order("ACME", "BETA", SELL, 1, 10_000)
+    venue.order("ACME", "BETA", SELL, 10, 25_000)
+    venue.order("ACME", "BETA", BUY, 1, 10_000)
+    venue.run()
+    assert (total(venue, "BETA"), total(venue)) == (10, 750_000)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,158 @@
+"""The fees of fills (docs/operators/fees.md, decision 163).
+
+A fee is a whole number of minor units, and its exact amount rarely is. If the fraction were dropped, a member could
+size its fills to pay 1 cent for every 1.99 that it owes. The matcher therefore keeps, for each participant and asset,
+the **carried** sum: the exact fees of its fills, minus the fees that they have reported. For example, in cents:
+
+    Exact fee   Reported   Carried
+         1.96          1      0.96
+         1.96          2      0.92
+         1.96          2      0.88
+
+No order has reserved a carried unit. It is charged only from funds that are certain to be there, and otherwise stays in
+the sum. A rebate is a negative fee. A carried unit of it is paid only from the other side's fee for the same trade, so
+that it never lowers the venue's fee account.
+"""
+
+from msgspec import structs
+
+from ordinal.exchange.matching.fee_rates import Fees
+from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_types import MARKET, find_minimum
+from ordinal.exchange.matching.quotas import VISITS_PER_RECORD
+from ordinal.exchange.records.amounts import pack_amount, to_exact
+from ordinal.exchange.records.trading.entities import RATE_DECIMALS, Units
+from ordinal.exchange.records.trading.fees import Fee, compute_fee
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.records.trading.trade_tape import TradeAmended, TradeHalf
+
+_WHOLE: int = 10**RATE_DECIMALS
+
+
+def charge_fees(
+    market: Market, instrument: TradedInstrument, maker: Order, taker: Order, price: int, lots: int, is_auction: bool
+) -> Fees:
+    """Return the fees of a trade of `lots` at `price` ticks, and carry their fractions forward.
+
+    Call it after the fill has reduced both orders' `leaves`, and before their reservations and budgets change.
+    In an auction, both pay their maker rate. Neither gets a rebate, because no taker's fee would pay for it.
+    """
+    maker_rate = market.fees.find(maker.participant, instrument)[0]
+    if is_auction:
+        maker_rate = max(0, maker_rate)
+        taker_rate = max(0, market.fees.find(taker.participant, instrument)[0])
+    else:
+        taker_rate = market.fees.find(taker.participant, instrument)[1]
+    terms = price, lots, instrument.units, instrument.quote_asset, instrument.quote_scale
+    maker_fee = compute_fee(maker_rate, *terms) if maker_rate else None
+    taker_fee = compute_fee(taker_rate, *terms) if taker_rate else None
+    value = _find_value(instrument.units, price, lots)
+    if market.rules < Rules.RELEASE_1_1:
+        maker_fee = _carry_as_release_1_0(market, maker, maker_fee, value, is_live=True)
+        return maker_fee, _carry_as_release_1_0(market, taker, taker_fee, value, is_live=is_auction)
+    if maker_fee is not None and maker_rate > 0:
+        maker_fee = _carry_fee(market, maker, maker_fee, value, lots)
+    if taker_fee is not None and taker_rate > 0:
+        taker_fee = _carry_fee(market, taker, taker_fee, value, lots)
+    # The rebates come last, because the other side's fee pays for them.
+    if maker_fee is not None and maker_rate < 0:
+        maker_fee = _carry_rebate(market, maker, maker_fee, value, taker_fee)
+    if taker_fee is not None and taker_rate < 0:
+        taker_fee = _carry_rebate(market, taker, taker_fee, value, maker_fee)
+    return maker_fee, taker_fee
+
+
+def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[TradeHalf, TradeHalf]) -> None:
+    """Make the carried sums follow a bust or correction. `old_halves` have the fees that the ledger now refunds."""
+    if market.rules < Rules.RELEASE_1_1:
+        return
+    old_value = _find_value(amended.units, amended.old_price, amended.old_quantity)
+    new_value = _find_value(amended.units, amended.price, amended.quantity)
+    for old, new in zip(old_halves, (amended.maker, amended.taker), strict=True):
+        if old.fee is None or new.fee is None:
+            continue
+        change = -_find_unreported(old.fee, old_value)
+        if amended.quantity:
+            change += _find_unreported(new.fee, new_value)
+        key = old.participant, old.fee.asset
+        market.fees.carried[key] = pack_amount(int(market.fees.carried.get(key, 0)) + change)
+
+
+def _find_value(units: Units, price: int, lots: int) -> int:
+    tick, tick_decimals, lot, lot_decimals = units
+    return to_exact(price * tick * lots * lot, tick_decimals + lot_decimals)
+
+
+def _find_unreported(fee: Fee, value: int) -> int:
+    """Return the exact fee for a fill of this exact value, minus the reported one."""
+    exact = value * abs(fee.rate) // _WHOLE
+    return (exact if fee.rate > 0 else -exact) - to_exact(int(fee.amount), fee.decimals)
+
+
+def _carry_fee(market: Market, order: Order, fee: Fee, value: int, lots: int) -> Fee:
+    """Add a fee's fraction to the carried sum. Return the fee with the whole units of the sum that the fill can pay."""
+    key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
+    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, value)
+    if carried >= unit:
+        if order.attributes.side is Side.BUY and order.participant in market.credit:
+            funds = _find_spare_budget(market, order, lots, cost=value + int(fee.amount) * unit)
+        else:
+            funds = value - int(fee.amount) * unit  # a seller's proceeds
+        units = max(0, min(carried, funds) // unit)
+        carried -= units * unit
+        fee = structs.replace(fee, amount=pack_amount(int(fee.amount) + units))
+    market.fees.carried[key] = pack_amount(carried)
+    return fee
+
+
+def _carry_rebate(market: Market, order: Order, rebate: Fee, value: int, other_fee: Fee | None) -> Fee:
+    """Add a rebate's fraction to the carried sum. Return the rebate with the whole units that `other_fee` pays."""
+    key, unit = (order.participant, rebate.asset), to_exact(1, rebate.decimals)
+    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(rebate, value)
+    if -carried >= unit and other_fee is not None:
+        venue_income = int(other_fee.amount) + int(rebate.amount)
+        units = max(0, min(-carried // unit, venue_income))
+        carried += units * unit
+        rebate = structs.replace(rebate, amount=pack_amount(int(rebate.amount) - units))
+    market.fees.carried[key] = pack_amount(carried)
+    return rebate
+
+
+def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> int:
+    """Return the unused budget once a checked buyer has paid `cost` for `lots`, minus what its order still needs."""
+    funds, attributes = market.funds, order.attributes
+    spare = funds.find_budget(order.participant, attributes).unused - cost
+    if reservation := funds.find_reservation(order):
+        return spare + reservation * lots // (order.leaves + lots)
+    if not order.leaves:
+        return spare
+    if attributes.order_type != MARKET:
+        return spare - funds.find_cost(order.participant, attributes, order.price, order.leaves)
+    if order.cum_qty < find_minimum(attributes):
+        return 0  # the budget was found to cover the minimum, with nothing to spare for certain
+    offers = market.instruments[attributes.symbol].book.asks
+    notional, _ = offers.find_notional(order.price or None, order.leaves, VISITS_PER_RECORD)
+    rest = 0 if notional is None else funds.find_cost(order.participant, attributes, 1, notional)
+    # An order that cannot be filled anyway keeps nothing back, or an oversized one would never pay.
+    return spare - rest if rest <= spare else spare
+
+
+def _carry_as_release_1_0(market: Market, order: Order, fee: Fee | None, value: int, is_live: bool) -> Fee | None:
+    """Carry only a fee that has been rounded to 0, and charge at most one unit of the sum. Old logs need this rule."""
+    if fee is None or fee.rate < 0 or fee.amount:
+        return fee
+    funds, leeway = market.funds, value
+    if order.attributes.side is Side.BUY and order.participant in market.credit:
+        leeway = funds.find_budget(order.participant, order.attributes).unused
+        if not is_live and order.leaves and not order.price:
+            leeway = 0
+        elif not is_live:
+            leeway -= value + funds.find_cost(order.participant, order.attributes, order.price, order.leaves)
+    key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
+    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, value)
+    is_due = carried >= unit and leeway >= unit
+    market.fees.carried[key] = pack_amount(carried - unit if is_due else carried)
+    return structs.replace(fee, amount=1) if is_due else fee
