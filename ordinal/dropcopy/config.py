@@ -229,6 +229,10 @@ class VenueProfile(StrictTable):
     """The PartyRole(452) of the party whose PartyID(448) is the account, or 0 if no party is."""
     cum_qty: Literal["net", "gross", "unchecked"]
     """Whether the venue's CumQty(14) is net of busts and corrections."""
+    fills_may_predate_log: bool
+    """Whether an order's first known report may have a CumQty from before the log began, without a mismatch."""
+    fill_exec_ids: bool
+    """Whether FillExecID(1363) identifies a fill, as ExecID(17) does. Otherwise it only numbers a report's fills."""
     fills_in_status_reports: bool
     """Whether the venue reports new fills with ExecType(150) I."""
     legs_reported: bool

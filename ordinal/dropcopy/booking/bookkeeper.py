@@ -9,6 +9,7 @@ from ordinal.dropcopy.booking.entry import (
     CONFLICTING_DUPLICATE,
     CONFLICTING_HALVES,
     EXACT,
+    FILL_ID_REMEDY,
     ZERO,
     BookingError,
     JournalEntry,
@@ -37,15 +38,39 @@ class Bookkeeper:
         """Book a report, and return False if it is a duplicate. Raise BookingError if it contradicts the journal."""
         with localcontext(EXACT):
             if (report.action == "status" or report.may_repeat_fill) and not self._is_new_fill(report):
+                if report.ref_exec_id:  # it ends a FillsGrp, and an amendment may have waited for the whole report
+                    self._attach(self._journal.by_ref_exec_id.get(report.ref_exec_id, []))
                 self._orders.add_status(report, report.quantity)
                 return True
             identity = self._rules.identify(report)
             if known := self._journal.by_identity.get(identity):
                 self._merge_duplicate(known, report, received_at)
                 return False
+            if self._is_booked_in_other_form(report):
+                return False
             report.generation = identity[1]
             self._add(report, received_at)
             return True
+
+    def _is_booked_in_other_form(self, report: JournalEntry) -> bool:
+        """Return whether a report was booked without the FillsGrp that it has now, or with one that it now lacks."""
+        if fills := self._journal.find_group(report):
+            booked = sum(fill.quantity for fill in fills)
+            if report.quantity == booked or any(report.quantity == fill.quantity for fill in fills):
+                self._orders.add_status(report)
+                return True
+            problem = f"ExecID {report.exec_id} has {report.quantity:f}, but its FillsGrp(1362) had {booked:f}"
+        else:
+            if report.group_qty is None or not report.ref_exec_id:
+                return False
+            whole = self._journal.by_identity.get((report.ref_exec_id, *self._rules.identify(report)[1:]))
+            if whole is None or whole.quantity == report.group_qty:
+                return whole is not None
+            problem = (
+                f"the FillsGrp(1362) of ExecID {whole.exec_id} has {report.group_qty:f},"
+                f" but the journal has {whole.quantity:f}"
+            )
+        raise BookingError(f"{problem}; {_ASK_VENUE}", CONFLICTING_DUPLICATE)
 
     def _add(self, report: JournalEntry, received_at: UtcNs) -> None:
         amendments = self._journal.by_ref_exec_id.get(report.exec_id, [])
@@ -134,9 +159,8 @@ class Bookkeeper:
     def _merge_duplicate(self, known: JournalEntry, report: JournalEntry, received_at: UtcNs) -> None:
         """Keep the details that only the duplicate has, as if it had arrived first."""
         if differences := list_differences(known, report):
-            raise BookingError(
-                f"ExecID {report.exec_id}: {'; '.join(differences)}; {_ASK_VENUE}", CONFLICTING_DUPLICATE
-            )
+            remedy = _ASK_VENUE if report.group_qty is None else f"{_ASK_VENUE}, or {FILL_ID_REMEDY}"
+            raise BookingError(f"ExecID {report.exec_id}: {'; '.join(differences)}; {remedy}", CONFLICTING_DUPLICATE)
         self._journal.contracts.add(report, self._rules.contract_tags)
         self._count_duplicate(known, report)
         for name in ("liquidity", "order_id", "account"):  # only a pending amendment can lack its account
@@ -213,7 +237,7 @@ class Bookkeeper:
         remaining = list(amendments)
         while remaining:
             amendment = remaining.pop()
-            if amendment.status == "pending" and (target := self._find_target(amendment)):
+            if amendment.status == "pending" and (target := self._find_target(amendment) or self._split(amendment)):
                 fill = self._journal.load_fill(target)
                 if amendment.order_id and not fill.order_id:
                     self._assign_order(fill, amendment.order_id)
@@ -225,6 +249,30 @@ class Bookkeeper:
                 self._derive_state(fill)
                 self._count_amendment(amendment, fill, self._find_quantity(fill) - before, is_next_version)
                 remaining += self._journal.by_ref_exec_id.get(amendment.exec_id, ())
+
+    def _split(self, amendment: JournalEntry) -> JournalEntry | None:
+        """Return the target of an amendment that names a report with a FillsGrp, or None if it has to wait.
+
+        A bust of several fills gets an entry for each of the others. It might mean only the report's LastQty, so it is
+        applied only if its CumQty will show that. A correction of several fills does not say what each becomes.
+        """
+        fills = [
+            fill
+            for fill in self._journal.list_group(amendment.ref_exec_id or "")
+            if self._rules.may_amend(amendment, fill) and (fill.side, fill.symbol) == (amendment.side, amendment.symbol)
+        ]
+        is_verified = amendment.cum_qty is not None and self._rules.profile.cum_qty == "net" and not amendment.multileg
+        if len(fills) != 1 and not (amendment.action == "bust" and is_verified):
+            return None
+        if len({self._rules.identify(fill)[1] for fill in fills}) != 1:
+            return None
+        *others, last = sorted(fills, key=build_sort_key)
+        for fill in others:
+            exec_id = f"{amendment.exec_id}/{fill.exec_id}"
+            part = replace(amendment, exec_id=exec_id, ref_exec_id=fill.exec_id, cum_qty=None, identity=None)
+            self._journal.add(part)
+            self._attach([part])
+        return last
 
     def _count_amendment(self, amendment: JournalEntry, fill: JournalEntry, change: Decimal, is_exact: bool) -> None:
         # After a replace, the fill's CumQty may continue under another OrderID. A clearing file has its own OrderIDs.
@@ -255,7 +303,9 @@ class Bookkeeper:
         """Derive the status, place and value of a fill and its dependents from their reports."""
         entries = [fill, *self._journal.load_dependents(fill)]
         versions = {entry.exec_id: entry for entry in entries if entry.action in ("fill", "correction")}
-        latest = _find_latest(list(versions.values()))
+        latest = _find_latest(list(versions.values()), fill)
+        if fill.ref_exec_id:
+            versions[fill.ref_exec_id] = fill
         busted_at = max((entry.transact_time for entry in entries if entry.action == "bust"), default=None)
         if busted_at is not None and latest is not fill and _is_later(latest.transact_time, busted_at):
             detail = f"correction {latest.exec_id} follows the bust of ExecID {fill.exec_id}; {_ASK_VENUE}"
@@ -274,7 +324,7 @@ class Bookkeeper:
             else:
                 entry.status = "replaced"
         version = latest
-        while version.reported_fee is None and version.ref_exec_id in versions:
+        while version.reported_fee is None and version is not fill and version.ref_exec_id in versions:
             version = versions.pop(version.ref_exec_id)
         if version.reported_fee is not None:
             latest.fee = version.reported_fee
@@ -282,9 +332,11 @@ class Bookkeeper:
             latest.fee = _compute_fee(latest, None, self._rules.find_terms(fill)[1])
 
 
-def _find_latest(versions: list[JournalEntry]) -> JournalEntry:
+def _find_latest(versions: list[JournalEntry], fill: JournalEntry) -> JournalEntry:
     """Return the version of a fill that applies. Raise BookingError if neither references nor times decide."""
-    corrected = {entry.ref_exec_id for entry in versions}
+    # A correction may name a fill by the ExecID of the report that listed it.
+    references = (entry.ref_exec_id for entry in versions if entry is not fill)
+    corrected = {fill.exec_id if reference == fill.ref_exec_id else reference for reference in references}
     *others, latest = sorted([it for it in versions if it.exec_id not in corrected] or versions, key=build_sort_key)
     for other in others:
         if other.transact_time == latest.transact_time and list_differences(other, latest):

@@ -23,11 +23,15 @@ CONFLICTING_AMENDMENT = "CONFLICTING_AMENDMENT"
 CONFLICTING_CONTRACT = "CONFLICTING_CONTRACT"
 MULTIPLIER_CHANGED = "MULTIPLIER_CHANGED"
 
+FILL_ID_REMEDY = "if FillExecID(1363) is not unique at this venue, set profile.fill_exec_ids = false"
+NO_ORDER = (None, "NONE")
+"""The values of OrderID(37) that name no order."""
+
 Action = Literal["fill", "bust", "correction", "placeholder", "settlement", "status"]
 Identity = tuple[str, int, str, str]
 """ExecID, trade generation, side and symbol. The last two are empty unless the profile scopes ExecIDs by them."""
 Multileg = Literal["leg", "summary"]
-_COMPARED = ("action", "ref_exec_id", "account", "symbol", "side", "liquidity", "quantity", "price", "multileg")
+_COMPARED = ("action", "account", "symbol", "side", "liquidity", "quantity", "price", "multileg")
 _get_compared = attrgetter(*_COMPARED)
 _NUMBER = re.compile(rb"([0-9]+)")
 
@@ -65,6 +69,7 @@ class JournalEntry(Struct, eq=False, gc=False):
     order_id: str | None = None
     trade_id: str | None = None
     ref_exec_id: str | None = None
+    """What an amendment amends. In a fill from a FillsGrp(1362), the ExecID(17) of the report that first listed it."""
     ref_time: UtcNs | None = None
     """The TransactTime of the entry that `ref_exec_id` names. Only a clearing record can supply it."""
     cum_qty: Decimal | None = None
@@ -105,6 +110,12 @@ class JournalEntry(Struct, eq=False, gc=False):
     orig_cl_ord_id: str | None = None
     may_repeat_fill: bool = False
     """Whether it is a status report with a LastQty."""
+    is_unconfirmed: bool = False
+    """Whether it is the status in a pending or rejected request, whose CumQty may be out of date."""
+    is_status_answer: bool = False
+    """Whether it is an order status report, which a venue sends on request or after a Logon."""
+    group_qty: Decimal | None = None
+    """The total quantity of the FillsGrp(1362) that lists this fill."""
     legs: int = 2
     """The number of leg fills that accompany a spread summary, at least."""
 
@@ -157,6 +168,8 @@ def list_differences(known: JournalEntry, report: JournalEntry) -> list[str]:
         for name, stored, reported in zip(_COMPARED, _get_compared(known), _get_compared(report), strict=True)
         if stored != reported and stored not in (None, "") and reported not in (None, "")
     ]
+    if report.action != "fill" and known.ref_exec_id not in (None, report.ref_exec_id) and report.ref_exec_id:
+        differences.append(f"ref_exec_id is {report.ref_exec_id}, but the journal has {known.ref_exec_id}")
     fee, known_fee = report.reported_fee, known.reported_fee
     if fee is not None and known_fee is not None and not _is_same_fee(fee, known_fee):
         differences.append(f"reported_fee is {format_fees(fee)}, but the journal has {format_fees(known_fee)}")

@@ -98,6 +98,9 @@ class Journal:
         self.by_exec_id: defaultdict[str, list[JournalEntry]] = defaultdict(list)
         self.by_trade_id: defaultdict[str, list[JournalEntry]] = defaultdict(list)
         self.by_ref_exec_id: defaultdict[str, list[JournalEntry]] = defaultdict(list)
+        """The amendments, by the ExecID that they amend."""
+        self._by_report_id: defaultdict[str, list[JournalEntry]] = defaultdict(list)
+        """The fills from a FillsGrp(1362), by the ExecID of their report."""
         self.orders, self.contracts = Orders(connection, rules), Contracts(connection)
 
     def load_related(self, reports: Sequence[JournalEntry]) -> None:
@@ -126,10 +129,20 @@ class Journal:
                     references.add(report.ref_exec_id)
         self._load_among(_COLUMNS.trade_id, trade_ids, oldest)
         self._load_among(_COLUMNS.exec_id, references, 0)
+        self._load_among(_COLUMNS.ref_exec_id, references, 0)  # the reference may name a report with a FillsGrp
         searched: set[str] = set()
         while exec_ids:
             searched |= exec_ids
             exec_ids = {entry.exec_id for entry in self._load_among(_COLUMNS.ref_exec_id, exec_ids, oldest)} - searched
+
+    def list_group(self, report_id: str) -> list[JournalEntry]:
+        """Return the loaded fills that a report with this ExecID was the first to list, in any generation."""
+        return self._by_report_id.get(report_id, [])
+
+    def find_group(self, report: JournalEntry) -> list[JournalEntry]:
+        """Return the fills that were booked from the FillsGrp of a report, of which this is a copy without it."""
+        fills = self.list_group(report.exec_id) if report.action == "fill" and report.group_qty is None else []
+        return [fill for fill in fills if self._rules.identify(fill)[1:] == self._rules.identify(report)[1:]]
 
     def load_lone_halves(self, until: UtcNs, limit: int) -> list[JournalEntry]:
         """Return fills that have waited for their counterpart since the time `until` or longer."""
@@ -224,5 +237,6 @@ class Journal:
             if entry.trade_id:
                 self.by_trade_id[entry.trade_id].append(entry)
             if entry.ref_exec_id:
-                self.by_ref_exec_id[entry.ref_exec_id].append(entry)
+                index = self._by_report_id if entry.action == "fill" else self.by_ref_exec_id
+                index[entry.ref_exec_id].append(entry)
         return entry

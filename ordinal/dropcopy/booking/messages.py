@@ -2,7 +2,20 @@
 
 from decimal import Decimal
 
-from ordinal.dropcopy.booking.entry import EXACT, ONE, ZERO, Action, BookingError, JournalEntry, Multileg, sum_fees
+from msgspec.structs import replace
+
+from ordinal.dropcopy.booking.entry import (
+    EXACT,
+    FILL_ID_REMEDY,
+    NO_ORDER,
+    ONE,
+    ZERO,
+    Action,
+    BookingError,
+    JournalEntry,
+    Multileg,
+    sum_fees,
+)
 from ordinal.dropcopy.booking.fields import (
     SIDES,
     Fields,
@@ -15,6 +28,14 @@ from ordinal.dropcopy.booking.fields import (
     parse_text,
     parse_time,
     split_message,
+)
+from ordinal.dropcopy.booking.fill_groups import (
+    ListedFill,
+    check_last_fill,
+    is_itemized,
+    read_fill_group,
+    split_fees,
+    sum_quantities,
 )
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.log import CONTRACT_SETTLED, SETTLEMENT_TEXT
@@ -42,7 +63,7 @@ _ACCOUNT_ROLES = ("24", "38", "83")  # PartyRole(452): customer, position and cl
 _FORWARD_TYPES = ("FXFWD", "FXNDF", "FXSWAP", "FWD", "FORWARD")  # SecurityType(167)
 _DECIMAL_TAGS = (Tag.STRIKE_PRICE, Tag.CONTRACT_MULTIPLIER)  # 4500 equals 4500.0
 _UNCONFIRMED_EXEC_TYPES = ("6", "8", "A", "E")
-"""Pending and rejected requests. A gateway may answer them without knowing the order's CumQty."""
+"""Pending and rejected requests. A gateway may answer them with a CumQty that is too low, but never too high."""
 _ENDED_STATUSES = ("2", "4", "C")  # OrdStatus(39): filled, canceled, expired
 _LIFETIMES = {"3": 0, "4": 0, "1": None, "6": None}
 """By TimeInForce(59): IOC, FOK, GTC and GTD. Other orders last a day."""
@@ -62,9 +83,10 @@ def unwrap_report(fields: Fields) -> bytes:
 
 
 class MessageReader:
-    """Interprets messages by a venue's profile."""
+    """Interprets messages by a venue's profile. With `ignores_fill_groups`, it reads them as release 1.0 did."""
 
-    def __init__(self, config: DropCopyConfig) -> None:
+    def __init__(self, config: DropCopyConfig, ignores_fill_groups: bool = False) -> None:
+        self._ignores_fill_groups = ignores_fill_groups
         self._profile, self._booking = config.profile, config.booking
         self._ignored = _TYPES_WITHOUT_TRADES.union(config.profile.ignored_msg_types) - {"n"}
         self._symbol_tag, *self._symbol_suffix_tags = (b"%d" % tag for tag in config.profile.symbol_tag)
@@ -97,15 +119,82 @@ class MessageReader:
 
     def _read_execution_report(self, fields: Fields) -> list[JournalEntry]:
         exec_type, trans_type = fields.get(Tag.EXEC_TYPE), fields.get(Tag.EXEC_TRANS_TYPE)
-        if exec_type == "I" or trans_type == "3":
+        is_status, action = exec_type == "I" or trans_type == "3", None
+        if not is_status:
+            action = parse_choice("ExecTransType(20)", trans_type, _AMENDMENTS)
+            action = action or parse_choice("ExecType(150)", exec_type, _EXEC_TYPES)
+        if (fills := self._read_fill_group(fields)) and (entries := self._read_listed_fills(action, fields, fills)):
+            return entries
+        if is_status:
             return self._read_status_report(fields)
-        action = parse_choice("ExecTransType(20)", trans_type, _AMENDMENTS)
-        if action := action or parse_choice("ExecType(150)", exec_type, _EXEC_TYPES):
+        if action:
             return [self._build_entry(action, fields.get(Tag.EXEC_ID), fields.get(Tag.EXEC_REF_ID), fields, fields)]
         if parse_amount("LastQty(32)", fields.get(Tag.LAST_QTY) or "0"):
             problem = f"expected 0, because ExecType {exec_type} is not a trade"
             raise build_error("LastQty(32)", fields[Tag.LAST_QTY], problem)
-        return [] if exec_type in _UNCONFIRMED_EXEC_TYPES else self._read_order_status(fields)
+        return self._read_order_status(fields)
+
+    def _read_fill_group(self, fields: Fields) -> list[ListedFill]:
+        return [] if self._ignores_fill_groups else read_fill_group(fields)
+
+    def _read_listed_fills(self, action: Action | None, fields: Fields, fills: list[ListedFill]) -> list[JournalEntry]:
+        """Return the entries of a report with a FillsGrp, or none if the report is to be read without its group."""
+        if action == "bust" or self._read_multileg(fields, fields) == "summary":
+            return []  # ExecRefID says what is busted, and the legs are the fills of a spread
+        if action == "correction":
+            is_described = Tag.LAST_QTY in fields and Tag.LAST_PX in fields
+            if not is_described or not (is_itemized(fields, fills) or self._names_listed_fill(fields, fills)):
+                raise BookingError("a correction has a FillsGrp(1362) that differs from its LastQty(32) and LastPx(31)")
+            return []
+        if self._profile.fill_exec_ids and all(fill.exec_id for fill in fills):
+            exec_ids = [fill.exec_id or "" for fill in fills]
+            if len(set(exec_ids)) < len(exec_ids):
+                raise BookingError(f"two fills of one report have the same FillExecID(1363); {FILL_ID_REMEDY}")
+        elif action is None:
+            # Without IDs, the fills may repeat earlier ones. CumQty shows whether the books have them.
+            if not self._read_order_status(fields):
+                raise BookingError("a FillsGrp(1362) has neither FillExecID(1363) nor a CumQty(14) to compare")
+            return []
+        elif is_itemized(fields, fills):
+            return []
+        else:
+            exec_id = parse_text("ExecID(17)", fields.get(Tag.EXEC_ID))
+            exec_ids = [f"{exec_id}/{number}" for number in range(1, len(fills) + 1)]
+        check_last_fill(fields, fills)
+        return self._build_listed_fills(fields, fills, exec_ids)
+
+    def _names_listed_fill(self, fields: Fields, fills: list[ListedFill]) -> bool:
+        """Return whether a correction amends one fill of its group, and gives the same new values as that entry."""
+        names = fields.get(Tag.EXEC_REF_ID), fields.get(Tag.EXEC_ID)
+        return any(fill.exec_id and fill.exec_id in names and is_itemized(fields, [fill]) for fill in fills)
+
+    def _build_listed_fills(self, fields: Fields, fills: list[ListedFill], exec_ids: list[str]) -> list[JournalEntry]:
+        """Build an entry for each fill, and then a status with the CumQty after all of them.
+
+        A group has no defined order and may repeat earlier fills, so a fill has neither a CumQty nor an exact time.
+        """
+        total = sum_quantities(fills)
+        whole = self._build_entry("fill", exec_ids[0], None, fields, fields, (total, fills[0].price))
+        report_id = parse_optional_text("ExecID(17)", fields.get(Tag.EXEC_ID))
+        if report_id not in (*exec_ids, "0"):
+            whole.ref_exec_id = report_id
+        whole.group_qty = total
+        fees = [None] * len(fills) if whole.reported_fee is None else split_fees(whole.reported_fee, fills)
+        entries = [
+            replace(
+                whole,
+                exec_id=parse_text("the ID of a fill", exec_id),
+                quantity=fill.quantity,
+                price=fill.price,
+                liquidity=fill.liquidity or (whole.liquidity if len(fills) == 1 else ""),
+                reported_fee=fee,
+                trade_id=whole.trade_id if len(fills) == 1 else None,
+                cum_qty=None,
+                is_time_estimated=True,
+            )
+            for exec_id, fill, fee in zip(exec_ids, fills, fees, strict=True)
+        ]
+        return [*entries, replace(whole, action="status", exec_id="", quantity=ZERO)]
 
     def _read_status_report(self, fields: Fields) -> list[JournalEntry]:
         """Read a report whose LastQty may repeat the last fill, or be a new one. The bookkeeper decides which."""
@@ -123,16 +212,20 @@ class MessageReader:
 
     def _read_order_status(self, fields: Fields, last_qty: Decimal = ZERO) -> list[JournalEntry]:
         """Return what a report without a new fill says about its order's CumQty, if anything."""
-        is_identified = fields.get(Tag.ORDER_ID) and fields.get(Tag.SIDE) in SIDES and fields.get(self._symbol_tag)
-        # A venue may fill a spread only through its legs, whose quantities are not the spread's.
-        is_spread = (
-            fields.get(Tag.MULTI_LEG_REPORTING_TYPE, "1") != "1"
-            or Tag.NO_LEGS in fields
-            or fields.get(Tag.SECURITY_TYPE) == "MLEG"
-        )
-        if not is_identified or is_spread or not fields.get(Tag.CUM_QTY) or fields.get(Tag.ORD_STATUS) == "8":
+        reporting_type = fields.get(Tag.MULTI_LEG_REPORTING_TYPE, "1")
+        is_spread = reporting_type != "1" or Tag.NO_LEGS in fields or fields.get(Tag.SECURITY_TYPE) == "MLEG"
+        has_side = fields.get(Tag.SIDE) in (_SPREAD_SIDES if is_spread else SIDES)
+        if not (fields.get(Tag.ORDER_ID) and has_side and fields.get(self._symbol_tag) and fields.get(Tag.CUM_QTY)):
             return []
-        return [self._build_status(fields, "", last_qty)]
+        is_unconfirmed = fields.get(Tag.EXEC_TYPE) in _UNCONFIRMED_EXEC_TYPES or fields.get(Tag.ORD_STATUS) == "8"
+        if (is_unconfirmed or is_spread) and not fields[Tag.CUM_QTY].strip("0."):
+            return []
+        entry = self._build_status(fields, "", last_qty)
+        entry.is_unconfirmed = is_unconfirmed
+        entry.is_time_estimated |= is_unconfirmed
+        if is_spread:
+            entry.multileg = "leg" if reporting_type == "2" else "summary"
+        return [entry]
 
     def _build_status(self, fields: Fields, exec_id: str, last_qty: Decimal) -> JournalEntry:
         side = parse_choice("Side(54)", fields.get(Tag.SIDE), _SPREAD_SIDES)
@@ -143,6 +236,7 @@ class MessageReader:
             entry.transact_time = parse_time("TransactTime(60)", fields[Tag.TRANSACT_TIME])
         # An acknowledgement shows only that the order began, and a venue may stamp it after the first fill.
         entry.is_time_estimated = Tag.TRANSACT_TIME not in fields or fields.get(Tag.EXEC_TYPE) == "0"
+        entry.is_status_answer = fields.get(Tag.EXEC_TYPE) == "I" or fields.get(Tag.EXEC_TRANS_TYPE) == "3"
         if fields.get(Tag.CUM_QTY):
             entry.cum_qty = parse_quantity("CumQty(14)", fields[Tag.CUM_QTY], "status")
         _read_order(entry, fields)
@@ -159,6 +253,8 @@ class MessageReader:
             raise build_error("TrdRptStatus(939)", fields[Tag.TRD_RPT_STATUS], "only an accepted trade can be booked")
         if not sides or fields[Tag.NO_SIDES].lstrip("0") != str(len(sides)):
             raise build_error("NoSides(552)", fields.get(Tag.NO_SIDES), f"the group has {len(sides)} Side(54) fields")
+        if (fills := self._read_fill_group(fields)) and action != "bust" and not is_itemized(fields, fills):
+            raise BookingError("a TradeCaptureReport has a FillsGrp(1362) that differs from its LastQty(32)")
         entries = []
         for side in [fields] if len(sides) == 1 else self._select_own_sides(sides):
             tag = b"%d" % self._profile.trade_capture_id_tag
@@ -184,9 +280,18 @@ class MessageReader:
         raise build_error("the account of the sides", accounts, "add the member's account to booking.accounts")
 
     def _build_entry(
-        self, action: Action, exec_id: str | None, reference: str | None, fields: Fields, side: Fields
+        self,
+        action: Action,
+        exec_id: str | None,
+        reference: str | None,
+        fields: Fields,
+        side: Fields,
+        amounts: tuple[Decimal, Decimal] | None = None,
     ) -> JournalEntry:
-        """Build one side's entry. `side` holds its fields, and is `fields` itself unless the message has several."""
+        """Build one side's entry. `side` holds its fields, and is `fields` itself unless the message has several.
+
+        `amounts` is a quantity and a price that stand in for LastQty(32) and LastPx(31).
+        """
         multileg = self._read_multileg(fields, side)
         entry = JournalEntry(
             action,
@@ -200,11 +305,8 @@ class MessageReader:
         _read_order(entry, side)
         self._read_time(entry, fields)
         if action != "bust":
-            self._read_terms(entry, fields, side)
-        # A venue that does not count its fills sends a CumQty of 0.
-        text = side.get(Tag.CUM_QTY)
-        if text and (cum_qty := parse_quantity("CumQty(14)", text, "status")) >= entry.quantity:
-            entry.cum_qty = cum_qty
+            self._read_terms(entry, fields, side, amounts)
+        self._read_cum_qty(entry, side)
         if action != "fill":
             entry.ref_exec_id = parse_text("ExecRefID(19)", reference)
             if reference == exec_id:  # the amendment needs a key of its own
@@ -217,6 +319,18 @@ class MessageReader:
         if multileg == "summary" and fields.get(Tag.NO_LEGS, "").isdecimal():
             entry.legs = max(entry.legs, int(fields[Tag.NO_LEGS][:4]))
         return entry
+
+    def _read_cum_qty(self, entry: JournalEntry, side: Fields) -> None:
+        if not (text := side.get(Tag.CUM_QTY)):
+            return
+        cum_qty = parse_quantity("CumQty(14)", text, "status")
+        # A venue that does not count its fills sends a CumQty of 0, and a leg may have the CumQty of its spread.
+        if cum_qty >= entry.quantity or (cum_qty and entry.action == "fill" and entry.multileg != "leg"):
+            entry.cum_qty = cum_qty
+        is_unexplained = entry.action == "fill" and cum_qty > entry.quantity and entry.order_id in NO_ORDER
+        if is_unexplained and self._profile.cum_qty != "unchecked":
+            remedy = f'without it, nothing explains CumQty(14) {cum_qty:f}; set profile.cum_qty = "unchecked"'
+            raise build_error("OrderID(37)", entry.order_id, remedy)
 
     def _read_multileg(self, fields: Fields, side: Fields) -> Multileg | None:
         reported = fields.get(Tag.MULTI_LEG_REPORTING_TYPE)
@@ -248,13 +362,17 @@ class MessageReader:
             remedy = "to use SendingTime(52) instead, set profile.transact_time_optional = true"
             raise build_error("TransactTime(60)", None, remedy)
 
-    def _read_terms(self, entry: JournalEntry, fields: Fields, side: Fields) -> None:
+    def _read_terms(
+        self, entry: JournalEntry, fields: Fields, side: Fields, amounts: tuple[Decimal, Decimal] | None
+    ) -> None:
         """Read the contract, quantity, price and fees of a fill or correction."""
         if entry.symbol == "[N/A]":
             raise build_error("Symbol(55)", entry.symbol, "set profile.symbol_tag to the tag that names the instrument")
         last_qty = side.get(Tag.SIDE_LAST_QTY) or fields.get(Tag.LAST_QTY)
-        entry.quantity = parse_quantity("LastQty(32)", last_qty, entry.action)
-        entry.price = parse_amount("LastPx(31)", fields.get(Tag.LAST_PX))
+        entry.quantity, entry.price = amounts or (
+            parse_quantity("LastQty(32)", last_qty, entry.action),
+            parse_amount("LastPx(31)", fields.get(Tag.LAST_PX)),
+        )
         entry.contract = {}
         for tag in self._contract_tags.intersection(fields):
             if value := side.get(tag) or fields[tag]:

@@ -11,18 +11,21 @@ import msgspec
 from msgspec.structs import replace
 from sqlalchemy import ColumnElement, Connection, delete, select
 
-from ordinal.dropcopy.booking.entry import EXACT, ZERO, JournalEntry, infer_resolution_ns
+from ordinal.dropcopy.booking.entry import EXACT, NO_ORDER, ZERO, JournalEntry, infer_resolution_ns
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import epochs, format_amount, orders
-from ordinal.times import UtcNs
+from ordinal.times import SECOND_NS, UtcNs
 
 _UNBOUNDED = Decimal("Infinity")
 _LOG_START = select(epochs.c.started_at).filter_by(epoch=1)
 _MAX_NAMESAKES = 100
 """The most orders with one ClOrdID that are read. A ClOrdID may be reused on another day."""
 _MAX_LEGS = 100
-_NO_ORDER = (None, "NONE")
+_MAX_IDLE_GENERATIONS = 32
+"""The most trade generations that are searched for the earlier fills of an order."""
+_FIRST_STATUS_NS = 60 * SECOND_NS
+"""For this long after the log began, a status report describes what an order had done before."""
 
 
 class OrderTotals(msgspec.Struct, array_like=True, gc=False):
@@ -206,7 +209,7 @@ class Orders:
 
     def find(self, report: JournalEntry, order_id: str | None) -> OrderTotals | None:
         """Return the record of a report's order, which may be new; None if the order cannot be compared."""
-        if order_id is None or order_id in _NO_ORDER or not self._is_checked:
+        if order_id is None or order_id in NO_ORDER or not self._is_checked:
             return None
         key = self._build_key(report, order_id)
         if (order := self._find_by_key(key)) is None:
@@ -217,7 +220,8 @@ class Orders:
         if order.totals_key:
             key = order.totals_key
             order = self._find_by_key(key) or order
-        if report.log_position and (report.transact_time >= order.last_time or report.is_time_estimated):
+        is_latest = report.transact_time >= order.last_time or report.is_time_estimated
+        if report.log_position and is_latest and not report.is_unconfirmed:
             order.cl_ord_id = report.cl_ord_id
             if report.cl_ord_id:
                 self._keys_by_cl_ord_id[report.cl_ord_id] = key
@@ -254,13 +258,20 @@ class Orders:
     def add_status(self, report: JournalEntry, last_qty: Decimal = ZERO) -> None:
         """Add a report that changes nothing in the books. `last_qty` is that of a fill that it repeats."""
         cum_qty, time = report.cum_qty, report.transact_time
-        if cum_qty is None or report.multileg == "leg" or not (order := self.find(report, report.order_id)):
+        if cum_qty is None or report.order_id is None:
             return
-        if not order.admit(time, cum_qty):
+        is_leg = report.multileg == "leg"
+        if report.multileg:
+            # A venue may fill a spread only through its legs. Only a symbol that has had fills can be compared.
+            report = replace(report, multileg=None)
+            if self._find_by_key(self._build_key(report, report.order_id or "")) is None:
+                return
+        if not (order := self.find(report, report.order_id)) or not order.admit(time, cum_qty):
             return
-        self._note_origin(order, report)
-        order.add_cum_qty(time, max(ZERO, cum_qty - last_qty), cum_qty)
-        if not report.is_time_estimated:
+        before = max(ZERO, cum_qty - last_qty)
+        self._note_origin(order, report, before)
+        order.add_cum_qty(time, before, cum_qty)
+        if not report.is_time_estimated and not is_leg:
             order.add_last_qtys(time, (cum_qty, cum_qty))
 
     def add_trade(self, report: JournalEntry, order_id: str | None, change: Decimal, is_exact: bool = True) -> None:
@@ -270,15 +281,19 @@ class Orders:
         """
         if report.multileg and report.action != "correction":
             self._count_legs(report, order_id)
-        is_counted = report.multileg != "leg" and (report.action == "fill" or self._rules.profile.cum_qty == "net")
-        if not is_counted or not (order := self.find(report, order_id)):
+        is_counted, is_leg = report.action == "fill" or self._rules.profile.cum_qty == "net", report.multileg == "leg"
+        if not is_counted or not (order := self.find(replace(report, multileg=None) if is_leg else report, order_id)):
             return
         cum_qty, time = report.cum_qty, report.transact_time
         if not order.admit(time, cum_qty):
             return
-        self._note_origin(order, report)
+        self._note_origin(order, report, None if cum_qty is None else cum_qty - change)
         qtys = None
-        if cum_qty is not None:
+        if is_leg:  # its CumQty may be that of the spread, and so is only a lower bound for the leg
+            if cum_qty is not None and report.action == "fill":
+                order.add_cum_qty(time, max(ZERO, cum_qty - change), cum_qty)
+            cum_qty = None
+        elif cum_qty is not None:
             order.add_cum_qty(time, cum_qty - change, cum_qty)
             qtys = cum_qty, cum_qty
             order.has_counted_fill |= report.action == "fill"
@@ -287,7 +302,7 @@ class Orders:
             qtys = ZERO, _UNBOUNDED
             if 0 <= order.last_time - time < infer_resolution_ns(time):
                 time = order.last_time
-        elif report.action == "fill" and is_exact:
+        elif report.action == "fill" and is_exact and report.group_qty is None:
             order.has_uncounted_fill = True
         order.add_last_qtys(time, qtys, report.is_time_estimated)
         order.add_change(report.transact_time, change, cum_qty if is_exact else None)
@@ -313,16 +328,35 @@ class Orders:
             ]
         insert_rows(connection, orders, rows)
 
-    def _note_origin(self, order: OrderTotals, report: JournalEntry) -> None:
+    def _note_origin(self, order: OrderTotals, report: JournalEntry, before: Decimal | None) -> None:
+        """Note an order's account, and whether its first CumQty is excused. `before` is the CumQty before `report`."""
         if report.account and report.cum_qty is not None:
             order.account = report.account
-        if not order.may_predate_log:
-            lifetime, log_start = report.order_lifetime_ns, self._log_start
-            is_first = order.first_time is None or report.transact_time < order.first_time
-            if lifetime is None or self._has_generations or (report.may_inherit_cum_qty and is_first):
-                order.may_predate_log = True
-            else:
-                order.may_predate_log = report.transact_time - lifetime < (log_start or report.transact_time)
+        if order.may_predate_log:
+            return
+        is_first = order.first_time is None or report.transact_time < order.first_time
+        if self._rules.profile.fills_may_predate_log:
+            lifetime, time = report.order_lifetime_ns, report.transact_time
+            is_unbounded = lifetime is None or self._has_generations or (report.may_inherit_cum_qty and is_first)
+            order.may_predate_log = is_unbounded or time - (lifetime or 0) < (self._log_start or time)
+        if is_first and before is not None and before > order.booked and not order.may_predate_log:
+            order.may_predate_log = self._has_known_origin(report, order.order_id, before - order.booked)
+
+    def _has_known_origin(self, report: JournalEntry, order_id: str, earlier_qty: Decimal) -> bool:
+        """Return whether the quantity that precedes an order's first report is known not to be lost."""
+        is_early = self._log_start is not None and report.transact_time < self._log_start + _FIRST_STATUS_NS
+        if is_early and report.is_status_answer:
+            return True
+        if report.action in ("bust", "correction") and report.may_inherit_cum_qty:
+            return True  # its fill is booked under another OrderID
+        if not self._has_generations:
+            return False
+        generation = self._rules.identify(report)[1]
+        for _ in range(_MAX_IDLE_GENERATIONS):
+            generation = self._rules.find_generation(generation - 1)
+            if earlier := self._find_by_key(f"{order_id} {generation} {report.side} {report.symbol}"):
+                return earlier.earlier_qty + earlier.booked == earlier_qty
+        return False
 
     def _count_legs(self, fill: JournalEntry, order_id: str | None) -> None:
         """Count a fill or bust in the record that the legs of a spread order share."""

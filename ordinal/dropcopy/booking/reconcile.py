@@ -294,7 +294,7 @@ class _Comparison:
         journal.load_related([record for _, record, _ in page])
         new_records = []
         for line, record, columns in page:
-            if self._rules.identify(record) not in journal.by_identity:
+            if self._rules.identify(record) not in journal.by_identity and not journal.find_group(record):
                 new_records.append(columns)
             try:
                 self._add_record(journal, line, record, now)
@@ -304,7 +304,14 @@ class _Comparison:
 
     def _add_record(self, journal: Journal, line: int, record: JournalEntry, now: UtcNs) -> None:
         known = journal.by_identity.get(self._rules.identify(record))
-        if known is None:
+        if known is None and len(group := journal.find_group(record)) > 1:
+            self._result.conflicts += 1
+            self._describe(
+                f"line {line}: ExecID {record.exec_id} is booked as the fills of its FillsGrp(1362);"
+                f" list those: {', '.join(fill.exec_id for fill in group)}"
+            )
+            return
+        if (known := known or next(iter(group), None)) is None:
             Bookkeeper(journal, self._rules).book(record, now)
             self._listed.update((record.id, record.fill_id or record.id))
             if record.action == "fill":

@@ -36,8 +36,12 @@ READING_KEYS = (
     "default_account",
     "accounts",
     "ignored_msg_types",
+    "fill_exec_ids",
 )
 """The keys of [profile] and [booking] that determine which entries a message or clearing record yields."""
+_FILL_GROUPS_KEY = "profile.fill_exec_ids"
+"""Release 1.0 stored no value for this key, and ignored every FillsGrp(1362)."""
+_FILL_GROUPS_IGNORED = "the books were made by release 1.0, which ignored the FillsGrp(1362) of a booked report"
 _PAGE_ROWS = 2000
 _REBUILD = "restore the value, or run `ordinal dropcopy rebuild` to book the log again"
 _ACCEPT = "restore the value, or keep the booked fills with `accept-loss --config-change`; the log is pruned"
@@ -113,6 +117,10 @@ class BookingSettings:
             if key == "booking.placeholder_account":
                 accounts = net_positions.c.account.in_((old[key], self._values[key]))
                 matters = connection.execute(select(net_positions).where(accounts)).first() is not None
+            elif key == _FILL_GROUPS_KEY and key not in old:
+                if self._changes_entries(connection, old_config, key, None):
+                    return f"{_FILL_GROUPS_IGNORED}; {remedy.removeprefix('restore the value, or ')}"
+                matters = False
             else:
                 matters = is_pruned or self._changes_entries(connection, old_config, key, old.get(key))
             if matters:
@@ -129,12 +137,15 @@ class BookingSettings:
             before, after = (_describe(partial(_read_record, text, it), it) for it in (old, new))
             if before != after or key == "profile.symbol_tag":
                 return True
-        readers = [(MessageReader(config), config) for config in (old, new)]
+        is_about_groups = key == _FILL_GROUPS_KEY
+        readers = [(MessageReader(old, is_about_groups and old_value is None), old), (MessageReader(new), new)]
         watermark = read_watermark(connection, "trades")
         progress_key = key, repr(old_value)
         for first in range(self._reread_to.get(progress_key, 0) + 1, watermark + 1, _PAGE_ROWS):
             last = min(first + _PAGE_ROWS - 1, watermark)
             for row in read_log(connection, first, last):
+                if is_about_groups and b"\x011365=" not in row.raw:  # FillQty
+                    continue
                 before, after = (_describe(partial(it.read, row.msg_type, row.raw), config) for it, config in readers)
                 if before is not None and before != after:  # an unbookable message was skipped
                     return True

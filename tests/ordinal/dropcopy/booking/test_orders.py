@@ -111,13 +111,13 @@ COMPLETE = {
     ],
     "fractions": [trade("A", "0.5", "0.5", 1), trade("B", "0.25", "0.75", 2)],
     "replace": [trade("A", 3, 3, 1, "11=C1"), event("5", 3, 2, "11=C2|41=C1"), trade("B", 2, 5, 3, "11=C2")],
-    "replace with a new OrderID": [
-        trade("A", 3, 3, 1),
-        event("5", 3, 2, "37=O2"),
-        trade("B", 2, 5, 3, "37=O2"),
-        bust("X", "A", "37=O2|14=2", at(4)),
-        event("4", 2, 5, "37=O2"),
+    "pending replace before a new OrderID": [
+        trade("A", 3, 3, 1, "11=C1"),
+        event("E", 3, 2, "11=C2|41=C1"),
+        event("5", 3, 3, "37=O2|11=C2|41=C1"),
     ],
+    "pending cancel with an old CumQty": [trade("A", 3, 3, 1), trade("B", 2, 5, 2), event("6", 3, 3)],
+    "bust under a new OrderID": [trade("A", 3, 3, 1), bust("X", "A", "37=O2|14=0", at(2))],
     "replace with a new OrderID that names the old ClOrdID": [
         trade("A", 3, 3, 1, "11=C1"),
         event("5", 3, 2, "37=O2|11=C2|41=C1"),
@@ -131,7 +131,6 @@ COMPLETE = {
         trade("A", 3, 3, 1, "11=C1"),
         trade("B", 2, 2, 2, "37=O2|11=C2|41=C1"),
     ],
-    "older GTC order": [trade("A", 3, 10, 1, "59=1"), trade("B", 2, 12, 2), event("4", 12, 3)],
     "both sides of a quote": [trade("A", 3, 3, 1), trade("B", -2, 2, 2)],
     "an OrderID per symbol": [trade("A", 3, 3, 1), trade("B", 2, 2, 2, "55=BETA")],
     "rejected and pending requests": [trade("A", 3, 3, 1), event("8", 0, 2, "39=8"), event("6", 0, 3)],
@@ -151,7 +150,77 @@ def test_complete_history_keeps_the_gate_open(database, history):
     assert books.mismatches() == []
 
 
+UNEXPLAINED_BEGINNINGS = {
+    "day order": [trade("A", 2, 5, 1)],
+    "GTC order": [trade("A", 3, 10, 1, "59=1"), trade("B", 2, 12, 2), event("4", 12, 3)],
+    "cancel": [event("4", 5, 1)],
+    "expiry": [event("C", 5, 1, "59=6")],
+    "status": [event("I", 5, 1)],
+    "replace that names no order": [
+        trade("A", 3, 3, 1),
+        event("5", 3, 2, "37=O2"),
+        trade("B", 2, 5, 3, "37=O2"),
+        bust("X", "A", "37=O2|14=2", at(4)),
+    ],
+}
+
+
+@on_sqlite
+@pytest.mark.parametrize("history", UNEXPLAINED_BEGINNINGS)
+@pytest.mark.parametrize(("profile", "mismatches"), [({}, 1), ({"fills_may_predate_log": True}, 0)])
+def test_fills_before_the_first_report_are_missing_by_default(database, history, profile, mismatches):
+    start_log(database, NOW - 3600 * 10**9)
+    books = Books(database, **profile)
+    books.book(*UNEXPLAINED_BEGINNINGS[history])
+    assert len(books.mismatches()) == mismatches
+
+
+@on_sqlite
+def test_status_at_the_first_logon_states_what_predates_the_log(database):
+    start_log(database, NOW)
+    books = Books(database)
+    books.book(event("I", 7, 1), trade("A", 3, 10, 30))
+    assert books.mismatches() == []
+    books.book(trade("C", 1, 12, 40))
+    assert books.mismatches() == ["order O1 (buy ALFA): CumQty is 12, but the books explain 11, so 1 is missing"]
+
+
+@on_sqlite
+@pytest.mark.parametrize(("cum_qty", "mismatches"), [(2, 0), (5, 0), (4, 1), (6, 1)])
+def test_order_continues_from_an_earlier_trade_generation(database, cum_qty, mismatches):
+    books = Books(database, "shared-exec-ids", both_halves=False)
+    books.book(trade("1", 3, 3, extra="59=1"))
+    books.book(fill("1", 2, 100, f"14={cum_qty}|59=1", "20260126-12:00:00"))
+    assert len(books.mismatches()) == mismatches
+
+
+@on_sqlite
+@pytest.mark.parametrize(
+    ("report", "problem"),
+    [
+        (trade("L3", 1, 8, 2, "442=2"), "(buy ALFA): CumQty is 8, but the books explain 6, so 2 is missing"),
+        (event("4", 8, 2, "442=2"), "(buy ALFA): CumQty is 8, but the books explain 5, so 3 is missing"),
+        (event("4", 8, 2, "442=3|55=A-B"), "(buy A-B): CumQty is 8, but the books explain 5, so 3 is missing"),
+    ],
+)
+def test_cum_qty_of_a_spread_or_a_leg_must_be_explained(database, report, problem):
+    books = Books(database, legs_reported=True)
+    books.book(trade("S", 5, 5, 1, "442=3|55=A-B"), trade("L1", 5, 5, 1, "442=2"))
+    books.book(trade("L2", -10, 5, 1, "442=2|55=BETA"))  # with a ratio of 2, and the CumQty of the spread
+    assert books.mismatches() == []
+    books.book(report)
+    assert books.mismatches() == [f"order O1 {problem}"]
+
+
+@on_sqlite
+def test_cum_qty_without_an_order_id_stops_the_consumer(database):
+    assert Books(database).consume(trade("A", 2, 5, 1, "37=")) == (0, "UNBOOKABLE_MESSAGE")
+    assert Books(database, cum_qty="unchecked").book() == ["ACME ALFA 2 100 0 0"]
+
+
 INCOMPLETE = {
+    "CumQty is 20, but the books explain 3, so 17 is missing": [trade("A", 3, 3, 1), event("6", 20, 2)],
+    "CumQty is 1, but the books explain 3, so a bust is missing or a fill has two IDs": [trade("A", 3, 1, 1)],
     "CumQty is 7, but the books explain 3, so 4 is missing": [trade("A", 3, 3, 1), event("4", 7, 1)],
     "CumQty is 5, but the books explain 0, so 5 is missing": [event("0", 0), event("3", 5, 1)],
     "CumQty is 6, but the books explain 3, so 3 is missing": [trade("A", 3, 6, 1, "59=3"), event("5", 6, 2, "59=3")],
@@ -204,7 +273,7 @@ def test_later_evidence_of_a_loss_is_a_mismatch(database, problem, is_one_page):
 @pytest.mark.parametrize(("log_age", "mismatches"), [(DAY_NS - 1, 0), (DAY_NS, 1)])
 def test_day_order_can_predate_only_a_young_log(database, log_age, mismatches):
     start_log(database, NOW - log_age)
-    books = Books(database)
+    books = Books(database, fills_may_predate_log=True)
     books.book(trade("A", 3, 10))
     assert len(books.mismatches()) == mismatches
 
@@ -331,7 +400,7 @@ def test_partly_reconciled_order_is_accepted_at_its_highest_cum_qty(database, tm
 
 @on_sqlite
 def test_accepted_spread_excuses_an_earlier_summary(database):
-    books = Books(database, legs_reported=True)
+    books = Books(database, legs_reported=True, fills_may_predate_log=True)
     books.book(trade("S2", 1, 2, 5, "442=3|555=3"))
     assert books.mismatches() == ["order O1 has a spread summary, but lacks 3 leg fills with its OrderID"]
     accept_order(database, books.config, "all", "ann", "ticket 7", NOW)

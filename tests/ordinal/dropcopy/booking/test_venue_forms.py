@@ -32,7 +32,7 @@ def test_fills_in_status_reports_are_booked_in_any_order(database):
 def test_answer_to_a_status_request_is_never_a_fill(database):
     books = Books(database, fills_in_status_reports=True)
     assert books.book(fill("S", 3, extra="150=I|14=9|584=R1")) == []
-    assert books.mismatches() == []
+    assert books.mismatches() == ["order O1 (buy ALFA): CumQty is 9, but the books explain 0, so 9 is missing"]
 
 
 def test_unlisted_instrument_stops_until_it_is_listed(database):

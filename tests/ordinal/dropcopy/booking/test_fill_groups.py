@@ -1,0 +1,152 @@
+"""Reports that list several fills in a FillsGrp(1362)."""
+
+import json
+from itertools import permutations
+
+import pytest
+from sqlalchemy import select, update
+
+from ordinal.dropcopy.booking import messages
+from ordinal.dropcopy.booking.reconcile import reconcile
+from ordinal.dropcopy.consumers.rebuild import rebuild
+from ordinal.dropcopy.database.schema import booking_settings
+from tests.ordinal.dropcopy.booking.books import NOON, Books, bust, correct, fill, frame
+from tests.ordinal.dropcopy.rig import NOW
+
+on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
+LATER = "20260105-12:00:09"
+BOTH = ["F1 3 10", "F2 2 11"]
+
+
+def grouped(exec_id="E1", fills=("F1 3 10", "F2 2 11"), extra="", time=NOON):
+    """Return a report with CumQty 5 and a last fill of 2 at 11. Each of `fills` is an ID or `-`, a size and a price."""
+    entries = [f"1363={name}|1364={price}|1365={size}" for name, size, price in map(str.split, fills)]
+    group = "|".join([f"1362={len(fills)}", *entries]).replace("1363=-|", "")
+    return fill(exec_id, 2, 11, f"14=5|{extra}", time) + frame(group)
+
+
+def booked(books):
+    return books.fills("exec_id quantity price")
+
+
+def test_each_fill_is_booked_once_and_can_be_amended(database):
+    books = Books(database)
+    assert books.book(grouped()) == ["ACME ALFA 5 10.4 0 0"]
+    books.book(grouped(extra="43=Y"), grouped("E2", ("F3 1 12", "F2 2 11", "F1 3 10"), "14=6|32=1|31=12", LATER))
+    assert (booked(books), books.mismatches()) == ([*BOTH, "F3 1 12"], [])
+    books.book(bust("X", "F1", "14=3", "20260105-12:00:10"), correct("Y", "E2", 2, 13, "14=4", "20260105-12:00:11"))
+    assert (books.book(grouped()), books.mismatches(), books.pending()) == (["ACME ALFA 4 12 0 0"], [], None)
+
+
+@on_sqlite
+@pytest.mark.parametrize(
+    "extra",
+    ["32=|31=", "32=5|31=10.4", "32=5", "150=2|20=0", "150=I", "150=4|32=0|31=0", "17=F2", "17=", "14=", "442=2"],
+)
+def test_group_is_booked_from_any_form_of_report(database, extra):
+    books = Books(database)
+    books.book(grouped(extra=extra), grouped(extra=extra))
+    assert (booked(books), books.mismatches()) == (BOTH, [])
+
+
+@on_sqlite
+@pytest.mark.parametrize(
+    ("report", "detail"),
+    [
+        (grouped(fills=["F1 3 10"]), "is neither a fill of the FillsGrp(1362) nor their total"),
+        (grouped(fills=["F1 3 10", "F1 2 11"]), "set profile.fill_exec_ids = false"),
+        (grouped().replace(b"1362=2", b"1362=3"), "NoFills(1362) is '3'; the group has 2 entries"),
+        (grouped().replace(b"1362=2\x01", b""), "NoFills(1362) is missing"),
+        (grouped().replace(b"1364=10\x01", b""), "FillPx(1364) is missing"),
+        (grouped(fills=["F1 0 10", "F2 2 11"]), "FillQty(1365) is '0'"),
+        (grouped(fills=["- 2 11"], extra="150=4|32=|14="), "neither FillExecID(1363) nor a CumQty(14)"),
+        (grouped(extra="150=G|19=E0"), "a correction has a FillsGrp(1362) that differs"),
+        (grouped(extra="35=AE") + frame("552=1|54=1"), "a TradeCaptureReport has a FillsGrp(1362) that differs"),
+    ],
+)
+def test_unclear_group_stops_the_consumer(database, report, detail):
+    books = Books(database)
+    assert books.consume(report) == (0, "UNBOOKABLE_MESSAGE")
+    assert detail in books.stop_detail()
+
+
+@on_sqlite
+@pytest.mark.parametrize(("cum_qty", "problem"), [(9, "so 4 is missing"), (2, None)])
+def test_cum_qty_is_compared_after_the_whole_group(database, cum_qty, problem):
+    books = Books(database)
+    books.book(grouped(extra=f"14={cum_qty}"))
+    [mismatch] = books.mismatches()
+    assert mismatch.endswith(problem or "a bust is missing or a fill has two IDs")
+
+
+@on_sqlite
+def test_fills_without_unique_ids_are_named_after_their_report(database):
+    books = Books(database, fill_exec_ids=False)
+    reports = grouped("E1", ["1 3 10", "2 2 11"]), grouped("E2", ["1 1 11", "2 1 11"], "14=7", LATER)
+    books.book(*reports, *reports)
+    assert (booked(books), books.mismatches()) == (["E1/1 3 10", "E1/2 2 11", "E2 2 11"], [])
+
+
+@on_sqlite
+def test_reused_fill_exec_id_stops_the_consumer(database):
+    books = Books(database)
+    assert books.consume(grouped(), grouped("E2", ["F1 2 11"], "14=7")) == (1, "CONFLICTING_DUPLICATE")
+    assert books.stop_detail().endswith("set profile.fill_exec_ids = false")
+
+
+@on_sqlite
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_bust_of_a_report_removes_all_its_fills(database, order):
+    books = Books(database)
+    reports = grouped(), bust("X", "E1", "14=0", LATER), fill("B", 1, 12, "14=1", "20260105-12:00:10")
+    for index in order * 2:
+        books.book(reports[index])
+    assert (booked(books), books.mismatches(), books.pending()) == (["B 1 12"], [], None)
+
+
+@on_sqlite
+@pytest.mark.parametrize("amendment", [bust("X", "E1", time=LATER), correct("X", "E1", 4, 10, "14=4", LATER)])
+def test_amendment_that_may_mean_any_fill_of_a_report_waits(database, amendment):
+    books = Books(database)
+    books.book(grouped(), amendment)
+    assert (booked(books), "X refers to ExecID E1" in books.pending()) == (BOTH, True)
+
+
+@on_sqlite
+@pytest.mark.parametrize("step", [1, -1])
+def test_report_that_also_arrives_without_its_group_is_booked_once(database, step):
+    books = Books(database)
+    for report in [grouped(extra="32=5|31=10.4"), fill("E1", 5, "10.4", "14=5")][::step]:
+        assert (books.book(report), books.mismatches()) == (["ACME ALFA 5 10.4 0 0"], [])
+
+
+@on_sqlite
+def test_fee_is_divided_among_the_fills(database):
+    books = Books(database)
+    assert books.book(grouped(fills=["F1 1 10", "F2 2 11"], extra="14=3|12=1"))[0].endswith(" 1")
+    assert books.fills("fee") == ["0.333333333333333333", "0.666666666666666667"]
+
+
+@on_sqlite
+def test_clearing_record_with_the_id_of_the_report_books_nothing(database, tmp_path):
+    books, path = Books(database), tmp_path / "clearing.csv"
+    books.book(grouped(), grouped("E2", ["F3 2 11"], "14=7"))
+    records = [f"E1,{NOON},ACME,ALFA,buy,5,10.4", f"E2,{NOON},ACME,ALFA,buy,2,11"]
+    path.write_text("\n".join(["exec_id,transact_time,account,symbol,side,quantity,price", *records]))
+    result = reconcile(database, books.config, path, (), "ann", NOW)
+    assert (result.booked, result.matched, result.conflicts, booked(books)) == (0, 1, 1, [*BOTH, "F3 2 11"])
+
+
+@pytest.mark.parametrize(("report", "stop"), [(grouped(), "CONFIG_CHANGED"), (fill("E1", 5, "10.4", "14=5"), None)])
+def test_books_of_release_1_0_need_a_rebuild_only_if_a_group_was_ignored(database, monkeypatch, report, stop):
+    books = Books(database)
+    with monkeypatch.context() as patch:
+        patch.setattr(messages, "read_fill_group", lambda fields: [])
+        books.book(report)
+    with database.write() as connection:
+        settings = json.loads(connection.scalar(select(booking_settings.c.settings)))
+        del settings["profile.fill_exec_ids"]
+        connection.execute(update(booking_settings).values(settings=json.dumps(settings), digest="1.0.0"))
+    assert books.consume(report)[1] == stop
+    assert rebuild(database, books.config, "ann", lambda result: True).swapped
+    assert (books.book(report), books.mismatches()) == (["ACME ALFA 5 10.4 0 0"], [])
