@@ -42,8 +42,10 @@ _Arguments = ParamSpec("_Arguments")
 _SILENCE_S = 15
 """Time without a message after which a WebSocket counts as lost. The venue's heartbeats come more often."""
 _FILLS_PER_PAGE = 1_000
-_INCONCLUSIVE_CODES = ("unauthorized", "forbidden", "internal_error")
+_INCONCLUSIVE_CODES = ("unauthorized", "forbidden", "internal_error", "NOT_ENTITLED")
 """The errors of a retry that say nothing about the earlier attempt."""
+_MOMENTARY_REJECTS = ("THROTTLED", "GATE_CLOSED")
+"""The rejects that leave the ID unused. If a retry gets one, the earlier attempt may still be executed."""
 _CursorMessage = messages.Authenticated | OrderEvent | messages.StreamHeartbeat
 _decode_message = msgspec.json.Decoder(messages.VenueMessage).decode
 
@@ -284,7 +286,8 @@ class AsyncClient:
                         if is_earlier_in_doubt and error.code in _INCONCLUSIVE_CODES:
                             failure = error
                             break
-                        if error.code not in TEMPORARY_CODES:
+                        is_momentary = is_earlier_in_doubt and error.code in _MOMENTARY_REJECTS
+                        if error.code not in TEMPORARY_CODES and not is_momentary:
                             raise
                         failure, is_in_doubt = error, is_earlier_in_doubt or error.code == "outcome_unknown"
                     await asyncio.sleep(RECONNECT_S)

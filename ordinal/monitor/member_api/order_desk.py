@@ -3,7 +3,6 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from typing import NamedTuple, TypeVar
@@ -11,12 +10,12 @@ from typing import NamedTuple, TypeVar
 from ordinal.client.member_messages import Amendment, NewOrder, Order
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import format_order_id, split_order_id
-from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, OrderType
+from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, Reject, RejectReason
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.http.errors import ApiError
 from ordinal.monitor.member_api import requests
-from ordinal.monitor.member_api.presenter import OrderState, derive_status, explain_reject, present_order
+from ordinal.monitor.member_api.presenter import ORDER_TYPES, OrderState, derive_status, explain_reject, present_order
 from ordinal.monitor.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, is_pending
 from ordinal.monitor.member_api.token_session import Responses, TokenSession
 
@@ -25,6 +24,7 @@ MEMBER_REQUEST_TIMEOUT_S = 10
 _LIST_RETRY_S = 0.25
 _PARKED_S = 7
 """Longer than a request can wait for funds."""
+_TYPES_BEFORE_TRIGGER = {"market": "stop", "limit": "stop_limit"}
 
 _Result = TypeVar("_Result")
 
@@ -34,6 +34,16 @@ class Attempt(NamedTuple):
 
     terms: object
     responses: asyncio.Future[Responses]
+    is_resend: bool
+    """Whether it follows an attempt whose connection was lost, and which may have been executed."""
+
+
+class _Outcome(NamedTuple):
+    """The record that decides a request. If `is_own` is false, it answered an earlier request with the same ClOrdID."""
+
+    partition: str
+    record: tape.Report
+    is_own: bool
 
 
 class _Terms(NamedTuple):
@@ -81,71 +91,77 @@ class OrderDesk:
         raise ApiError("not_ready", f"{problem}. This request has changed nothing; retry, or see /health/ready")
 
     async def enter(self, order: NewOrder) -> Order:
-        """Enter an order unless its ID has been used for the same terms, and return its current state."""
+        """Enter an order, and return its state after any immediate fills. A retry returns its current state."""
         _check_prices(order)
-        cl_ord_id = order.client_order_id
-        partition, outcome = await self._execute_once(
-            cl_ord_id, order.symbol, _list_terms(order), lambda: requests.encode_order(order, time.time_ns())
+        cl_ord_id, terms = order.client_order_id, _list_terms(order)
+        outcome = await self._execute_once(
+            cl_ord_id, order.symbol, terms, lambda: requests.encode_order(order, time.time_ns())
         )
-        if type(outcome) is tape.OrderReplaced or not isinstance(outcome, OrderState):
+        partition, record, is_own = outcome
+        if type(record) is tape.OrderReplaced or not isinstance(record, OrderState):
             raise _build_conflict(cl_ord_id)
-        first = present_order(partition, outcome)
-        if not _has_terms(first, order):
+        if not is_own and not self._is_retry(outcome, cl_ord_id, terms, _has_terms(partition, record, order)):
             raise _build_conflict(cl_ord_id)
-        if isinstance(outcome, tape.OrderRejected):
-            raise _build_reject(outcome, first.order_id)
-        latest = self.reports.streams[partition].find_order(outcome.order_position)
-        return first if latest is None or latest == outcome else present_order(partition, latest)
+        if isinstance(record, tape.OrderRejected):
+            raise _build_reject(record, format_order_id(partition, record.order_position))
+        return await self._present_result(partition, record, is_own)
 
     async def replace(self, order_id: str, new: Amendment) -> Order:
-        """Change an order unless the amendment's ID has been used for the same change, and return the order."""
+        """Change an order, and return its state after any immediate fills. A retry returns its current state."""
         amounts = _parse_amounts(new.quantity, new.price, new.stop_price)
         if amounts == (None, None, None):
             raise ApiError("invalid_request", "nothing to change; give quantity, price or stop_price")
-        if amounts[2] == 0:  # in FIX it means that there is no stop price, so the rest would be executed
+        # In FIX, a price of zero can mean that there is none. The venue would then execute the rest of the request.
+        if amounts[2] == 0:
             raise ApiError("invalid_request", f"stop_price: {new.stop_price} is not a price; omit it, or give one")
-        cl_ord_id = new.client_order_id or requests.generate_id()
+        cl_ord_id, terms = new.client_order_id or requests.generate_id(), (order_id, amounts)
         attributes = _require_attributes(await self.find(order_id))
-        partition, outcome = await self._execute_once(
+        if amounts[1] == 0 and attributes.order_type not in (OrderType.LIMIT, OrderType.STOP_LIMIT):
+            remedy = f"omit it for a {ORDER_TYPES[attributes.order_type]} order"
+            raise ApiError("invalid_request", f"price: {new.price} is not a price; {remedy}")
+        outcome = await self._execute_once(
             cl_ord_id,
             attributes.symbol,
-            (order_id, amounts),
+            terms,
             lambda: requests.encode_replace(cl_ord_id, order_id, attributes, new, time.time_ns()),
         )
-        if isinstance(outcome, tape.ReplaceRejected):
-            if outcome.order_position is None or format_order_id(partition, outcome.order_position) == order_id:
-                raise _build_reject(outcome, order_id)
-        elif isinstance(outcome, tape.OrderReport) and type(outcome) is not tape.OrderAccepted:
-            replaced = present_order(partition, outcome)
-            if replaced.order_id == order_id and _has_amounts(replaced, new):
-                return present_order(*(self.reports.find_order(order_id) or (partition, outcome)))
-        raise _build_conflict(cl_ord_id)
+        partition, record, is_own = outcome
+        if type(record) is tape.OrderAccepted or not isinstance(record, tape.ReplaceRejected | tape.OrderReport):
+            raise _build_conflict(cl_ord_id)
+        if not is_own and not self._is_retry(outcome, cl_ord_id, terms, _has_change(partition, record, order_id, new)):
+            raise _build_conflict(cl_ord_id)
+        if isinstance(record, tape.ReplaceRejected):
+            raise _build_reject(record, order_id)
+        return await self._present_result(partition, record, is_own)
 
     async def cancel(self, order_id: str) -> Order:
-        """Cancel an order unless it has been canceled, and return it."""
+        """Cancel an order unless it has been canceled, and return it. Its `reason` says what canceled it."""
         found = await self.find(order_id)
         while derive_status(found.record) != "canceled":
             message = requests.encode_cancel(order_id, _require_attributes(found), time.time_ns())
             responses = await self._send(message, f"repeat the request, or GET /api/v1/orders/{order_id}")
             found = self.reports.find_order(order_id) or found
-            for _, response in responses:
-                if isinstance(response, tape.CancelRejected) and derive_status(found.record) != "canceled":
+            for partition, response in responses:
+                if isinstance(response, tape.OrderCanceled):
+                    return present_order(partition, response)
+                assert isinstance(response, tape.CancelRejected)
+                if derive_status(found.record) != "canceled":
                     raise _build_reject(response, order_id)
         return present_order(*found)
 
     async def cancel_all(self, symbol: str | None, side: str | None) -> int:
         """Cancel the participant's open orders, whichever session entered them, and return their number."""
         responses: Responses = []
-        while not responses:
-            message = requests.encode_mass_cancel(symbol, side, time.time_ns())
+        cl_ord_ids: list[str] = []
+        while not responses:  # an attempt whose connection was lost may have canceled orders too
+            cl_ord_ids.append(requests.generate_id())
+            message = requests.encode_mass_cancel(cl_ord_ids[-1], symbol, side, time.time_ns())
             responses = await self._send(message, "repeat the request, or GET /api/v1/orders")
-        count = 0
         for _, response in responses:
             assert isinstance(response, tape.MassCanceled)
             if response.reject_reason is not None:
                 raise _build_reject(response, None)
-            count += response.orders
-        return count
+        return sum(stream.mass_cancels.get(each, 0) for stream in self.reports.streams.values() for each in cl_ord_ids)
 
     async def find(self, order_id: str) -> FoundOrder:
         """Return one of the participant's orders. The matcher is asked for one that has not changed recently."""
@@ -194,40 +210,83 @@ class OrderDesk:
 
     async def _execute_once(
         self, cl_ord_id: str, symbol: str, terms: object, encode: Callable[[], Message]
-    ) -> tuple[str, tape.Report]:
-        """Return the first outcome of a ClOrdID with its symbol partition, and send the request if there is none."""
+    ) -> _Outcome:
+        """Return the first outcome of a ClOrdID, and send the request if there is none."""
         attempts, remedy = self._attempts, f"repeat the request, or GET /api/v1/orders?client_order_id={cl_ord_id}"
-        outcome: tuple[str, tape.Report] | None = self.reports.find_outcome(cl_ord_id, symbol)
-        while outcome is None:
+        while (known := self.reports.find_outcome(cl_ord_id, symbol)) is None:
             if cl_ord_id in attempts:
                 self._change_in_doubt = _ChangeInDoubt(remedy)
             await self._session.wait_until_ready()
-            if (outcome := self.reports.find_outcome(cl_ord_id, symbol)) is not None:
+            if (known := self.reports.find_outcome(cl_ord_id, symbol)) is not None:
                 break
             attempt = attempts.get(cl_ord_id)
             if attempt is not None and attempt.terms != terms:
                 raise _build_conflict(cl_ord_id)
             if attempt is None or attempt.responses.done():
-                attempt = attempts[cl_ord_id] = Attempt(terms, self._session.send(encode()))
+                attempt = attempts[cl_ord_id] = Attempt(terms, self._session.send(encode()), attempt is not None)
+                attempt.responses.add_done_callback(partial(self._end_attempt, cl_ord_id, attempt))
                 if len(attempts) > MEMBER_HISTORY:
                     del attempts[next(iter(attempts))]
             self._change_in_doubt = _ChangeInDoubt(remedy)
             for partition, response in await asyncio.shield(attempt.responses):
-                find_first = partial(self.reports.streams[partition].find_outcome, cl_ord_id)
-                await self._wait_if_parked(response, find_first)
-                outcome = partition, find_first() or response
+                return await self._interpret(cl_ord_id, attempt, partition, response)
         attempts.pop(cl_ord_id, None)
-        if getattr(outcome[1], "reject_reason", None) is RejectReason.DUPLICATE_CL_ORD_ID:
-            raise _build_conflict(cl_ord_id)
-        return outcome
+        return _Outcome(*known, is_own=False)
 
-    async def _wait_if_parked(self, response: tape.Report, is_known: Callable[[], object]) -> None:
-        """Wait for the first outcome, if the response to a retry means that the request may be parked."""
+    def _end_attempt(self, cl_ord_id: str, attempt: Attempt, done: asyncio.Future[Responses]) -> None:
+        """Forget an attempt that has left no doubt, even if its request has timed out since."""
+        is_settled = done.exception() is not None and not attempt.is_resend
+        for partition, response in [] if done.exception() else done.result():
+            if _uses_id(response):
+                self.reports.streams[partition].note_terms(cl_ord_id, attempt.terms)
+            is_settled = _uses_id(response) or not attempt.is_resend
+        if is_settled and self._attempts.get(cl_ord_id) is attempt:
+            del self._attempts[cl_ord_id]
+
+    async def _interpret(self, cl_ord_id: str, attempt: Attempt, partition: str, response: tape.Report) -> _Outcome:
+        """Return the outcome that a response states, or that of the earlier request to which it points."""
+        reason = getattr(response, "reject_reason", None)
+        if _uses_id(response) or (reason in ADMISSION_REJECTS and not attempt.is_resend):
+            return _Outcome(partition, response, is_own=True)
+        find_first = partial(self.reports.streams[partition].find_outcome, cl_ord_id)
         if is_pending(response):
-            await self.reports.wait_until(is_known)
-        elif type(response) is tape.ReplaceRejected and response.reject_reason is RejectReason.DUPLICATE_CL_ORD_ID:
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self.reports.wait_until(is_known), _PARKED_S)
+            await self.reports.wait_until(find_first)
+        elif type(response) is tape.ReplaceRejected and reason is RejectReason.DUPLICATE_CL_ORD_ID:
+            try:  # the first request may be parked
+                await asyncio.wait_for(self.reports.wait_until(find_first), _PARKED_S)
+            except TimeoutError:
+                await self.catch_up(partition)  # a stalled partition must not look like an old ID
+        first = find_first()
+        if first is None and reason in ADMISSION_REJECTS:  # this says nothing about the attempt that was lost
+            raise ApiError("not_ready", f"the request was sent again after a lost connection, and got {reason.name}")
+        self._attempts.pop(cl_ord_id, None)
+        if first is None and not isinstance(response, tape.OrderStatus):
+            raise _build_conflict(cl_ord_id)
+        return _Outcome(partition, first or response, is_own=False)
+
+    def _is_retry(self, outcome: _Outcome, cl_ord_id: str, terms: object, fits_record: bool) -> bool:
+        """Return whether a request repeats the one with this outcome. The record decides if its terms are unknown."""
+        is_same = self.reports.streams[outcome.partition].compare_terms(cl_ord_id, terms)
+        return fits_record if is_same is None else is_same
+
+    async def _present_result(self, partition: str, record: tape.OrderReport, is_own: bool) -> Order:
+        """Return an order as its request has left it or, for a retry, as it is now."""
+        stream = self.reports.streams[partition]
+        if not is_own:
+            return present_order(partition, stream.find_order(record.order_position) or record)
+        assert isinstance(record, tape.OrderChange)
+        if record.ends_event:
+            return present_order(partition, record)
+        if stream.find_result(record).leaves_qty:  # the rest of the event may come in a later batch
+            await self.catch_up(partition)
+        return present_order(partition, stream.find_result(record))
+
+
+def _uses_id(response: tape.Report) -> bool:
+    """Return whether a response is the outcome of a new ClOrdID. A status is not, nor is every reject."""
+    if isinstance(response, tape.OrderRejected | tape.ReplaceRejected):
+        return Reject(response.reject_reason).consumes_cl_ord_id
+    return isinstance(response, tape.OrderAccepted | tape.OrderReplaced)
 
 
 def _check_prices(order: NewOrder) -> None:
@@ -254,22 +313,29 @@ def _list_terms(order: NewOrder | Order) -> _Terms:
     )
 
 
-def _has_terms(first: Order, order: NewOrder) -> bool:
-    """Return whether an order's first report fits a request. A reject may repeat only some of the terms."""
-    reported, requested = _list_terms(first), _list_terms(order)
-    if first.quantity is None:
+def _has_terms(partition: str, record: OrderState, order: NewOrder) -> bool:
+    """Return whether an order's earliest known record fits a request. A reject may repeat only some of the terms."""
+    known = present_order(partition, record)
+    reported, requested = _list_terms(known), _list_terms(order)
+    if known.quantity is None or known.client_order_id != order.client_order_id:  # a replace has changed the others
         return reported.identity == requested.identity
-    if first.type is None:
+    if known.type is None:
         return reported.identity == requested.identity and reported.amounts == requested.amounts
+    if known.stop_price is not None and known.type in _TYPES_BEFORE_TRIGGER:
+        reported = reported._replace(handling=(_TYPES_BEFORE_TRIGGER[known.type], *reported.handling[1:]))
     return reported == requested
 
 
-def _has_amounts(replaced: Order, new: Amendment) -> bool:
-    """Return whether the report of a replace fits an amendment. The venue raises a total to the filled quantity."""
+def _has_change(partition: str, record: tape.OrderReport | tape.ReplaceRejected, order_id: str, new: Amendment) -> bool:
+    """Return whether the record of a replace fits an amendment. The venue raises a total to the filled quantity."""
+    if isinstance(record, tape.ReplaceRejected):  # it repeats no amounts
+        return record.order_position is None or format_order_id(partition, record.order_position) == order_id
+    replaced = present_order(partition, record)
     quantity = new.quantity and max(Decimal(new.quantity), Decimal(replaced.filled_quantity))
     wanted = _parse_amounts(quantity, new.price, new.stop_price)
     reported = _parse_amounts(replaced.quantity, replaced.price, replaced.stop_price)
-    return all(amount in (None, actual) for amount, actual in zip(wanted, reported, strict=True))
+    is_equal = all(amount in (None, actual) for amount, actual in zip(wanted, reported, strict=True))
+    return is_equal and replaced.order_id == order_id
 
 
 def _require_attributes(found: FoundOrder) -> OrderAttributes:

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple, TypeVar, cast
 
@@ -33,6 +34,18 @@ Positions = dict[str, int]
 Outcome = OrderState | tape.ReplaceRejected
 """The record that has used up a ClOrdID."""
 _Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
+
+
+@dataclass(slots=True)
+class _Request:
+    """What is known about the order or replace that has used up a ClOrdID."""
+
+    outcome: bytes
+    result: bytes
+    """The order's last record of the same event: the outcome itself, an immediate fill, or a cancel of the rest."""
+    terms_hash: int | None = None
+    """Known only if this monitor sent the request."""
 
 
 class FoundOrder(NamedTuple):
@@ -61,7 +74,12 @@ class ReportStream:
         self.latest: deque[bytes] = deque(maxlen=BATCH_RECORDS)
         self._open_ids: dict[str, int] = {}
         self._ended: OrderedDict[int, bytes] = OrderedDict()
-        self._outcomes: OrderedDict[str, bytes] = OrderedDict()
+        self._requests: OrderedDict[str, _Request] = OrderedDict()
+        self._event_cause: int | None = None
+        self._event_requests: dict[int, _Request] = {}
+        """The requests that were executed in the latest event, by the position of their order."""
+        self.mass_cancels: OrderedDict[str, int] = OrderedDict()
+        """The number of orders that each recent mass cancel has canceled, by its ClOrdID."""
 
     def append(self, payload: bytes) -> UserFeedPayload:
         """Apply and return the record at `end`."""
@@ -69,16 +87,23 @@ class ReportStream:
         self.end += 1
         self.latest.append(payload)
         if type(record) is tape.OrderAccepted or type(record) is tape.OrderReplaced:
-            _remember(self._outcomes, record.cl_ord_id, payload)
+            if record.cause != self._event_cause:
+                self._event_cause, self._event_requests = record.cause, {}
+            request = self._event_requests[record.order_position] = _Request(payload, payload)
+            _remember(self._requests, record.cl_ord_id, request)
             self._update_order(record, payload)
         elif isinstance(record, tape.OrderReport):
+            if record.cause == self._event_cause and record.order_position in self._event_requests:
+                self._event_requests[record.order_position].result = payload
             if not is_pending(record):
                 self._update_order(record, payload)
         elif isinstance(record, tape.OrderRejected | tape.ReplaceRejected):
             if Reject(record.reject_reason).consumes_cl_ord_id:
-                _remember(self._outcomes, record.cl_ord_id, payload)
+                _remember(self._requests, record.cl_ord_id, _Request(payload, payload))
             if isinstance(record, tape.OrderRejected):
                 _remember(self._ended, record.order_position, payload)
+        elif type(record) is tape.MassCanceled and record.orders:
+            _remember(self.mass_cancels, record.request_id, record.orders)
         return record
 
     def skip_to(self, position: int) -> None:
@@ -109,9 +134,24 @@ class ReportStream:
 
     def find_outcome(self, cl_ord_id: str) -> Outcome | None:
         """Return the response to a recent order or replace, or else the open order that has this ClOrdID."""
-        if (payload := self._outcomes.get(cl_ord_id)) is not None:
-            return cast(Outcome, decode_user_feed(payload))
+        if (request := self._requests.get(cl_ord_id)) is not None:
+            return cast(Outcome, decode_user_feed(request.outcome))
         return self.open[self._open_ids[cl_ord_id]] if cl_ord_id in self._open_ids else None
+
+    def find_result(self, outcome: tape.OrderReport) -> tape.OrderReport:
+        """Return the state in which an accepted order or replace has left its order, without any later change."""
+        request = self._requests.get(outcome.cl_ord_id)
+        return outcome if request is None else cast(tape.OrderReport, decode_user_feed(request.result))
+
+    def note_terms(self, cl_ord_id: str, terms: object) -> None:
+        """Remember the terms of the request that has used up a ClOrdID. Its record need not repeat them."""
+        if (request := self._requests.get(cl_ord_id)) is not None:
+            request.terms_hash = hash(terms)
+
+    def compare_terms(self, cl_ord_id: str, terms: object) -> bool | None:
+        """Return whether the request that has used up a ClOrdID had these terms, or None if that is not known."""
+        request = self._requests.get(cl_ord_id)
+        return None if request is None or request.terms_hash is None else request.terms_hash == hash(terms)
 
     def list_ended(self) -> list[OrderState]:
         """Return the last records of the recently ended orders."""
@@ -129,8 +169,8 @@ def _get_symbol(record: Outcome) -> str | None:
     return record.symbol if isinstance(record, tape.OrderRejected) else None
 
 
-def _remember(records: OrderedDict[_Key, bytes], key: _Key, payload: bytes) -> None:
-    records[key] = payload
+def _remember(records: OrderedDict[_Key, _Value], key: _Key, value: _Value) -> None:
+    records[key] = value
     if len(records) > MEMBER_HISTORY:
         records.popitem(last=False)
 

@@ -67,10 +67,10 @@ def encode_cancel(order_id: str, order: OrderAttributes, wall: UtcNs) -> Message
     return _encode(tags.ORDER_CANCEL_REQUEST, _identify_order(generate_id(), order_id, order), wall)
 
 
-def encode_mass_cancel(symbol: str | None, side: str | None, wall: UtcNs) -> Message:
+def encode_mass_cancel(cl_ord_id: str, symbol: str | None, side: str | None, wall: UtcNs) -> Message:
     """Encode an OrderMassCancelRequest(q)."""
     fields = {
-        Tag.CL_ORD_ID: generate_id(),
+        Tag.CL_ORD_ID: cl_ord_id,
         Tag.MASS_CANCEL_REQUEST_TYPE: _ALL_ORDERS if symbol is None else _ONE_SYMBOL,
         Tag.SYMBOL: symbol,
         Tag.SIDE: _SIDES[side],

@@ -4,6 +4,7 @@ const TOKEN_CODES = ["unauthorized", "forbidden"];
 const OPERATOR_PATH = /^(operator|admin)\//;
 const MEMBER_PATH = /^(member|orders|fills|balances|positions)\b/;
 const VERDICT_STATUSES = [400, 409, 422]; // these depend on the request itself
+const ADMISSION_CODES = ["THROTTLED", "GATE_CLOSED", "NOT_ENTITLED"]; // but these depend on the moment
 const TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
 
@@ -21,7 +22,7 @@ export class ApiError extends Error {
 
   /** Whether the rejection of a retry also holds for the earlier attempts. A token may have been valid then. */
   get isFinalForRetry() {
-    return VERDICT_STATUSES.includes(this.status);
+    return VERDICT_STATUSES.includes(this.status) && !ADMISSION_CODES.includes(this.code);
   }
 }
 

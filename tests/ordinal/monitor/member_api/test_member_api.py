@@ -110,6 +110,51 @@ async def test_an_id_with_other_terms_is_a_conflict(acme: MemberClient, change: 
     assert await acme.fail("PATCH", f"orders/{entered['order_id']}", amendment) == (409, "conflict")
 
 
+@pytest.mark.parametrize(
+    ("terms", "price", "error"),
+    [
+        ({"type": "stop", "stop_price": "900"}, "0", (400, "invalid_request")),
+        ({"type": "stop", "stop_price": "900"}, "5", (422, "UNSUPPORTED_TERM")),
+        ({"type": "market", "time_in_force": "at_the_close"}, "0.00", (400, "invalid_request")),
+        ({"type": "stop_limit", "stop_price": "900", "price": "901"}, "0", (422, "PRICE_MALFORMED")),
+        ({"price": "1"}, "0", (422, "PRICE_MALFORMED")),
+    ],
+)
+async def test_a_replace_with_an_invalid_price_changes_nothing(
+    acme: MemberClient, terms: Json, price: str, error: tuple[int, str]
+) -> None:
+    order = await acme.expect("POST", "orders", build_order(price=None) | terms)
+    path, amendment = f"orders/{order['order_id']}", {"quantity": "500", "price": price}
+    assert await acme.fail("PATCH", path, amendment) == error
+    async with acme.open_stream() as stream:
+        assert (await stream.request("replace", order_id=order["order_id"], amendment=amendment))["code"] == error[1]
+    assert await acme.expect("GET", path) == order
+
+
+async def test_requests_in_flight_for_one_order_get_their_own_replies(acme: MemberClient) -> None:
+    order_id = (await acme.enter())["order_id"]
+    async with acme.open_stream() as stream:
+        for size in map(str, range(1, 21)):
+            request = {"type": "replace", "request_id": size, "order_id": order_id, "amendment": {"quantity": size}}
+            await stream.socket.send_json(request)
+        await stream.socket.send_json({"type": "cancel", "request_id": "end", "order_id": order_id})
+        replies = [await stream.receive("event") for _ in range(21)]
+    assert {it["request_id"]: select(it["order"], "quantity", "status") for it in replies} == {
+        **{str(size): (str(size), "new") for size in range(1, 21)},
+        "end": ("20", "canceled"),
+    }
+
+
+async def test_a_reused_id_does_not_get_the_reply_of_another_replace(acme: MemberClient) -> None:
+    path = f"orders/{(await acme.enter())['order_id']}"
+    off_tick, both = {"client_order_id": "own-1", "price": "9.001"}, {"client_order_id": "own-2", "price": "9.00"}
+    assert await acme.fail("PATCH", path, off_tick) == await acme.fail("PATCH", path, off_tick)
+    assert await acme.fail("PATCH", path, off_tick | {"price": "9.00"}) == (409, "conflict")
+    await acme.expect("PATCH", path, both | {"quantity": "5"})
+    await acme.expect("PATCH", path, {"price": "8.00"})
+    assert await acme.fail("PATCH", path, both) == (409, "conflict")
+
+
 async def test_an_id_with_an_order_in_each_partition_finds_both(venue: RunningVenue, acme: MemberClient) -> None:
     fix = await venue.logged_on("ACME-2")
     for symbol in ("ALFA", "GAMA"):  # as two nodes would, which have not seen each other's order

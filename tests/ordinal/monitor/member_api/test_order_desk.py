@@ -1,0 +1,94 @@
+"""The replies of the member API when a connection is lost, or when the records of one event arrive apart."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+import pytest
+
+from ordinal.client.member_messages import Amendment, NewOrder
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.http.errors import ApiError
+from ordinal.monitor.member_api.order_desk import OrderDesk
+from ordinal.monitor.member_api.reports import MemberReports, ReportStream, UserPartitionReader
+from ordinal.monitor.member_api.token_session import Gateways, Responses, TokenSession
+from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, session_with, venue
+from tests.kit.waiting import DEADLINE_S
+
+
+class LossySession(TokenSession):
+    """If `loses_next` is set, the next request is executed, but ends as if its connection had been lost first."""
+
+    loses_next = False
+
+    def send(self, message: Message) -> asyncio.Future[Responses]:
+        responses = super().send(message)
+        if not self.loses_next:
+            return responses
+        self.loses_next = False
+        lost: asyncio.Future[Responses] = asyncio.get_running_loop().create_future()
+        lost.set_result([])
+        return lost
+
+
+class SlowReports(MemberReports):
+    """Receives each record in a batch of its own, so that a waiting request runs between any two."""
+
+    def extend(self, stream: ReportStream, first: int, payloads: list[bytes]) -> None:
+        for position, payload in enumerate(payloads, first):
+            self.pending.put_nowait(partial(super().extend, stream, position, [payload]))
+
+    async def deliver(self) -> None:
+        while True:
+            (await self.pending.get())()
+            await asyncio.sleep(0.005)
+
+
+@asynccontextmanager
+async def open_desk(running: Venue) -> AsyncIterator[tuple[OrderDesk, LossySession]]:
+    reader = UserPartitionReader("user-1", running.start_client("projector"))
+    reports = reader.members["ACME"] = SlowReports("ACME", SYMBOL_PARTITIONS, reader)
+    reports.pending = asyncio.Queue()
+    delivery = asyncio.create_task(reports.deliver())
+    gateways = Gateways("ORDINAL", [("127.0.0.1", running.port)], None)
+    session = LossySession("ACME-1", "demo", gateways, reports, lambda: False)
+    try:
+        async with asyncio.timeout(DEADLINE_S):
+            await reports.load()
+            yield OrderDesk(reports, session, {}), session
+    finally:
+        delivery.cancel()
+        for task in filter(None, (delivery, session.close())):
+            with suppress(asyncio.CancelledError):
+                await task
+
+
+async def test_reply_waits_for_the_immediate_fills() -> None:
+    async with venue() as running, open_desk(running) as (desk, _):
+        crux = await running.logged_on("CRUX-1")
+        for name in ("S1", "S2"):
+            await crux.order(name, "sell 3 ALFA 10.00")
+        await crux.until("|11=S2|")
+        order = await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00", time_in_force="ioc"))
+        assert (order.status, order.filled_quantity) == ("canceled", "6")
+
+
+async def test_mass_cancel_counts_the_orders_of_a_lost_attempt() -> None:
+    async with venue() as running, open_desk(running) as (desk, session):
+        for name in ("B1", "B2"):
+            await desk.enter(NewOrder(name, "ALFA", "buy", "10", "10.00"))
+        session.loses_next = True
+        assert await desk.cancel_all(None, None) == 2
+
+
+async def test_throttled_resend_does_not_decide_a_lost_attempt() -> None:
+    limits = {"throttle_orders": 1, "throttle_burst": 1, "throttle_window_ms": 60_000}
+    async with venue(**limits) as running, open_desk(running) as (desk, session):
+        session_with(running, throttle=True)
+        order = await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))
+        with pytest.raises(ApiError, match=r"^THROTTLED"):
+            await desk.replace(order.order_id, Amendment("R1", "5"))
+        session.loses_next = True
+        with pytest.raises(ApiError, match=r"^outcome_unknown: .* got THROTTLED"):
+            await desk.run(partial(desk.replace, order.order_id, Amendment("R2", "5")))
