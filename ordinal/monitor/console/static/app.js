@@ -5,6 +5,7 @@
 import { get, memberToken, operatorToken, poll, signIn } from "./api.js";
 import { el, patch } from "./dom.js";
 import { timeOfDay, toLabel } from "./format.js";
+import { guardRowButtons } from "./reading.js";
 import { openSignIn, tokenForm } from "./sign-in.js";
 import { healthStatus, panel, status } from "./widgets.js";
 import { showHistory } from "./views/history.js";
@@ -117,6 +118,7 @@ addEventListener("tokenchange", route);
 addEventListener("userchange", showUser);
 addEventListener("unauthorized", promptForToken);
 addEventListener("keydown", focusSearch);
+guardRowButtons(main);
 document.getElementById("user").addEventListener("click", openSignIn);
 document.getElementById("skip").addEventListener("click", () => main.focus());
 poll(showLeaderboardLink, () => {}, 5000, neverAborted);

@@ -8,6 +8,8 @@ import { field, form } from "./widgets.js";
 export function openDialog(title, ...children) {
   const dialog = el("dialog", { "aria-label": title }, el("h2", title), children);
   dialog.addEventListener("click", ({ target, detail }) => target.value === "close" && detail < 2 && dialog.close());
+  // The second click of the double click that opened the dialog must not confirm it.
+  dialog.addEventListener("click", (event) => event.detail > 1 && event.target.closest("button") && event.preventDefault());
   dialog.addEventListener("close", () => dialog.remove());
   document.body.append(dialog);
   dialog.showModal();

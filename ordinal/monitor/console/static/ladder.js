@@ -2,6 +2,7 @@
 
 import { el } from "./dom.js";
 import { formatLike, grouped } from "./format.js";
+import { READ_MS, explainClick } from "./reading.js";
 
 const LONGEST_BAR_PERCENT = 74; // leaves the price column clear
 
@@ -54,4 +55,42 @@ function spread(bid, ask) {
   const width = bid && ask ? formatLike(Math.abs(ask.price - bid.price), ask.price, bid.price) : "–";
   const label = bid && ask && Number(bid.price) >= Number(ask.price) ? "Crossed by " : "Spread ";
   return el("div", el("span", "↑ Asks"), el("span", label, el("b", width)), el("span", "Bids ↓"));
+}
+
+/**
+ * Call `choose(price, isRead)` for a click on a level of the ladder in `parent`. If the row has changed within READ_MS
+ * while the user pointed at it, the price is the one that it showed before.
+ */
+export function onPriceClick(parent, choose) {
+  const histories = new WeakMap(); // by row: the {price, since} that it showed READ_MS ago, and the later ones
+  let pointed = { row: null, since: 0 };
+
+  function recall(row) {
+    const [history, now] = [histories.get(row) ?? [], performance.now()];
+    const price = row.querySelector("button")?.value;
+    if (!history.length || history.at(-1).price !== price) history.push({ price, since: now });
+    while (history.length > 1 && now - history[1].since >= READ_MS) history.shift();
+    histories.set(row, history);
+    return history;
+  }
+
+  const recallAll = () => parent.querySelectorAll("tbody tr").forEach(recall);
+  new MutationObserver(recallAll).observe(parent, { subtree: true, childList: true, attributeFilter: ["value"] });
+  parent.addEventListener("pointerover", ({ target }) => {
+    const row = target.closest("tr");
+    if (row !== pointed.row) pointed = { row, since: performance.now() };
+  });
+  parent.addEventListener("pointerleave", () => (pointed = { row: null, since: 0 }));
+  parent.addEventListener("click", ({ target, pointerType }) => {
+    const row = target.closest("tbody tr");
+    if (!row) return;
+    // A finger and the keyboard do not show since when the user has been aiming at the row.
+    const aimedSince = pointerType === "mouse" ? pointed.since : 0;
+    const history = recall(row);
+    const { price: current } = history.at(-1);
+    const { price = current } = history.findLast(({ since }) => since <= aimedSince) ?? history[0];
+    if (!price) return;
+    if (history.length > 1) explainClick(`That row changed just before your click. The ticket has ${grouped(price)}.`);
+    choose(price, history.length === 1);
+  });
 }

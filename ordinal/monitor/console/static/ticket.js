@@ -1,8 +1,10 @@
 // The order ticket. A submission has one client_order_id, which every retry repeats.
+// Every order has a limit, and that is never worse than a price that the user has had time to read (decision 166).
 
 import { ApiError, memberToken, randomId, send, sleep } from "./api.js";
 import { el, patch } from "./dom.js";
 import { decimalsOf, formatLike, grouped, toLabel } from "./format.js";
+import { READ_MS, explainClick } from "./reading.js";
 import { getDemoTokens, openSignIn } from "./sign-in.js";
 import { actionButton, field, form, onAction, panel, select, textInput } from "./widgets.js";
 
@@ -26,6 +28,9 @@ export class Ticket {
   #demoMember = null;
   #isSending = false;
   #followsMarket = true;
+  #isPointedAt = false;
+  /** For READ_MS after the ticket has set the price: {earlier}, the price that it replaced, if there was one. */
+  #unread = null;
   #instrument = null;
   #inputs = {
     symbol: textInput({ name: "symbol", required: "", maxlength: 64 }),
@@ -41,6 +46,7 @@ export class Ticket {
   #button = el("button.primary");
   #dismiss = actionButton("dismiss", "Dismiss");
   #report = el("p.report", { role: "status" });
+  #moved = el("p.moved");
 
   constructor(member) {
     const inputs = this.#inputs;
@@ -57,15 +63,29 @@ export class Ticket {
       field("Type", inputs.type),
       field("Time in force", inputs.timeInForce),
     );
-    this.#form = form(() => this.#submit(), this.#fields, this.#button, this.#dismiss, this.#report);
+    this.#form = form(() => this.#submit(), this.#fields, this.#button, this.#dismiss, this.#report, this.#moved);
     this.node = panel("ticket", "Order ticket", this.#form, this.#owner);
     inputs.price.addEventListener("focus", () => (this.#followsMarket = false));
-    this.#form.addEventListener("input", () => this.#render());
+    this.#form.addEventListener("input", ({ target }) => this.#onEdit(target));
+    this.#form.addEventListener("focusout", () => setTimeout(() => this.#render()));
+    for (const type of ["pointerenter", "pointerleave"]) {
+      this.node.addEventListener(type, () => {
+        this.#isPointedAt = type === "pointerenter";
+        this.#render();
+      });
+    }
     this.#button.addEventListener("click", (event) => {
       if (event.detail > 1 || this.#needsToken) event.preventDefault();
       if (this.#needsToken) openSignIn();
     });
-    onAction(this.#form, { dismiss: () => this.#finish("Check your orders and fills for its outcome.") });
+    onAction(this.#form, {
+      dismiss: () => this.#finish("Check your orders and fills for its outcome."),
+      follow: () => {
+        this.#clearPrice();
+        this.#button.focus(); // this button is about to disappear
+        this.#render();
+      },
+    });
     member.addEventListener("change", () => this.#render());
     if (this.#unanswered) this.#reportUnknown(this.#unanswered);
     if (!memberToken.get()) this.#findDemoMember();
@@ -87,21 +107,22 @@ export class Ticket {
 
   /** Follow the market's instrument. Until the user sets a price, it is the best one of the other side. */
   showInstrument(instrument) {
-    const { symbol, quantity, price } = this.#inputs;
+    const { symbol, quantity } = this.#inputs;
     if (instrument.symbol !== this.#instrument?.symbol) {
       symbol.value = instrument.symbol;
       quantity.value = (DEFAULT_LOTS * instrument.lot).toFixed(decimalsOf(instrument.lot));
-      price.value = "";
-      this.#followsMarket = true;
+      this.#clearPrice();
     }
     this.#instrument = instrument;
     this.#render();
   }
 
-  setPrice(price) {
+  /** Set a price from the order book. Unless `isRead`, the ticket shows it for a moment before it can be sent. */
+  setPrice(price, isRead) {
     if (this.#fields.disabled) return;
     this.#followsMarket = false;
-    this.#inputs.price.value = price;
+    this.#showPrice(price, null);
+    if (isRead) this.#unread = null;
     this.#inputs.type.value = "limit";
     this.#render();
   }
@@ -125,25 +146,101 @@ export class Ticket {
     return stored && stored.token === memberToken.get() ? stored.order : null;
   }
 
+  get #side() {
+    return this.#form.elements.side.value;
+  }
+
+  get #isMarket() {
+    return this.#inputs.type.value === "market";
+  }
+
+  /** Whether the price has only just appeared, so that there is no earlier one to send instead. */
+  get #isUnreadable() {
+    return this.#unread?.earlier === null && this.#unanswered === null;
+  }
+
+  /** The best price of the other side or, for a market order, the last one that its quantity would reach. */
+  get #marketPrice() {
+    const [best, levels] = this.#side === "buy" ? ["ask", "asks"] : ["bid", "bids"];
+    const book = this.#isMarket ? (this.#instrument?.[levels] ?? []) : [];
+    let rest = Number(this.#inputs.quantity.value);
+    return (book.find((level) => (rest -= level.quantity) <= 0) ?? book.at(-1) ?? this.#instrument?.[best])?.price;
+  }
+
+  #onEdit(input) {
+    const { price, quantity, type } = this.#inputs;
+    const isAnotherOrder = input.name === "side" || input === type || (input === quantity && this.#isMarket);
+    if (input === price) [this.#followsMarket, this.#unread] = [false, null];
+    else if (input === type && this.#isMarket && this.#marketPrice) this.#clearPrice();
+    else if (isAnotherOrder && this.#followsMarket && price.value !== this.#marketPrice) this.#clearPrice();
+    else if (isAnotherOrder && this.#unread) this.#unread.earlier = null;
+    this.#render();
+  }
+
+  #clearPrice() {
+    [this.#inputs.price.value, this.#followsMarket, this.#unread] = ["", true, null];
+  }
+
+  #showPrice(price, earlier) {
+    const unread = { earlier };
+    [this.#inputs.price.value, this.#unread] = [price, unread];
+    setTimeout(() => {
+      if (this.#unread === unread) this.#unread = null;
+      this.#render();
+    }, READ_MS);
+  }
+
+  /** Take the market's price, unless the user is about to send the shown one. Return it if it is held back for that. */
+  #followMarket() {
+    const [wanted, shown] = [this.#marketPrice, this.#inputs.price.value];
+    if (!this.#followsMarket || this.#unanswered || !wanted || wanted === shown) return null;
+    if (shown && (this.#isPointedAt || this.#form.querySelector(":focus-visible"))) return wanted;
+    if (!this.#unread) this.#showPrice(wanted, shown || null);
+    return null;
+  }
+
+  /** A market order is sent as an IOC order at its bound. */
   #read() {
-    const { symbol, quantity, price, type, timeInForce } = this.#inputs;
-    const terms = { symbol: symbol.value.trim(), side: this.#form.elements.side.value, quantity: quantity.value };
-    if (type.value === "market") return { ...terms, type: "market" };
-    return { ...terms, type: "limit", price: price.value, time_in_force: timeInForce.value };
+    const { symbol, quantity, price, timeInForce } = this.#inputs;
+    const terms = { symbol: symbol.value.trim(), side: this.#side, quantity: quantity.value, type: "limit" };
+    return { ...terms, price: price.value, time_in_force: this.#isMarket ? "ioc" : timeInForce.value };
+  }
+
+  /** Return the order to send. If the price has just become worse, it has the earlier one, and a `note` says so. */
+  #readSafely() {
+    const [order, earlier] = [this.#read(), this.#unread?.earlier];
+    const isWorse = earlier && (order.side === "buy" ? order.price - earlier : earlier - order.price) > 0;
+    if (!isWorse) return { order };
+    const note = ` The price changed to ${grouped(order.price)} too late to be read, so the earlier one was sent.`;
+    return { order: { ...order, price: earlier }, note };
+  }
+
+  #describeButton() {
+    const order = this.#read();
+    if (!this.#isMarket) return describeOrder(order);
+    const bound = order.price && `, ${order.side === "buy" ? "up" : "down"} to ${grouped(order.price)}`;
+    return describeOrder({ ...order, type: "market" }) + bound;
+  }
+
+  /** Return why the ticket cannot be sent now, if it cannot. */
+  #findObstacle() {
+    if (!this.#member.mayTrade) return "this token is read-only.";
+    if (this.#isSending) return "the previous order was sent only a moment ago.";
+    return this.#isUnreadable ? "the price has only just appeared. Read it, and press the button again." : null;
   }
 
   #render() {
-    const { price, type, timeInForce } = this.#inputs;
     const unanswered = this.#unanswered;
-    const best = this.#instrument?.[this.#form.elements.side.value === "buy" ? "ask" : "bid"];
-    if (this.#followsMarket && best && !unanswered && document.activeElement !== price) price.value = best.price;
-    price.disabled = timeInForce.disabled = type.value === "market";
+    const heldBack = this.#followMarket();
+    patch(this.#moved, heldBack && [`The market is now at ${grouped(heldBack)}.`, actionButton("follow", "Use it")]);
+    this.#moved.hidden = !heldBack;
+    this.#inputs.timeInForce.disabled = this.#isMarket;
     const isStuck = unanswered !== null && !this.#isSending;
     this.#fields.disabled = isStuck;
     this.#dismiss.hidden = !isStuck;
-    this.#button.ariaDisabled = String(this.#isSending || !this.#member.mayTrade);
+    this.#button.ariaDisabled = String(!this.#needsToken && this.#findObstacle() !== null);
     const demo = !memberToken.get() && this.#demoMember;
-    patch(this.#button, this.#needsToken ? "Sign in to trade" : isStuck ? "Retry" : describeOrder(this.#read()));
+    patch(this.#button, this.#needsToken ? "Sign in to trade" : isStuck ? "Retry" : this.#describeButton());
     patch(
       this.#owner,
       demo ? `Demo, as ${demo.participant}` : [this.#member.participant, !this.#member.mayTrade && ", read-only"],
@@ -151,17 +248,20 @@ export class Ticket {
   }
 
   async #submit() {
-    if (this.#button.ariaDisabled === "true") return;
+    const obstacle = this.#findObstacle();
+    if (obstacle) return explainClick(`Nothing was sent: ${obstacle}`);
     if (!memberToken.get()) this.#member.signIn(this.#demoMember.token);
     const isRetry = this.#unanswered !== null;
-    const order = this.#unanswered ?? { client_order_id: `web-${randomId()}`, ...this.#read() };
+    const { order: terms, note } = isRetry ? {} : this.#readSafely();
+    const order = this.#unanswered ?? { client_order_id: `web-${randomId()}`, ...terms };
     sessionStorage.setItem(UNANSWERED_KEY, JSON.stringify({ token: memberToken.get(), order }));
     const lock = sleep(DOUBLE_CLICK_MS);
     this.#isSending = true;
     patch(this.#report, "Sending…");
     this.#render();
     try {
-      this.#finish(describeOutcome(await send("POST", "orders", JSON.stringify(order)), this.#instrument?.tick));
+      const outcome = await send("POST", "orders", JSON.stringify(order));
+      this.#finish([describeOutcome(outcome, this.#instrument?.tick), note]);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (isRetry ? error.isFinalForRetry : error.isFinal) this.#finish(describeReject(error, "Order"));

@@ -7,10 +7,12 @@ import re
 import shutil
 import signal
 from collections.abc import AsyncIterator, Iterator
+from itertools import count
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
-from playwright.async_api import Page, Route, WebSocketRoute, async_playwright, expect
+from playwright.async_api import Locator, Page, Route, WebSocketRoute, async_playwright, expect
 
 from ordinal import AsyncClient
 from ordinal.client import Instrument, Participant, Token, connect_admin
@@ -30,6 +32,16 @@ expect.set_options(timeout=DEADLINE_S * 1000)
 _FLAGS = ["--disable-gpu", "--disable-quic"]
 _OPERATOR_TABS = ("members", "trades", "ranking", "commands")
 _NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
+_JARS = count()
+
+
+class Offers(NamedTuple):
+    """An instrument, the member that offers it, the OrderID of its best offer, and the ticket's button."""
+
+    symbol: str
+    bolt: AsyncClient
+    best_id: str
+    button: Locator
 
 
 @pytest.fixture(scope="module")
@@ -362,6 +374,110 @@ async def test_focus_stays_with_its_order_when_rows_move(page: Page, traded: Tra
     await expect(rows).to_have_count(1)
     await page.keyboard.press("Enter")
     await expect(page.locator(".report")).to_have_text("Canceled: Buy 1 DLTA at 4.70")
+
+
+@pytest.fixture
+async def offers(page: Page, traded: TradedVenue) -> AsyncIterator[Offers]:
+    """ACME's view of a new instrument, in which BOLT offers 10 at 740 and 10 at 9,000."""
+    symbol = f"JAR{next(_JARS)}"
+    body, headers = {"tick": "1", "lot": "1", "largest_order": 99}, {"Authorization": "Bearer demo"}
+    assert (await page.request.put(f"{traded.url}/api/v1/admin/instruments/{symbol}", data=body, headers=headers)).ok
+    async with AsyncClient(traded.url, "bolt") as bolt:
+        best = await bolt.sell(symbol, 10, 740)
+        await bolt.sell(symbol, 10, 9000)
+        await page.clock.install()
+        await sign_in(page, traded, "ACME", f"market?symbol={symbol}")
+        await page.mouse.move(0, 0)
+        button = page.locator(".ticket button.primary")
+        await expect(button).to_have_text(f"Buy 10 {symbol} at 740")
+        await expect(page.locator(".asks .level")).to_have_count(2)
+        await expect(page.locator(".ticket header")).to_have_text("Order ticketACME")
+        await expect(button).to_be_enabled()
+        yield Offers(symbol, bolt, best.order_id, button)
+        await page.clock.resume()
+        await bolt.cancel_all(symbol)
+
+
+async def stop_time(page: Page) -> None:
+    """Let what is shown become old, and then stop the page's clock, so that any later change stays new."""
+    await page.clock.pause_at(await page.evaluate("Date.now()") / 1000 + 2)
+
+
+async def find_center(target: Locator) -> tuple[float, float]:
+    box = await target.bounding_box()
+    assert box is not None
+    return box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
+
+
+@pytest.mark.parametrize("device", ["mouse", "keyboard"])
+async def test_ticket_keeps_the_price_that_the_user_aims_at(page: Page, offers: Offers, device: str) -> None:
+    await (offers.button.hover() if device == "mouse" else page.get_by_label("Quantity").focus())
+    await offers.bolt.cancel(offers.best_id)
+    await expect_rows(page, ".asks .level", "9,000 10 10 1")
+    await (offers.button.click() if device == "mouse" else page.keyboard.press("Enter"))
+    await expect(page.locator(".report")).to_have_text(f"Accepted: Buy 10 {offers.symbol} at 740.")
+    await expect(page.locator(".moved")).to_contain_text("The market is now at 9,000.")
+    await page.get_by_role("button", name="Use it").click()
+    await expect(offers.button).to_have_text(f"Buy 10 {offers.symbol} at 9,000")
+
+
+@pytest.mark.parametrize(("order_type", "outcome"), [("Limit", "Accepted"), ("Market", "Canceled")])
+async def test_price_that_has_just_become_worse_is_not_sent(
+    page: Page, offers: Offers, order_type: str, outcome: str
+) -> None:
+    await page.get_by_label("Type").select_option(label=order_type)
+    await stop_time(page)
+    await offers.bolt.cancel(offers.best_id)
+    await expect(offers.button).to_have_text(re.compile("(at|at market, up to) 9,000"))
+    await page.mouse.click(*await find_center(offers.button))
+    await expect(page.locator(".report")).to_have_text(
+        re.compile(f"^{outcome}: Buy 10 {offers.symbol} at 740. .*changed to 9,000 too late to be read")
+    )
+
+
+async def test_price_of_another_side_cannot_be_sent_at_once(page: Page, offers: Offers) -> None:
+    await offers.bolt.buy(offers.symbol, 10, 1)
+    await expect_rows(page, ".bids .level", "1 10 10 1")
+    await stop_time(page)
+    await page.get_by_label("Sell", exact=True).check()
+    await page.mouse.click(*await find_center(offers.button))
+    await expect(page.locator("#click-notice")).to_contain_text("Nothing was sent: the price has only just appeared")
+    await expect(page.locator(".report")).to_be_empty()
+    await page.clock.resume()
+    await offers.button.click()
+    await expect(page.locator(".report")).to_contain_text(f"Filled: Sell 10 {offers.symbol} at 1.")
+
+
+async def test_ladder_gives_the_price_that_was_under_the_pointer(page: Page, offers: Offers) -> None:
+    await page.get_by_label("Price", exact=True).fill("5")
+    await page.get_by_role("button", name="Use ask price 740").hover()
+    await stop_time(page)
+    await offers.bolt.cancel(offers.best_id)
+    await expect_rows(page, ".asks .level", "9,000 10 10 1")
+    await page.mouse.down()
+    await page.mouse.up()
+    await expect(offers.button).to_have_text(f"Buy 10 {offers.symbol} at 740")
+    await expect(page.locator("#click-notice")).to_contain_text("That row changed just before your click")
+
+
+async def test_cancel_button_that_has_just_moved_does_nothing(page: Page, traded: TradedVenue, offers: Offers) -> None:
+    rows = page.locator(".blotter tbody tr")
+    await page.get_by_label("Filter by symbol").fill(offers.symbol)
+    async with AsyncClient(traded.url, "acme") as acme:
+        older, newer = await acme.buy(offers.symbol, 1, 1), await acme.buy(offers.symbol, 2, 2)
+        await expect(rows).to_have_count(2)
+        place = await find_center(page.get_by_role("button", name=f"Cancel {newer.order_id}"))
+        await stop_time(page)
+        await offers.bolt.sell(offers.symbol, 2, 2)
+        await expect(page.locator(".bids .level")).to_have_count(1)
+        while await rows.count() == 2:
+            await page.clock.run_for(50)  # the blotter is drawn by a timer
+        await page.mouse.click(*place)
+        await expect(page.locator("#click-notice")).to_contain_text("Nothing was sent: the list changed")
+        assert (await acme.get_order(older.order_id)).status == "new"
+    await page.clock.resume()
+    await page.get_by_role("button", name=f"Cancel {older.order_id}").click()
+    await expect(page.locator(".report")).to_have_text(f"Canceled: Buy 1 {offers.symbol} at 1")
 
 
 async def test_operator_adds_a_member_and_a_contract(page: Page, traded: TradedVenue) -> None:

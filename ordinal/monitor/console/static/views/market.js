@@ -6,7 +6,7 @@ import { Chart } from "../chart.js";
 import { el, patch } from "../dom.js";
 import { subscribe } from "../feed.js";
 import { dateAndTime, formatLike, grouped, timeOfDay, toLabel } from "../format.js";
-import { ladder } from "../ladder.js";
+import { ladder, onPriceClick } from "../ladder.js";
 import { pagedList } from "../list.js";
 import { Member } from "../member.js";
 import { Ticket } from "../ticket.js";
@@ -140,11 +140,9 @@ class MarketScreen {
       this.#interval = chosenInterval = target.value ?? this.#interval;
       this.#render();
     });
-    parts.ladder.addEventListener("click", ({ target }) => {
-      const price = target.closest("tr.level")?.querySelector("button").value;
-      if (price) ticket.setPrice(price);
-    });
-    ticket.node.addEventListener("focusin", () => (chosenSymbol = this.#instrument.symbol));
+    const keepSymbol = () => (chosenSymbol = this.#instrument.symbol);
+    onPriceClick(parts.ladder, (price, isRead) => ticket.setPrice(price, isRead));
+    for (const type of ["focusin", "pointerenter"]) ticket.node.addEventListener(type, keepSymbol);
     [parts.list, parts.ladder].forEach(moveWithArrows);
     member.addEventListener("change", () => this.#render());
     signal.addEventListener("abort", () => this.#subscription.abort());
@@ -294,6 +292,7 @@ function instrumentRow(instrument, isSelected, isTabStop) {
     "button.instrument",
     {
       value: instrument.symbol,
+      "data-key": instrument.symbol,
       "aria-pressed": String(isSelected),
       title: instrument.name,
       tabindex: isTabStop ? 0 : -1,

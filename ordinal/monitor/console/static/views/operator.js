@@ -69,7 +69,7 @@ function showKillSwitches(signal) {
   async function refresh() {
     const { kill_switches: switches } = await get("operator/kill-switches", {}, signal);
     patch(state, switches.length ? status("error", `${switches.length} active`) : status("ok", "None active"));
-    patch(active, switches.length > 0 && table(columns, switches, "cards"));
+    patch(active, switches.length > 0 && table(columns, switches, "cards", (row) => `${row.scope} ${row.name}`));
     active.hidden = !switches.length;
   }
 
@@ -95,7 +95,7 @@ function showInstruments(signal) {
 
   async function load(page) {
     const { instruments, total } = await get("operator/instruments", page, signal);
-    return { total, content: table(columns, instruments, "cards.even") };
+    return { total, content: table(columns, instruments, "cards.even", (row) => row.symbol) };
   }
 
   const extras = [actionButton("phase", "Set phase of all"), actionButton("add", "Add instrument")];
@@ -124,7 +124,7 @@ function showMembers(signal) {
 
   async function load(page) {
     const { participants, total } = await get("admin/participants", page, signal);
-    return { total, content: table(columns, participants, "cards.even") };
+    return { total, content: table(columns, participants, "cards.even", (row) => row.name) };
   }
 
   const options = { name: "members", title: "Members", searchLabel: "Search members", load };
@@ -157,7 +157,8 @@ function showTrades(signal) {
     const answer = await get("trades", { symbol: symbol.value.trim() }, signal);
     if (answer.symbol !== symbol.value.trim()) return; // the user has moved on
     shown = answer;
-    patch(result, shown.trades.length ? table(columns, shown.trades.toReversed(), "cards") : notice("No trades"));
+    const rows = shown.trades.toReversed();
+    patch(result, rows.length ? table(columns, rows, "cards", (trade) => trade.id) : notice("No trades"));
   }
 
   function bust(id) {

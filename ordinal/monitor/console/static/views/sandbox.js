@@ -70,7 +70,7 @@ export function showSandbox(root, _query, signal) {
     ]);
     const noOrders = notice("No open orders", "An order stays open if its rule does not fill it, as for the symbol PARTIAL.");
     const noMessages = notice("No messages", "Connect a FIX client with any CompIDs.");
-    patch(orders, open.length ? table(ORDER_COLUMNS, open, "cards") : noOrders);
+    patch(orders, open.length ? table(ORDER_COLUMNS, open, "cards", (order) => order.id) : noOrders);
     patch(messages, entries.length ? table(MESSAGE_COLUMNS, entries.toReversed(), "cards") : noMessages);
   }
 
