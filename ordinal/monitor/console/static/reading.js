@@ -9,7 +9,7 @@ const ROW_BUTTONS = "tr [data-action], button.instrument";
 const TOLERANCE_PX = 8; // a column may change its width a little with every update
 let noticeTimer;
 
-/** Tell the user why a click did not do what it usually does. */
+/** Tell the user why a click did not do what it usually does. Null removes the notice. */
 export function explainClick(text) {
   const node = document.getElementById("click-notice");
   patch(node, text);

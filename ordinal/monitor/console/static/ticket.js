@@ -250,6 +250,7 @@ export class Ticket {
   async #submit() {
     const obstacle = this.#findObstacle();
     if (obstacle) return explainClick(`Nothing was sent: ${obstacle}`);
+    explainClick(null);
     if (!memberToken.get()) this.#member.signIn(this.#demoMember.token);
     const isRetry = this.#unanswered !== null;
     const { order: terms, note } = isRetry ? {} : this.#readSafely();

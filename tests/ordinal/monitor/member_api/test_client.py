@@ -137,6 +137,22 @@ async def test_a_rejected_token_does_not_decide_a_lost_attempt(venue: RunningVen
     assert unknown.value.outcome == "lost"
 
 
+async def test_a_throttled_retry_does_not_decide_a_lost_attempt() -> None:
+    codes = iter((None, "THROTTLED", "ORDER_ENDED"))
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"}")
+        if code := next(codes):
+            writer.write(b'HTTP/1.0 422 Rejected\r\n\r\n{"code": "%b", "message": ""}' % code.encode())
+        writer.close()
+
+    async with await asyncio.start_server(answer, "127.0.0.1") as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with AsyncClient(url, "acme") as client:
+            with pytest.raises(RejectError, match=r"^ORDER_ENDED"):
+                await client.replace("sym-1-1", quantity=5)
+
+
 def test_the_market_maker_quotes_against_its_position(url: str, bolt_client: Client) -> None:
     def read_quotes() -> list[str]:
         book = bolt_client.get_book("ALFA")
