@@ -262,9 +262,10 @@ class Orders:
             return
         is_leg = report.multileg == "leg"
         if report.multileg:
-            # A venue may fill a spread only through its legs. Only a symbol that has had fills can be compared.
+            legs_key = self._build_key(replace(report, multileg="leg"), report.order_id)
             report = replace(report, multileg=None)
-            if self._find_by_key(self._build_key(report, report.order_id or "")) is None:
+            # A venue may fill a spread only through its legs, whose quantities are not the spread's.
+            if self._find_by_key(legs_key) and not self._find_by_key(self._build_key(report, report.order_id or "")):
                 return
         if not (order := self.find(report, report.order_id)) or not order.admit(time, cum_qty):
             return

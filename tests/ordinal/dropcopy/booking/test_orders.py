@@ -109,6 +109,7 @@ COMPLETE = {
         correct("Y", "A", 4, 100, "14=6", at(4)),
         correct("X", "A", 8, 100, "14=8", at(2)),
     ],
+    "spread that is filled only through its legs": [trade("L", 6, 6, 1, "442=2"), event("4", 3, 2, "442=3|55=A-B")],
     "fractions": [trade("A", "0.5", "0.5", 1), trade("B", "0.25", "0.75", 2)],
     "replace": [trade("A", 3, 3, 1, "11=C1"), event("5", 3, 2, "11=C2|41=C1"), trade("B", 2, 5, 3, "11=C2")],
     "pending replace before a new OrderID": [
@@ -156,6 +157,7 @@ UNEXPLAINED_BEGINNINGS = {
     "cancel": [event("4", 5, 1)],
     "expiry": [event("C", 5, 1, "59=6")],
     "status": [event("I", 5, 1)],
+    "spread": [event("4", 5, 1, "442=3")],
     "replace that names no order": [
         trade("A", 3, 3, 1),
         event("5", 3, 2, "37=O2"),
