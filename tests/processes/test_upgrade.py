@@ -2,6 +2,8 @@
 
 import compileall
 import json
+import os
+import re
 import signal
 import subprocess
 import sys
@@ -13,11 +15,11 @@ from typing import Any
 
 import pytest
 
-from tests.kit.configs import DISTANT_DAY_END, replace_once
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.program import environment, ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
-from tests.kit.waiting import DEADLINE_S, wait_until
+from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
@@ -45,17 +47,22 @@ def old_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def write_config(old_release: Path, directory: Path, name: str = "demo") -> Path:
+def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO) -> Path:
     """Write a config of release 1.0.0 with fees, which the upgrade leaves as it is."""
     text = replace_once(
-        (old_release / f"config/{name}.toml").read_text(),
+        (old_release / "config" / shipped.name).read_text(),
         DISTANT_DAY_END,
         *((f'symbol = "{it}"\n', f'symbol = "{it}"\ntaker_fee = "1"\n') for it in ("ALFA", "BETA")),
     )
-    credentials = f"{name}.credentials.toml"
+    credentials = shipped.with_suffix(".credentials.toml").name
     (directory / credentials).write_text((old_release / "config" / credentials).read_text())
     (directory / "venue.toml").write_text(f"{text}\n[limits]\ntick_interval_ms = 100\n")
     return directory / "venue.toml"
+
+
+def run(venue: RunningVenue, *arguments: str, sources: Path | None = None) -> str:
+    """Run a command that finds a cluster's servers by its config, and so needs the ports."""
+    return venue.output(*arguments, "--port-base", str(venue.port_base), sources=sources)
 
 
 def call(url: str, token: str, body: object = None) -> tuple[int, Any]:
@@ -116,7 +123,7 @@ async def write_history(venue: RunningVenue, sources: Path) -> History:
     roles = {"treasury": ["treasury"], "revoked": ["treasury"], "member": ["trader", "--participant", "DUNE"]}
     tokens = {name: admin("token", "add", name, "--role", *role).split()[-1] for name, role in roles.items()}
     admin("token", "revoke", "revoked")
-    venue.output("ledger", "deposit", "DUNE", "1000", "USD", sources=sources)
+    run(venue, "ledger", "deposit", "DUNE", "1000", "USD", sources=sources)
 
     dune, bolt = await venue.logged_on("DUNE-1"), await venue.logged_on("BOLT-1")
     await rest(bolt, "BID", "buy 40 ALFA 10.00")
@@ -130,7 +137,7 @@ async def write_history(venue: RunningVenue, sources: Path) -> History:
     await bolt.until("|32=2|")
 
     digests = venue.config.with_name("digests.txt")
-    audit = venue.output("audit", sources=sources).splitlines(keepends=True)
+    audit = run(venue, "audit", sources=sources).splitlines(keepends=True)
     digests.write_text("".join(line for line in audit if line.startswith("digest ")))
     return History(dune, bolt, tokens, paid["transaction"], digests)
 
@@ -138,7 +145,6 @@ async def write_history(venue: RunningVenue, sources: Path) -> History:
 async def continue_history(venue: RunningVenue, history: History) -> None:
     """Check that the members continue where they were, and that the rules are those of this release."""
     venue.wait_until_healthy()
-    assert len(venue.events("rules adopted")) <= 1
     treasury, operations = history.tokens["treasury"], f"{venue.ledger_url}/v1/operations"
     _, repeated = call(operations, treasury, WITHDRAWAL)
     assert (repeated["transaction"], repeated["status"], repeated["duplicate"]) == (history.withdrawal, "ok", True)
@@ -158,8 +164,28 @@ async def continue_history(venue: RunningVenue, history: History) -> None:
     wait_for_totals(venue, treasury, USD="1424.52", ALFA="-70", BETA="3", GAMA="10")
 
     assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
-    audit = venue.output("audit", "--verify", str(history.digests))
+    audit = run(venue, "audit", "--verify", str(history.digests))
     assert "NOT PROVED" not in audit
+
+
+def install(directory: Path, sources: Path) -> Path:
+    """Return a link to `sources`. A venue that runs from it loads them into each process that it starts from now on."""
+    (directory / "next").symlink_to(sources)
+    return (directory / "next").replace(directory / "installed")
+
+
+def activate(venue: RunningVenue) -> None:
+    """Activate the installed matcher and transactor, and with them the other decoders of their processes."""
+    versions = venue.report("status")["installed_versions"]
+    for decoder, partition in (("matcher", "sym-1"), ("transactor", "clearing")):
+        venue.output("admin", "activate", decoder, partition, "--version", versions[decoder], "--why", "upgrade")
+
+
+def read_missing_steps(venue: RunningVenue) -> str:
+    """Return what health says that the new rules wait for, or "" if it says nothing."""
+    _, health = venue.http("/health/ready")
+    steps = re.search(r'the rules of release 1.0 still apply; those of \S+ follow once you ([^"]+)', health)
+    return steps[1] if steps else ""
 
 
 @pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
@@ -184,21 +210,52 @@ async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: si
 
 
 async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None:
-    installed = tmp_path / "installed"
-    installed.symlink_to(old_release)
+    installed = install(tmp_path, old_release)
     with running_venue(tmp_path / "data", write_config(old_release, tmp_path), installed) as venue:
         history = await write_history(venue, old_release)
-        installed.unlink()
-        installed.symlink_to(ROOT)
+        install(tmp_path, ROOT)
         venue.kill("services")
-        wait_until(lambda: venue.http("/health/ready")[1], lambda it: "activate matcher sym-1" in it)
+        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
 
-        for decoder, partition in (("matcher", "sym-1"), ("transactor", "clearing")):
-            version = venue.report("status")["installed_versions"][decoder]
-            venue.output("admin", "activate", decoder, partition, "--version", version, "--why", "upgrade")
-        awaited = "the rules of release 1.0 still apply; those of 1.1 follow once you restart gateway-1"
-        wait_until(lambda: venue.reasons()["rules"], lambda reason: reason == awaited)
+        activate(venue)
+        wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
         assert venue.health()["status"] == "degraded"
 
         venue.kill("gateway-1")
+        await continue_history(venue, history)
+
+
+async def test_cluster_is_upgraded_node_by_node(old_release: Path, tmp_path: Path) -> None:
+    installed = install(tmp_path, old_release)
+    with running_venue(tmp_path / "data", write_config(old_release, tmp_path, CLUSTER), installed) as venue:
+        history = await write_history(venue, old_release)
+        nodes = {name: int(pid) for name, pid in re.findall(r"node (n\d) +pid (\d+)", venue.printed)}
+        install(tmp_path, ROOT)
+        os.kill(nodes["n1"], signal.SIGTERM)  # run-cluster starts it again
+        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+
+        activate(venue)
+        steps = "restart gateway-2, restart monitor-2, restart ledger-2, restart monitor-3"
+        wait_for(lambda: read_missing_steps(venue), steps)
+        os.kill(nodes["n2"], signal.SIGTERM)
+        wait_until(lambda: len(venue.events("venue open")) == 5)
+        wait_for(lambda: read_missing_steps(venue), "restart ledger-2, restart monitor-3")
+
+        os.kill(nodes["n3"], signal.SIGSTOP)  # its processes go on, but cannot be asked
+        try:
+            wait_for(lambda: read_missing_steps(venue), "start or reconnect node n3")
+        finally:
+            os.kill(nodes["n3"], signal.SIGCONT)
+        os.kill(nodes["n3"], signal.SIGTERM)
+        await continue_history(venue, history)
+
+
+async def test_cluster_is_upgraded_all_at_once(old_release: Path, tmp_path: Path) -> None:
+    config, data = write_config(old_release, tmp_path, CLUSTER), tmp_path / "data"
+    with running_venue(data, config, old_release) as venue:
+        history = await write_history(venue, old_release)
+
+    with running_venue(data, config) as venue:
+        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+        run(venue, "process", "operator")
         await continue_history(venue, history)
