@@ -8,8 +8,9 @@ from msgspec.structs import replace
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.ledger.service import view
 from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
-from ordinal.exchange.ledger.transactor import budgets, trades, transactor
+from ordinal.exchange.ledger.transactor import budgets, operations, trades, transactor
 from ordinal.exchange.ledger.transactor.allocator import Allocator
+from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
 from ordinal.exchange.matching import funds
 from ordinal.exchange.matching.fee_rates import FeeRates
@@ -131,6 +132,43 @@ def late_bust_not_converted(_: World) -> Iterator[Replacement]:
     yield trades, "_note_late_positions", lambda *_: None
 
 
+def withdrawal_takes_budget(_: World) -> Iterator[Replacement]:
+    """Pay out funds that a matcher can still spend."""
+    yield TransactionBuilder, "_check_budgets", lambda *_: None
+
+
+def transfer_takes_budget(_: World) -> Iterator[Replacement]:
+    """Let an operation move funds that a matcher can still spend, as long as they stay in the venue."""
+    original = TransactionBuilder._check_budgets
+
+    def check(builder: TransactionBuilder, *arguments: Any) -> None:
+        if any(entry.account == "@external" for entry in builder.entries):
+            original(builder, *arguments)
+
+    yield TransactionBuilder, "_check_budgets", check
+
+
+def chargeback_without_alert(_: World) -> Iterator[Replacement]:
+    """Raise no alert when a chargeback overdraws an account."""
+    yield operations, "add_balance_alerts", lambda *_: None
+
+
+def debtor_withdraws(_: World) -> Iterator[Replacement]:
+    """Let an overdrawn participant take out its other assets."""
+    yield TransactionBuilder, "check_not_overdrawn", lambda *_: None
+
+
+def block_not_sent(_: World) -> Iterator[Replacement]:
+    """Tell no matcher that an account has become overdrawn."""
+    yield transactor, "block_orders", lambda *_: None
+
+
+def debtors_orders_stay(world: World) -> Iterator[Replacement]:
+    """Keep the open orders of a blocked account."""
+    yield CreditHandler, "_cancel_open_orders", lambda *_: None
+    yield from uncovered_orders_stay(world)  # which would otherwise cancel them a moment later
+
+
 def read_live_edge(kind: str) -> Iterator[Replacement]:
     """Make the decoders of one kind read unsettled records."""
     original = DecoderDriver.__init__
@@ -159,6 +197,12 @@ _FAILURES = {
     own_rates_ignored: "the fee of",
     rebate_not_booked: "balance of",
     late_bust_not_converted: "were not converted",
+    withdrawal_takes_budget: "took out",
+    transfer_takes_budget: "overdrew without the operator",
+    chargeback_without_alert: "no alert for the overdraft",
+    debtor_withdraws: "left the overdrawn",
+    block_not_sent: "did not hear",
+    debtors_orders_stay: "was not canceled",
 }
 CLEARING_MUTATIONS = {mutation.__name__: mutation for mutation in _FAILURES}
 EXPECTED_FAILURES = {mutation.__name__: text for mutation, text in _FAILURES.items()}

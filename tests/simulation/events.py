@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from ordinal.exchange.records.ledger.operations import Withdrawal
-from ordinal.exchange.records.ledger.trades import ConvertPositions, Remainder, SettleContract
+from ordinal.exchange.records.ledger.trades import ConvertPositions, Remainder, SettleContract, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import FreezeChanged, Status
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.platform import epochs
@@ -14,6 +14,8 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.simulation.checkers.credit_lines import list_checked_fills
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import list_payments, read_fee
+from tests.simulation.checkers.takings import list_before_intervention
+from tests.simulation.colluders import COLLUDERS, Colluder
 from tests.simulation.hosting import CONTRACT, QUOTE
 
 
@@ -23,6 +25,21 @@ def name_events(evidence: Evidence) -> Iterator[str]:
         yield from _name_tape_events(evidence, partition)
     yield from _name_checked_fills(evidence)
     yield from _name_ledger_events(evidence)
+    if any(isinstance(member, Colluder) for member in evidence.members):
+        yield from _name_collusion(evidence)
+
+
+def _name_collusion(evidence: Evidence) -> Iterator[str]:
+    """Name what the colluders have achieved before the operator's first intervention."""
+    for transaction in list_before_intervention(evidence):
+        operation = transaction.operation
+        if isinstance(operation, TradeExecuted):
+            if {entry.account for entry in transaction.entries[:2]} == set(COLLUDERS):
+                yield "collusive auction trade" if operation.is_auction else "collusive trade"
+        elif isinstance(operation, Withdrawal) and operation.account in COLLUDERS:
+            has_waited = transaction.time > evidence.find_input(transaction).sequencing_time
+            if has_waited:
+                yield f"colluder's withdrawal {'paid' if transaction.status is Status.OK else 'refused'} after a recall"
 
 
 def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
@@ -70,7 +87,7 @@ def _name_ledger_events(evidence: Evidence) -> Iterator[str]:
         elif isinstance(operation, Withdrawal) and transaction.status is Status.OK:
             if transaction.time > evidence.find_input(transaction).sequencing_time:
                 yield "withdrawal after a recall"
-        elif transaction.status in (Status.ACCOUNT_FROZEN, Status.CONTRACT_ASSET):
+        elif transaction.status in (Status.ACCOUNT_FROZEN, Status.ACCOUNT_OVERDRAWN, Status.CONTRACT_ASSET):
             yield f"reject for {transaction.status.name}"
         if transaction.details.alerts:
             yield f"alert for {type(operation).__name__}"

@@ -45,10 +45,18 @@ class LedgerUser:
 
     `answers` holds each committed answer with its submission. `attempts` counts the requests per reference that may
     have been executed. `known_at_submission` gives the highest id known to be committed at each first use.
+
+    The submitters collect the ids of their deposits in the shared list `deposits`. One that `intervenes` charges some
+    of them back, and also freezes accounts, forces transfers and registers a fee function.
     """
 
     def __init__(
-        self, process: SimulatedProcess, find_server: Callable[[], SimulatedProcess], symbols: Sequence[str]
+        self,
+        process: SimulatedProcess,
+        find_server: Callable[[], SimulatedProcess],
+        symbols: Sequence[str],
+        deposits: list[int],
+        intervenes: bool,
     ) -> None:
         self.name = process.name
         self.process = process
@@ -61,6 +69,10 @@ class LedgerUser:
         self._rng = process.world.rng
         self._find_server = find_server
         self._symbols = symbols
+        self._scales = {symbol: int(symbol == FRACTIONAL) for symbol in symbols if symbol != CONTRACT}
+        self._deposits = deposits
+        self._intervenes = intervenes
+        self._functions = [name for name in EXAMPLES if intervenes or name != "trade_fee"]
         self._committed_id = 0
         self._holds = 0
         self._frozen: str | None = None
@@ -101,6 +113,7 @@ class LedgerUser:
         assert answered == [(self.name, reference) for reference in references], f"{batch}: answer for {answered}"
         self._sent += batch
         self._ids += [transaction.details.first_id or transaction.id for transaction in transactions]
+        self._deposits += (each.id for each in transactions if each.entries and _brings_funds(each.operation))
         if not provisional:
             self.answers += zip(batch, transactions, strict=True)
             self._committed_id = max(transaction.id for transaction in transactions)
@@ -152,15 +165,12 @@ class LedgerUser:
         """Draw the first operations, which race with the reference data and with the other submitter's."""
         lots = self._rng.choice((10, 30, 200))
         deposits = [op.Deposit(account, QUOTE, lots * 2_000) for account in ACCOUNTS]
-        scales = {symbol: int(symbol == FRACTIONAL) for symbol in self._symbols if symbol != CONTRACT}
-        deposits += [op.Deposit(CREDIT_CHECKED, symbol, lots * 10**scale) for symbol, scale in scales.items()]
-        return [
-            op.DefineAsset(QUOTE, 2),
-            *(op.DefineAsset(symbol, scale) for symbol, scale in scales.items()),
-            *map(op.OpenAccount, ACCOUNTS),
-            op.Chain(tuple(deposits)),
-            *map(_register, EXAMPLES),
-        ]
+        deposits += [op.Deposit(CREDIT_CHECKED, symbol, lots * 10**scale) for symbol, scale in self._scales.items()]
+        return [*self._list_definitions(), op.Chain(tuple(deposits)), *map(_register, self._functions)]
+
+    def _list_definitions(self) -> list[op.Operation]:
+        assets = (op.DefineAsset(symbol, scale) for symbol, scale in self._scales.items())
+        return [op.DefineAsset(QUOTE, 2), *assets, *map(op.OpenAccount, ACCOUNTS)]
 
     def _draw_submission(self) -> op.Submission:
         rng = self._rng
@@ -170,14 +180,24 @@ class LedgerUser:
         if draw < 5:
             return op.Submission(self._draw_operation(), rng.choice(self._sent).reference, self.name)
         if draw < 7:
-            return self._add_reference(rng.choice((_register, _register, RemoveFunction))(rng.choice([*EXAMPLES])))
-        if draw < (15 if self._frozen else 8):
+            return self._add_reference(rng.choice((_register, _register, RemoveFunction))(rng.choice(self._functions)))
+        if self._intervenes and draw < (15 if self._frozen else 8):
             return self._add_reference(self._draw_freeze())
         if draw < 11:
             return self._add_reference(op.Withdrawal(CREDIT_CHECKED, QUOTE, rng.choice((5_000, 20_000, 50_000))))
         if draw < 17:
             return self._add_reference(op.Chain(tuple(self._draw_operation() for _ in range(rng.choice((2, 3))))))
+        if self._intervenes and draw < 20:
+            return self._add_reference(op.Forced(self._draw_forced()))
         return self._add_reference(self._draw_operation())
+
+    def _draw_forced(self) -> op.ForcibleOperation:
+        """Draw a chargeback, or a transfer that would collect a debt."""
+        rng = self._rng
+        if rng.random() < 0.7:
+            return op.Reversal(rng.choice(self._deposits if self._deposits and rng.random() < 0.9 else self._ids))
+        asset, amount = rng.choice(((QUOTE, 5_000), (rng.choice(self._symbols), 5)))
+        return op.Transfer(rng.choice(TRADERS), "treasury", asset, amount)
 
     def _draw_freeze(self) -> op.FreezeAccount | op.UnfreezeAccount:
         account, self._frozen = self._frozen, None if self._frozen else self._rng.choice(ACCOUNTS)
@@ -204,6 +224,12 @@ class LedgerUser:
                 CallFunction("split", (source, target, agent), (asset,), (amount, rng.randrange(11_000))),
             )
         )
+
+
+def _brings_funds(operation: object) -> bool:
+    """Return whether an operation is a deposit for a trader, or a chain that starts with one."""
+    first = operation.operations[0] if isinstance(operation, op.Chain) else operation
+    return isinstance(first, op.Deposit) and first.account in TRADERS
 
 
 @cache

@@ -202,6 +202,8 @@ EXPOSING_FAULTS = {
     "live_clearer": ("slow_disk",),
     "fee_not_reserved": ("flip_bit",),
     "late_bust_not_converted": ("flip_bit",),
+    "withdrawal_takes_budget": ("flip_bit",),
+    "transfer_takes_budget": ("flip_bit",),
     "unsettled_market_data": ("lose_tail",),
     "live_partitioner": ("lose_tail",),
     "failed_sync_trusted": ("fail_sync", "crash"),

@@ -30,11 +30,13 @@ from tests.simulation.checkers import (
     fees,
     market_data,
     mass_requests,
+    overdrafts,
     positions,
     replicas,
     reports,
     requests,
     submissions,
+    takings,
     trades,
 )
 from tests.simulation.checkers.evidence import Evidence, read_evidence
@@ -63,6 +65,8 @@ CHECKERS = (
     positions,
     causes,
     submissions,
+    takings,
+    overdrafts,
     fees,
     balances,
     credit_lines,
@@ -173,6 +177,8 @@ def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
     world, rng = venue.world, venue.world.rng
     for _ in range(rng.choice(MARKET_COMMANDS)):
         world.later(rng.randrange(CHAOS_NS), venue.command_market)
+    if not venue.intervenes:
+        return
     for _ in range(rng.choice(TERM_CHANGES)):
         world.later(rng.randrange(CHAOS_NS // 3, CHAOS_NS + TRADING_AFTER_NS), venue.change_terms)
     if rng.random() < 0.5:

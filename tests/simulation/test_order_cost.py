@@ -113,6 +113,7 @@ def test_calls_per_order_are_bounded(layout: str, is_funded: bool, monkeypatch: 
     monkeypatch.setattr(simulated, "draw_terms", lambda _, venue: add_fees_and_credit(venue) if is_funded else venue)
     monkeypatch.setattr(simulated, "DURABILITIES", ((0, 1),))
     monkeypatch.setattr(simulated, "GATEWAYS", (1,))
+    monkeypatch.setattr(simulated, "COLLUSION_PROBABILITY", 0)
     with deferred_gc():
         per_order = measure_calls_per_order(seed=1, layout=layout)
     bounds = MAX_CALLS_WITH_FEES_AND_CREDIT if is_funded else MAX_CALLS_PER_ORDER

@@ -41,6 +41,7 @@ LEDGER_OPERATIONS = (
     "Deposit", "Withdrawal", "Transfer", "PlaceHold", "PostHold", "ReleaseHold", "ExpireHold", "Chain", "Reversal",
     "CallFunction", "RemoveFunction", "TradeExecuted", "TradeBusted", "TradeCorrected", "AdjustBudgets",
     "BudgetRequested", "BudgetReturned", "BudgetsClosed", "FreezeAccount", "SettleContract", "ConvertPositions",
+    "Forced", "BlockAccount",
 )  # fmt: skip
 EVENTS = (
     "in OPENING_AUCTION", "in REOPENING_AUCTION", "in CLOSING_AUCTION", "in VOLATILITY_AUCTION", "OrderTriggered",
@@ -48,6 +49,8 @@ EVENTS = (
     "checked market buy", "cancel for INSUFFICIENT_CREDIT", "reject for INSUFFICIENT_CREDIT",
     "reject for ACCOUNT_FROZEN", "reject for CONTRACT_ASSET", "withdrawal after a recall", "revocation for a freeze",
     "revocation of lost funds", "amendment before a settlement", "amendment after a settlement",
+    "collusive trade", "collusive auction trade", "colluder's withdrawal paid after a recall",
+    "colluder's withdrawal refused after a recall", "reject for ACCOUNT_OVERDRAWN", "alert for Forced",
 )  # fmt: skip
 RARE_EVENTS = ("checked stop buy", "alert for ParticipantSet", "alert for TradeBusted", "crash during a settlement")
 """One part of the soak could miss these by chance."""

@@ -28,10 +28,11 @@ from ordinal.exchange.records.platform import decoder_commands
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.entities import TradingHours
-from ordinal.exchange.records.trading.operator_commands import SessionReset
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, SessionReset
 from ordinal.exchange.records.trading.reference_data import CONFIG
 from ordinal.exchange.streams.local.storage.disk import Disk
 from tests.kit.configs import SEPARATE
+from tests.simulation.colluders import COLLUDERS, Cashier, Colluder, Plot, check_colluders
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import CONTRACT, DATA, plan_simulation, read_sequencer_status, run_host, simulated_venue
@@ -65,6 +66,8 @@ GATEWAYS = (1, 2)
 """Alternative numbers of gateways. The separate layout always has two."""
 DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
 """Alternative pairs of (extra committers, settle level)."""
+COLLUSION_PROBABILITY = 0.4
+"""The share of runs in which two participants collude. In half of those, the operator only changes phases."""
 
 
 class SimulatedVenue:
@@ -89,14 +92,19 @@ class SimulatedVenue:
         self._is_ending = False
         self._operator_tasks: deque[Callable[[], Coroutine[Any, Any, None]]] = deque()
         """Pending operator tasks."""
-        self._operator_tasks.append(partial(_prepare, draw_terms(rng, self._venue), draw_schedule(rng)))
+        has_plot = rng.random() < COLLUSION_PROBABILITY
+        self.intervenes = not has_plot or rng.random() < 0.5
+        """Whether the operator and the treasury do things that can create debts."""
+        terms = draw_terms(rng, check_colluders(self._venue) if has_plot else self._venue)
+        self._operator_tasks.append(partial(_prepare, terms, draw_schedule(rng)))
         self.symbols = {entry.symbol: entry.partition for entry in self._venue.instruments}
         self._weighted_symbols = [*self.symbols, *[rng.choice([*self.symbols, CONTRACT])] * 6]
         """Most orders and commands are for one instrument, so that even a short auction has orders to cross."""
+        plot = Plot(rng, self._weighted_symbols[-1], self.symbols) if has_plot else None
         outside = Machine(world, "outside")
         sessions = {entry.comp_id: entry.purpose for entry in self._venue.sessions}
         self.members = [
-            Member(name, self._venue.comp_id, outside.process(name), self._port(purpose), self._weighted_symbols)
+            self._create_member(outside.process(name), plot)
             for name, purpose in sessions.items()
             if purpose == "order_entry"
         ]
@@ -106,10 +114,19 @@ class SimulatedVenue:
             if purpose == "drop_copy"
         ]
         self.clients: list[FixClient] = [*self.members, *self.drop_copies]
+        payments, custody = outside.process("payments"), outside.process("custody")
+        deposits: list[int] = []
+        shared = (lambda: self.processes[self._ledger]), [*self.symbols], deposits
         self.ledger_users = [
-            LedgerUser(outside.process(name), lambda: self.processes[self._ledger], [*self.symbols])
-            for name in ("payments", "custody")
+            LedgerUser(payments, *shared, self.intervenes),
+            LedgerUser(custody, *shared, True) if plot is None else Cashier(custody, *shared, plot),
         ]
+
+    def _create_member(self, process: SimulatedProcess, plot: Plot | None) -> Member:
+        connection = process.name, self._venue.comp_id, process, self._port("order_entry")
+        if plot is not None and process.name.startswith(COLLUDERS):
+            return Colluder(*connection, plot)
+        return Member(*connection, self._weighted_symbols)
 
     def _port(self, purpose: str) -> tuple[str, int]:
         """Return the address that the gateways share for sessions of this purpose."""
@@ -167,7 +184,8 @@ class SimulatedVenue:
         """Queue operator commands that change phases and amend trades in one symbol partition."""
         symbol = symbol or self.world.rng.choice(self._weighted_symbols)
         partition = self.symbols[symbol]
-        if commands := draw_commands(self.world.rng, symbol, [*self.settled.get(partition, {}).values()]):
+        commands = draw_commands(self.world.rng, symbol, [*self.settled.get(partition, {}).values()])
+        if commands := [each for each in commands if self.intervenes or not isinstance(each, AmendTrade)]:
             self._operator_tasks.append(partial(_send_commands, self._venue, partition, commands))
             self._start_operator()
 

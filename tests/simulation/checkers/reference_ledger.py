@@ -83,8 +83,16 @@ class SlowLedger:
             return True
         saved = {name: copy(table) for name, table in vars(self).items() if name != "lacking"}
         try:
-            for linked in operation.operations if isinstance(operation, op.Chain) else (operation,):
-                self._execute_and_check(linked, now)
+            match operation:
+                case op.Chain(operations):
+                    for linked in operations:
+                        self._execute_and_check(linked, now)
+                case op.Forced(op.Reversal() as reversal):
+                    self._charge_back(reversal, now)
+                case op.Forced(forced):
+                    self._execute_and_check(forced, now, is_forced=True)
+                case _:
+                    self._execute_and_check(operation, now)
         except _NotAcceptedError:
             vars(self).update(saved)
             return False
@@ -170,12 +178,21 @@ class SlowLedger:
 
     # --- submitted operations
 
-    def _execute_and_check(self, operation: op.Operation, now: int) -> None:
+    def _charge_back(self, reversal: op.Reversal, now: int) -> None:
+        """Reverse a transaction that only brought funds in, whatever has become of them."""
+        totals = copy(self.totals)
+        self._execute(reversal, now)
+        _require(
+            {account for (account, asset), total in self.totals.items() if total > totals[account, asset]}
+            == {_EXTERNAL}
+        )
+
+    def _execute_and_check(self, operation: op.Operation, now: int, is_forced: bool = False) -> None:
         before, first = Counter({key: self._available(key) for key in self.totals}), len(self._legs)
         totals = copy(self.totals)
         self._execute(operation, now)
-        for account, asset, _ in self._legs[first:]:
-            _require(account not in self._frozen and self._is_movable(asset))
+        for account, asset, amount in self._legs[first:]:
+            _require((account not in self._frozen or (is_forced and amount < 0)) and self._is_movable(asset))
         keys = {*self.totals, *self.held}
         lowered = [key for key in keys if key[0] not in _UNLIMITED and self._available(key) < before[key]]
         _require(all(self._available(key) >= 0 for key in lowered))
@@ -184,7 +201,7 @@ class SlowLedger:
             (self.lacking,) = short
         _require(not short)
         debited = [key for key in keys if self.totals[key] < totals[key] or key in lowered]
-        _require(not any(self.is_overdrawn(account) for account, _ in debited))
+        _require(is_forced or not any(self.is_overdrawn(account) for account, _ in debited))
 
     def _is_movable(self, asset: str) -> bool:
         return asset in self.scales and asset not in self.contracts

@@ -8,7 +8,7 @@ submitted has no transaction. Provisional answers promise nothing and are not ch
 from collections import Counter
 
 from ordinal.exchange.records.ledger.names import EXTERNAL
-from ordinal.exchange.records.ledger.operations import Chain, Operation, Reversal, decode_submission
+from ordinal.exchange.records.ledger.operations import Chain, Forced, Operation, Reversal, decode_submission
 from ordinal.exchange.records.ledger.trades import ConvertPositions, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
@@ -86,4 +86,6 @@ def _check_reversals(user: LedgerUser, own: list[Transaction], transactions: lis
 def _without_legs(operation: Operation) -> Operation:
     if isinstance(operation, Chain):
         return Chain(tuple(map(_without_legs, operation.operations)))
+    if isinstance(operation, Forced):
+        return Forced(_without_legs(operation.operation))
     return Reversal(operation.transaction) if isinstance(operation, Reversal) else operation
