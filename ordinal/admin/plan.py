@@ -351,6 +351,10 @@ class _Planner:
         if record is None and new.name in self._state.submitters and new.role not in SUBMITTER_ROLES:
             message = "was the name of a token that could move funds, whose references it would see; choose a new name"
             self._problems.append(Problem(key, message, is_conflict=True))
+        if new.shared_references and max(self._state.rules, self._wanted.rules) < Rules.RELEASE_1_1:
+            # A process of release 1.0 would skip the record, and with it others of the same plan.
+            message = "true needs the rules of release 1.1; complete the upgrade without the key, and then set it"
+            self._problems.append(Problem(f"{key}.shared_references", message, is_conflict=True))
         self._add(TokenSet(new, token_hash), changes)
         if new.participant is not None and self._facts.symbol_partitions:
             self._set_token_sessions(new, new.participant, TOKEN_HASH_PREFIX + token_hash)

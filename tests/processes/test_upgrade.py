@@ -105,6 +105,7 @@ class History:
 
     dune: FixClient
     bolt: FixClient
+    crux: FixClient
     tokens: dict[str, str]
     withdrawal: int
     """The id of its transaction."""
@@ -136,10 +137,17 @@ async def write_history(venue: RunningVenue, sources: Path) -> History:
     wait_for_totals(venue, tokens["treasury"], USD="1295.02", ALFA="-40", BETA="2")
     await bolt.until("|32=2|")
 
+    # CRUX sells more than it has, and is checked only afterwards. Release 1.0 lets it go on.
+    crux = await venue.logged_on("CRUX-1")
+    await rest(crux, "TOO-MUCH", "sell 100005 DLTA 1.00")
+    await fill(bolt, "ALL", "buy 100005 DLTA 1.00")
+    admin("participant", "change", "CRUX", "--set", "credit_check=true")
+    assert "|150=0|" in await rest(crux, "DEBTOR", "buy 1 GAMA 1.00")
+
     digests = venue.config.with_name("digests.txt")
     audit = run(venue, "audit", sources=sources).splitlines(keepends=True)
     digests.write_text("".join(line for line in audit if line.startswith("digest ")))
-    return History(dune, bolt, tokens, paid["transaction"], digests)
+    return History(dune, bolt, crux, tokens, paid["transaction"], digests)
 
 
 async def continue_history(venue: RunningVenue, history: History) -> None:
@@ -160,8 +168,14 @@ async def continue_history(venue: RunningVenue, history: History) -> None:
     assert values(await dune.until("|39=2|"), 11) == ["OLD-SELL"]
     await fill(bolt, "HIT", "sell 10 GAMA 20.00")
     assert values(await dune.until("|39=2|"), 11) == ["OLD-BUY"]
-    await fill(dune, "SMALL-2", "buy 1 BETA 0.49")  # its fee of 0.0049 completes a cent
-    wait_for_totals(venue, treasury, USD="1424.52", ALFA="-70", BETA="3", GAMA="10")
+    await fill(dune, "SMALL-2", "buy 3 BETA 0.49")  # 0.0147 and the carried fee make 0.02; release 1.0 charged 0.01
+    wait_for_totals(venue, treasury, USD="1423.53", ALFA="-70", BETA="5", GAMA="10")
+
+    crux = await venue.logged_on_again(history.crux)
+    assert values(await crux.until("|150=4|"), 11) == ["DEBTOR"]
+    payout = {"type": "withdrawal", "account": "CRUX", "amount": "1", "asset": "USD"}
+    _, refused = call(operations, treasury, {"reference": "wire-8", "operation": payout})
+    assert refused["code"] == "account_overdrawn", refused
 
     assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
     audit = run(venue, "audit", "--verify", str(history.digests))

@@ -190,6 +190,20 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
     assert published == [LimitSet("rules", 2, why=why), ParticipantSet(dune, why=why)]
 
 
+async def test_token_option_of_a_later_release_waits_for_its_rules(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    venue = replace(VENUE, tokens={"hash": Token(name="bank", role="treasury", shared_references=True)})
+    async with running("local", tmp_path, monkeypatch):
+        with monkeypatch.context() as patch:
+            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
+            await publish_reference_data(VENUE, tmp_path)
+        with pytest.raises(ConfigError, match=r"token\[bank\].shared_references: true needs the rules of release 1.1"):
+            await publish_reference_data(venue, tmp_path)
+        await change(tmp_path, Wanted(rules=Rules.RELEASE_1_1))
+        await publish_reference_data(venue, tmp_path)
+
+
 async def test_start_refuses_the_rules_of_a_later_release(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running("local", tmp_path, monkeypatch):
         await publish_reference_data(VENUE, tmp_path)
