@@ -125,7 +125,7 @@ export const addInstrument = () => ({
   ],
   async run({ symbol, cash_settled, ...keys }, call) {
     const body = omitEmpty({ ...keys, cash_settled: Boolean(cash_settled) });
-    return summarize(await call("PUT", `instruments/${escape(symbol)}?only_new=true`, body));
+    return summarize(await call("PUT", `instruments/${escape(symbol)}`, body));
   },
 });
 
@@ -145,7 +145,7 @@ export function addMember() {
     ],
     async run({ name, access, amount, asset, credit }, call) {
       const body = omitEmpty({ credit_check: Boolean(credit), opening_balances: amount && { [asset]: amount } });
-      if (added !== name) await call("PUT", `participants/${escape(name)}?only_new=true`, body);
+      if (added !== name) await call("PUT", `participants/${escape(name)}`, body);
       added = name;
       try {
         return [el("p", `${name} is added.`), await grant(name, access, call)];
@@ -174,11 +174,11 @@ function createGrant() {
   return async (participant, access, call) => {
     const name = participant.slice(0, MAX_NAME_LENGTH - suffix.length) + suffix;
     if (access === "fix") {
-      await call("PUT", `sessions/${name}?only_new=true`, { participant, password });
+      await call("PUT", `sessions/${name}`, { participant, password });
       return handOut({ SenderCompID: name, Password: password });
     }
     const role = access === "trade" ? "trader" : "viewer";
-    const { secret } = await call("PUT", `tokens/${name}?only_new=true`, { role, participant });
+    const { secret } = await call("PUT", `tokens/${name}`, { role, participant });
     if (!secret) return el("p.down", `The reply with the secret of token ${name} was lost. Create another token.`);
     return handOut({ [`Token ${name}`]: secret });
   };

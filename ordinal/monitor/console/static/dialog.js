@@ -40,7 +40,8 @@ export function confirmCommand({ title, effect, verb, isDangerous, fields, run }
     if (!keys.has(path)) keys.set(path, randomId());
     try {
       const text = JSON.stringify({ ...content, why: values.why });
-      return await send(method, `admin/${path}`, text, { "Idempotency-Key": keys.get(path) });
+      const createOnly = method === "PUT" && { "If-None-Match": "*" }; // the console never replaces an entity
+      return await send(method, `admin/${path}`, text, { "Idempotency-Key": keys.get(path), ...createOnly });
     } catch (error) {
       if (error.isFinal) keys.delete(path);
       throw error;
