@@ -66,6 +66,7 @@ from ordinal.exchange.records.trading.entities import (
     find_token_name,
 )
 from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
@@ -440,6 +441,9 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
             problem = "was revoked, and the ledger keeps its references under this name; choose a new name"
             _reject_taken(context, False, f"token[{name}]", problem)
         token, unconfirmed = _read_entity(context, Token, request)
+        if token.shared_references and state.rules < Rules.RELEASE_1_1:  # a process of release 1.0 cannot read the key
+            problem = "the venue still follows the rules of release 1.0; complete the upgrade first"
+            raise ApiError("conflict", f"shared_references: {problem}")
         secret = None if exists else generate_token()
         wanted = Wanted(Entities(tokens=(token,)), token_hashes={name: hash_token(secret)} if secret else {})
         plan = await _plan_confirmed(context.writer.plan(wanted, context.who, request.why), unconfirmed)

@@ -106,6 +106,7 @@ def funds_granted_twice(_: World) -> Iterator[Replacement]:
 def no_recall(_: World) -> Iterator[Replacement]:
     """Refuse an order or a withdrawal whose funds are unused in a budget."""
     yield Allocator, "_is_ready", lambda *_: True
+    yield Allocator, "has_recalled", lambda *_: True
 
 
 def no_revocation(_: World) -> Iterator[Replacement]:

@@ -42,9 +42,13 @@ async def test_tokens_on_every_port(tmp_path: Path) -> None:
         opened = run("ledger", "open shop")["transaction"]
         assert run("ledger", f"transaction {opened}")["submitter"] == USER
 
-        bank = run("admin", "token add bank --role treasury")["secret"]
+        bank = run("admin", "token add bank --role treasury --shared-references")["secret"]
         assert await try_ports(bank) == [200, 200, 200]
         assert run("ledger", "history shop")["items"][0]["submitter"] == "bank"
+        paid = run("ledger", "deposit shop 1 USD --ref wire-7")["transaction"]
+        deposit = {"type": "deposit", "account": "shop", "amount": "1", "asset": "USD"}
+        _, retry = await send("POST", 70, "/v1/operations", bank, {"operation": deposit, "reference": "wire-7"})
+        assert retry == {"transaction": paid, "status": "ok", "duplicate": True}
         run("admin", "token revoke bank")
         assert await try_ports(bank) == [401, 401, 401]
 
