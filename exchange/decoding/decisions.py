@@ -9,6 +9,8 @@ from ordinal.exchange.records.platform.decoder_commands import (
     STREAM,
     Decision,
     DecoderSuspended,
+    FirstReleaseRetired,
+    PairDecision,
     PositionQuarantined,
     decode_decision,
 )
@@ -56,7 +58,7 @@ def decisions_about(kind: str, partition: str, history: Iterable[Decision]) -> D
     version_ranges: list[VersionRange] = []
     suspended = False
     for decision in history:
-        if (decision.decoder, decision.partition) != (kind, partition):
+        if isinstance(decision, FirstReleaseRetired) or (decision.decoder, decision.partition) != (kind, partition):
             continue
         if isinstance(decision, PositionQuarantined):
             quarantined.add(decision.position)
@@ -78,7 +80,7 @@ def logged_decisions(log: History, kind: str, partition: str) -> Decisions:
 class DecisionsReader:
     """After `read`, `history` lists the settled decisions in order. `on_decision` is called for each later one."""
 
-    def __init__(self, client: StreamClient, settle_level: int, on_decision: Callable[[Decision], None]) -> None:
+    def __init__(self, client: StreamClient, settle_level: int, on_decision: Callable[[PairDecision], None]) -> None:
         self._client = client
         self._level = settle_level
         self._on_decision = on_decision
@@ -105,9 +107,10 @@ class DecisionsReader:
         if run.stream != STREAM:
             return  # stream bindings
         for payload in run.payloads[max(0, len(self.history) - run.first) :]:
-            self.history.append(decode_decision(payload))
-            if self._caught_up.is_set():
-                self._on_decision(self.history[-1])
+            decision = decode_decision(payload)
+            self.history.append(decision)
+            if self._caught_up.is_set() and not isinstance(decision, FirstReleaseRetired):
+                self._on_decision(decision)
 
     def on_level(self, end: End) -> None:
         """Check after each batch of blocks whether the reader has caught up."""

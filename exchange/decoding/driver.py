@@ -15,7 +15,7 @@ from ordinal.exchange.decoding.runner import (
     Runner,
     under_quarantine,
 )
-from ordinal.exchange.records.platform.decoder_commands import Decision, PositionQuarantined
+from ordinal.exchange.records.platform.decoder_commands import PairDecision, PositionQuarantined
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import LogError, Publication, ReadRun, StreamClient, StreamClientError
 from ordinal.exchange.streams.limits import StreamLimits
@@ -235,7 +235,7 @@ class DecoderDriver:
                 self._writers[output.destination] = writer
             writer.stage(output.payloads)
 
-    def is_affected_by(self, decision: Decision) -> bool:
+    def is_affected_by(self, decision: PairDecision) -> bool:
         """Whether an operator decision made after start-up affects this replica."""
         if (decision.decoder, decision.partition) != (self.decoder.kind, self.partition):
             return False

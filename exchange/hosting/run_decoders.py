@@ -20,7 +20,7 @@ from ordinal.exchange.hosting.service import EXIT_RESTART, Service, sequencer_st
 from ordinal.exchange.hosting.status_client import locate_book_socket
 from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform.decoder_commands import Decision, PositionQuarantined
+from ordinal.exchange.records.platform.decoder_commands import PairDecision, PositionQuarantined
 from ordinal.exchange.records.trading import clock, trade_tape, user_feed
 from ordinal.exchange.streams.api import SEQUENCED, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
@@ -53,7 +53,7 @@ async def run_decoders(config: ProcessConfig, service: Service) -> int:
         gc.collect()  # nothing else would free the former replicas if collection is disabled
 
 
-async def _run_until_decision(config: ProcessConfig, service: Service) -> Decision | None:
+async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDecision | None:
     """Return the decision that the replicas must start again for, or None after a shutdown."""
     clients = service.connect()
     drivers = [_build_driver(config, role, clients) for role in config.select_roles(DECODER_SERVICE)]
@@ -98,7 +98,7 @@ class _Decoders:
         self._drivers: list[DecoderDriver] = []
         self._waiting: list[DecoderDriver] = []
         self._decisions = DecisionsReader(clients[COMMAND], config.settle_level, self._on_decision)
-        self.decision: Decision | None = None
+        self.decision: PairDecision | None = None
         self._starts: set[asyncio.Task[None]] = set()
         self.restart_due: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -127,7 +127,7 @@ class _Decoders:
         activate = f"ordinal admin CONFIG activate {kind} {partition} --version {version} --why TEXT"
         driver.stop_applying(f"installed version {version} is not active, {active}: {activate}")
 
-    def _on_decision(self, decision: Decision) -> None:
+    def _on_decision(self, decision: PairDecision) -> None:
         """Start the decoders that were waiting for this decision. Restart all if it affects a running one."""
         for driver in filter(lambda driver: driver.is_affected_by(decision), self._drivers):
             log.info(

@@ -8,9 +8,11 @@ from ordinal.admin.writer import VenueWriter
 from ordinal.exchange.decoding.decisions import decisions_about
 from ordinal.exchange.hosting.process_config import INDEXER
 from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient
+from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform.decoder_commands import STREAM, decode_decision
-from ordinal.exchange.records.trading.rules import LATEST_RULES
+from ordinal.exchange.records.platform.decoder_commands import STREAM, FirstReleaseRetired, decode_decision
+from ordinal.exchange.records.trading.reference_data import CONFIG
+from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import HostStatus
 
@@ -31,8 +33,12 @@ async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter) -> str:
     if steps := await _list_missing_steps(peer):
         problem = f"the rules of release {state.rules.release} still apply"
         return f"{problem}; those of {LATEST_RULES.release} follow once you {', '.join(steps)}"
+    why = f"rules of release {LATEST_RULES.release}"
+    if state.rules == Rules.RELEASE_1_0:  # its `activate` does not read the plan log, and so would not see the rules
+        await peer.open(COMMAND, STREAM)
+        await peer.publish(COMMAND, STREAM, [encode(FirstReleaseRetired(CONFIG, why))], repeatable=True)
     await writer.claim(peer)
-    plan = await writer.plan(Wanted(rules=LATEST_RULES), why=f"rules of release {LATEST_RULES.release}")
+    plan = await writer.plan(Wanted(rules=LATEST_RULES), why=why)
     await writer.commit(peer, plan.records)
     await writer.reconcile(peer)
     if plan.records:  # otherwise another node was first

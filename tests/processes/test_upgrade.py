@@ -18,7 +18,7 @@ import pytest
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.program import environment, ordinal
-from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.running_venue import RunningVenue, records, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 from tests.tidy.sources import ROOT
 
@@ -147,6 +147,8 @@ async def write_history(venue: RunningVenue, sources: Path) -> History:
     digests = venue.config.with_name("digests.txt")
     audit = run(venue, "audit", sources=sources).splitlines(keepends=True)
     digests.write_text("".join(line for line in audit if line.startswith("digest ")))
+    for client in (dune, bolt, crux):
+        await client.heartbeat("JOURNALED")  # a killed gateway could otherwise ask for the last order again
     return History(dune, bolt, crux, tokens, paid["transaction"], digests)
 
 
@@ -237,6 +239,14 @@ async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None
 
         venue.kill("gateway-1")
         await continue_history(venue, history)
+
+        install(tmp_path, old_release)
+        decisions = records(venue, "command", "operator")
+        rollback = venue.run(
+            "admin", "activate", "matcher", "sym-2", "--version", "11", "--why", "x", sources=old_release
+        )
+        assert rollback.returncode != 0
+        assert records(venue, "command", "operator") == decisions
 
 
 async def test_cluster_is_upgraded_node_by_node(old_release: Path, tmp_path: Path) -> None:

@@ -57,6 +57,16 @@ class Colluder(Member):
         self._mass_request_rate = 1
         self._pause_ms = min(self._pause_ms, 100)
 
+    def _order(self, cl_ord_id: bytes) -> bytes:
+        """Mostly send a limit order that the accomplice's orders cross. The two swap sides with each new price."""
+        if self._rng.random() < 0.4:
+            return super()._order(cl_ord_id)
+        symbol = self._rng.choice(self._symbols)
+        side = 1 + (self.process.world.now // _PRICE_LASTS_NS + self.name.startswith(CREDIT_CHECKED)) % 2
+        self._live.append((cl_ord_id, symbol, side))
+        fields = cl_ord_id, symbol.encode(), side, self._time(), self._quantity_and_price(symbol, side)
+        return b"11=%b\x0155=%b\x0154=%d\x0160=%b\x01%b" % fields
+
     def _quantity_and_price(self, symbol: str, side: int) -> bytes:
         price = self._plot.find_price(self.process.world.now)
         tiny = b"0.1" if symbol == FRACTIONAL else b"1"

@@ -45,6 +45,18 @@ class DecoderSuspended(Payload, frozen=True, tag=Kind.DECODER_SUSPENDED.value):
     why: str
 
 
-Decision = PositionQuarantined | DecoderActivated | DecoderSuspended
+class FirstReleaseRetired(Payload, frozen=True, tag=Kind.FIRST_RELEASE_RETIRED.value):
+    """Keeps release 1.0, which cannot decode this record, from running or activating a decoder. It has no other effect.
+
+    Later releases need no such record, because they check the venue's rules before an activation (decision 157).
+    """
+
+    who: str
+    why: str
+
+
+PairDecision = PositionQuarantined | DecoderActivated | DecoderSuspended
+"""A decision about the replicas of one decoder."""
+Decision = PairDecision | FirstReleaseRetired
 decode_decision: Callable[[bytes], Decision] = msgspec.msgpack.Decoder(Decision).decode
 """Decode a command. Raises one of DECODE_ERRORS for an unknown kind, because ignoring a command would be unsafe."""
