@@ -45,8 +45,10 @@ def read_tables(page: Path) -> dict[str, list[str]]:
 
 def is_kept(released: str, current: str) -> bool:
     """Return whether a table row is unchanged, except that its type may have gained alternatives."""
-    (*before, old_types), (*after, new_types) = (row.strip("| ").split(" | ") for row in (released, current))
-    return before == after and set(old_types.split(" or ")) <= set(new_types.split(" or "))
+    before, after = (row.strip("| ").split(" | ") for row in (released, current))
+    if len(before) != len(after):
+        return False
+    return all(set(old.split(" or ")) <= set(new.split(" or ")) for old, new in zip(before, after, strict=True))
 
 
 def test_schemas_only_gain_kinds_options_and_enumeration_values(release: Path) -> None:
