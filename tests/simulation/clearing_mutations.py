@@ -149,6 +149,17 @@ def transfer_takes_budget(_: World) -> Iterator[Replacement]:
     yield TransactionBuilder, "_check_budgets", check
 
 
+def rebate_exceeds_fee(_: World) -> Iterator[Replacement]:
+    """Pay rebates that are larger than the taker's fee, so that trading with an accomplice drains the venue."""
+    original = FeeRates.find
+
+    def find(*arguments: Any) -> tuple[int, int]:
+        maker, taker = original(*arguments)
+        return -2 * taker if maker < 0 else maker, taker
+
+    yield FeeRates, "find", find
+
+
 def chargeback_without_alert(_: World) -> Iterator[Replacement]:
     """Raise no alert when a chargeback overdraws an account."""
     yield operations, "add_balance_alerts", lambda *_: None
@@ -200,6 +211,7 @@ _FAILURES = {
     late_bust_not_converted: "were not converted",
     withdrawal_takes_budget: "took out",
     transfer_takes_budget: "overdrew without the operator",
+    rebate_exceeds_fee: "by trading together",
     chargeback_without_alert: "no alert for the overdraft",
     debtor_withdraws: "left the overdrawn",
     block_not_sent: "did not hear",

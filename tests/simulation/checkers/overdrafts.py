@@ -23,7 +23,7 @@ _Instruction = BlockOrders | GrantBudget
 
 
 @dataclass
-class _Account:
+class _Standing:
     """A ledger account. Amounts are in minor units, by asset."""
 
     is_checked: bool = False
@@ -56,7 +56,7 @@ class _Ledger:
         self.were_overdrawn: dict[str, list[bool]] = defaultdict(list)
         """For each grant and block of a partition, in order, whether the account was overdrawn when it was issued."""
         self._scales = scales
-        self._accounts: dict[str, _Account] = defaultdict(_Account)
+        self._accounts: dict[str, _Standing] = defaultdict(_Standing)
         self._settled: set[str] = set()
 
     def apply(self, transaction: Transaction) -> None:
@@ -100,7 +100,7 @@ class _Ledger:
             if alert.reason is AlertReason.OVERDRAFT:
                 self._accounts[alert.account].alerted.add(alert.asset)
 
-    def _review(self, name: str, account: _Account, transaction: Transaction) -> bool:
+    def _review(self, name: str, account: _Standing, transaction: Transaction) -> bool:
         """Check that an account's overdrafts have had their alerts, and return whether it must be blocked."""
         if not account.is_checked:
             return False

@@ -29,7 +29,7 @@ def check(evidence: Evidence) -> None:
     """Raise AssertionError for the first transaction after which the group has taken too much."""
     transactions = list_before_intervention(evidence)
     participants = (each.operation.participant for each in transactions if isinstance(each.operation, ParticipantSet))
-    group = _Group([each for each in participants if each.credit_check], evidence.view.assets)
+    group = _Colluders([each for each in participants if each.credit_check], evidence.view.assets)
     trades = {
         f"{partition}-{record.cause}-T{record.number}": record
         for partition in evidence.symbol_partitions()
@@ -75,7 +75,7 @@ def _locate_instrument_changes(evidence: Evidence) -> Iterator[int]:
                 listed.add(change.instrument.symbol)
 
 
-class _Group:
+class _Colluders:
     """The accounts of some participants, taken together. Amounts are fractions of whole units, by asset."""
 
     def __init__(self, participants: list[Participant], scales: dict[str, int]) -> None:
