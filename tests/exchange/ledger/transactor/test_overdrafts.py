@@ -165,6 +165,7 @@ def test_chain_cannot_pay_the_debt_for_a_moment() -> None:
     bust(partition)
     part = partition.submit(Deposit("BOLT", "USD", 150))
     rest = Deposit("BOLT", "USD", 3000)
+    assert run(partition, Chain((TAKE_A_COIN, rest))) == ["ACCOUNT_OVERDRAWN"]
     for undo in (part.reversal(), Withdrawal("BOLT", "USD", 3000), Transfer("BOLT", "CRUX", "USD", 1)):
         assert run(partition, Chain((rest, TAKE_A_COIN, undo))) == ["INSUFFICIENT_FUNDS"]
     assert run(partition, Chain((rest, TAKE_A_COIN, Forced(part.reversal())))) == ["MALFORMED"]
@@ -183,6 +184,7 @@ def test_chain_cannot_pay_the_debt_for_a_moment() -> None:
 def test_block_ends_without_a_deposit(remedy: Callable[[ClearingPartition], Transaction]) -> None:
     partition = open_venue()
     bust(partition)
+    assert run(partition, TAKE_A_COIN) == ["ACCOUNT_OVERDRAWN"]
     remedy(partition)
     assert (overdrawn(partition), run(partition, TAKE_A_COIN)) == ({}, ["OK"])
 
