@@ -23,7 +23,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.INSTRUMENT_LISTED, Kind.TRADE_EXECUTED, Kind.TRADE_NOT_CLEARED}
     output_kinds |= {Kind.TRANSACTION, Kind.LISTING_CHANGED, Kind.INSTRUMENT_REDEFINED, Kind.KILL_SWITCH_CHANGED}
     output_kinds |= {kind for kind in Kind if Kind.GRANT_BUDGET <= kind <= Kind.BUDGET_REPORTED}
-    output_kinds |= {Kind.REVOKE_BUDGET, Kind.CONTRACT_SETTLED, Kind.SETTLE_CONTRACT}
+    output_kinds |= {Kind.REVOKE_BUDGET, Kind.BLOCK_ORDERS, Kind.CONTRACT_SETTLED, Kind.SETTLE_CONTRACT}
     output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
     output_kinds |= {Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.INDICATION_CHANGED}
     output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED}

@@ -19,6 +19,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     InstrumentHalted,
     InstrumentResumed,
     PhaseSet,
+    ResetBudgets,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.reference.venue_state import VenueState
@@ -120,6 +121,8 @@ def draw_commands(rng: random.Random, symbol: str, settled: Sequence[ObservedRec
         commands.append(_draw_reopening(rng, symbol, phases[symbol]))
     elif rng.random() < 0.4:
         commands.append(_draw_interruption(rng, symbol))
+    if rng.random() < 0.15:
+        commands.append(ResetBudgets(rng.choice(TRADERS), _WHO, _WHY))
     rng.shuffle(commands)
     return commands
 

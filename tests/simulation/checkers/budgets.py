@@ -46,6 +46,7 @@ def _check_idle_matcher(evidence: Evidence, partition: str, matcher: Matcher) ->
     }
     for name, credit in matcher.credit.items():
         assert not credit.parked, f"{partition}: still parked: {credit.parked}"
+        assert not credit.parked_stops, f"{partition}: stops are still parked: {credit.parked_stops}"
         for asset, budget in credit.budgets.items():
             assert not budget.requested_at, f"{partition}: {name} still waits for {asset}: {budget}"
             assert 0 <= budget.reserved <= max(0, budget.amount), f"{partition}: uncovered orders of {name}: {budget}"

@@ -16,7 +16,13 @@ from typing import NamedTuple
 
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Transaction
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
+from ordinal.exchange.records.trading.credit import (
+    BudgetRequested,
+    BudgetReturned,
+    BudgetsClosed,
+    GrantBudget,
+    RevokeBudget,
+)
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import BudgetReported, OrderAccepted, OrderReplaced, Trade
 from tests.simulation.checkers.evidence import Evidence
@@ -89,7 +95,7 @@ class _Budgets:
     def __init__(self) -> None:
         self._terms = Terms()
         self._since: dict[str, int] = {}
-        """The position at which each checked participant's check was turned on."""
+        """The position at which each checked participant's check was turned on, or its budgets were reset."""
         self._budgets: dict[tuple[str, int, str], _Budget] = {}
         self._entered: dict[int, int] = {}
         """The position at which each order last had to pass the check."""
@@ -105,6 +111,8 @@ class _Budgets:
                 self._find(account, asset).is_requested = True
             case BudgetReported(report=BudgetReturned(account, asset, amount)) if amount:
                 self._find(account, asset).amount -= int(amount) * EXACT
+            case BudgetReported(report=BudgetsClosed(account)) if account in self._since:  # the operator's reset
+                self._since[account] = position
             case GrantBudget() | RevokeBudget():
                 self._revocations[record.account, record.asset] += isinstance(record, RevokeBudget)
                 if record.account in self._since and record.request >= self._since[record.account]:
