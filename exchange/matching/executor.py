@@ -388,7 +388,7 @@ class Executor:
         """Pay for a fill that the book has given a live order. Move the order to the history if it is filled."""
         market = self._market
         if order.participant in market.credit:
-            self._live.set_open_quantity(order, order.leaves)
+            self._live.set_open_quantity(order, order.leaves)  # which frees the reservation of the filled lots
             market.funds.spend(order, price, lots, fee)
         if not order.leaves:
             market.participants[order.participant].retire(order, trade, market.remembered_orders)

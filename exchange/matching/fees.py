@@ -10,8 +10,8 @@ the **carried** sum: the exact fees of its fills, minus the fees that they have 
          1.96          2      0.88
 
 No order has reserved a carried unit. It is charged only from funds that are certain to be there, and otherwise stays in
-the sum. A rebate is a negative fee. A carried unit of it is paid only from the other side's fee for the same trade, so
-that it never lowers the venue's fee account.
+the sum. The sum is negative after rebates, or after a bust of fills whose fractions a later one has paid. Its units are
+then paid back, but only from the fees of the same trade, so that they never lower the venue's fee account.
 """
 
 from msgspec import structs
@@ -53,15 +53,14 @@ def charge_fees(
     if market.rules < Rules.RELEASE_1_1:
         maker_fee = _carry_as_release_1_0(market, maker, maker_fee, value, is_live=True)
         return maker_fee, _carry_as_release_1_0(market, taker, taker_fee, value, is_live=is_auction)
-    if maker_fee is not None and maker_rate > 0:
-        maker_fee = _carry_fee(market, maker, maker_fee, value, lots)
-    if taker_fee is not None and taker_rate > 0:
-        taker_fee = _carry_fee(market, taker, taker_fee, value, lots)
-    # The rebates come last, because the other side's fee pays for them.
-    if maker_fee is not None and maker_rate < 0:
-        maker_fee = _carry_rebate(market, maker, maker_fee, value, taker_fee)
-    if taker_fee is not None and taker_rate < 0:
-        taker_fee = _carry_rebate(market, taker, taker_fee, value, maker_fee)
+    if maker_fee is not None:
+        maker_fee = _collect(market, maker, maker_fee, value, lots)
+    if taker_fee is not None:
+        taker_fee = _collect(market, taker, taker_fee, value, lots)
+    if maker_fee is not None:
+        maker_fee = _pay_back(market, maker, maker_fee, taker_fee)
+    if taker_fee is not None:
+        taker_fee = _pay_back(market, taker, taker_fee, maker_fee)
     return maker_fee, taker_fee
 
 
@@ -92,11 +91,11 @@ def _find_unreported(fee: Fee, value: int) -> int:
     return (exact if fee.rate > 0 else -exact) - to_exact(int(fee.amount), fee.decimals)
 
 
-def _carry_fee(market: Market, order: Order, fee: Fee, value: int, lots: int) -> Fee:
+def _collect(market: Market, order: Order, fee: Fee, value: int, lots: int) -> Fee:
     """Add a fee's fraction to the carried sum. Return the fee with the whole units of the sum that the fill can pay."""
     key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
     carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, value)
-    if carried >= unit:
+    if carried >= unit and fee.rate > 0:
         if order.attributes.side is Side.BUY and order.participant in market.credit:
             funds = _find_spare_budget(market, order, lots, cost=value + int(fee.amount) * unit)
         else:
@@ -108,17 +107,21 @@ def _carry_fee(market: Market, order: Order, fee: Fee, value: int, lots: int) ->
     return fee
 
 
-def _carry_rebate(market: Market, order: Order, rebate: Fee, value: int, other_fee: Fee | None) -> Fee:
-    """Add a rebate's fraction to the carried sum. Return the rebate with the whole units that `other_fee` pays."""
-    key, unit = (order.participant, rebate.asset), to_exact(1, rebate.decimals)
-    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(rebate, value)
-    if -carried >= unit and other_fee is not None:
-        venue_income = int(other_fee.amount) + int(rebate.amount)
-        units = max(0, min(-carried // unit, venue_income))
-        carried += units * unit
-        rebate = structs.replace(rebate, amount=pack_amount(int(rebate.amount) - units))
-    market.fees.carried[key] = pack_amount(carried)
-    return rebate
+def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> Fee:
+    """Return a fee or rebate less the whole units of a negative carried sum, as far as the trade's fees cover them."""
+    key = order.participant, fee.asset
+    carried = int(market.fees.carried[key])
+    if carried >= 0:
+        return fee
+    unit = to_exact(1, fee.decimals)
+    available = int(fee.amount) + (0 if other_fee is None else int(other_fee.amount))
+    if fee.rate > 0:
+        available = min(available, int(fee.amount))  # a fee does not become a rebate
+    units = min(-carried // unit, available)
+    if units <= 0:
+        return fee
+    market.fees.carried[key] = pack_amount(carried + units * unit)
+    return structs.replace(fee, amount=pack_amount(int(fee.amount) - units))
 
 
 def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> int:

@@ -31,6 +31,7 @@ class LiveOrders:
         """Leave `lots` of a live order open, and reserve funds for exactly these.
 
         An order that is reduced keeps its time priority. With 0 it leaves its queue, and keeps `leaves` for its report.
+        If it has `lots` open already, because it is new or the book has just filled it, only the reservation changes.
         """
         if not lots and order.leaves:
             order.level.side.remove(order)
@@ -46,7 +47,7 @@ class LiveOrders:
         if market.is_large:
             market.share_values(order)
         if market.credit:
-            self.set_open_quantity(order, order.leaves)
+            self.set_open_quantity(order, order.leaves)  # which reserves them
         if order.attributes.options is not None:
             market.track_expiry(order)
 

@@ -416,7 +416,7 @@ def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:
     names = ", ".join(suspended)
     problem = f"the orders of {names} are rejected, because a record about their credit was quarantined"
     remedy = f"ordinal admin CONFIG reset-budgets {suspended[0]}"
-    return Check("budgets", True, True, True, 0.0, f"{problem}: {remedy}")
+    return Check("budgets", True, True, False, 0.0, f"{problem}: {remedy}")
 
 
 def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:

@@ -175,6 +175,14 @@ class CreditHandler:
             self._live.park(order)
         return None
 
+    def check_release(self, credit: Credit, parked: ParkedRequest, block: BlockOrders | None) -> Reject | None:
+        """Return the reject for a parked request that may not be handled again, whatever the funds."""
+        if credit.is_suspended:
+            return _SUSPENDED
+        if block is not None and parked.position <= block.request:
+            return Reject(RejectReason.INSUFFICIENT_CREDIT, block.detail)
+        return self.check_wait(parked.time)  # the market may have moved, so funds would come too late
+
     def check_wait(self, since: UtcNs) -> Reject | None:
         """Return the reject for a wait that has lasted too long, or that began before venue time was set back."""
         limit = min(MAX_WAIT_NS, self._market.stall_timeout_ns)

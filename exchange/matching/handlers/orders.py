@@ -199,9 +199,7 @@ class OrderHandler:
             source, request = OrderSource(participant, parked.session, ids), parked.request
             if isinstance(request, NewOrder):
                 self._live.unpark(ids.live_positions[parked.position])
-            if block is not None and parked.position <= block.request:
-                self.reject(source, request, Reject(RejectReason.INSUFFICIENT_CREDIT, block.detail), parked)
-            elif reject := self._credit.check_wait(parked.time):  # the market may have moved, so funds come too late
+            if reject := self._credit.check_release(credit, parked, block):
                 self.reject(source, request, reject, parked)
             elif isinstance(request, NewOrder):
                 self.on_new_order(source, request, 0, parked=parked)

@@ -26,6 +26,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     KillScope,
     KillSwitchSet,
     PhaseSet,
+    ResetBudgets,
 )
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
@@ -209,6 +210,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return []
         if stream == "clock":
             return self.tick()
+        if isinstance(request, ResetBudgets):
+            return self.reset_budgets(request.participant)
         if stream == "operator" or stream.startswith("emergency/"):
             return self.apply_command(request)
         if stream == "epochs":
@@ -471,7 +474,17 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return self.on_grant(instruction) + self.release(instruction.account)
         return []
 
-    def release(self, participant: str, blocked_through: int = -1) -> list[Any]:
+    def reset_budgets(self, participant: str) -> list[Any]:
+        if participant not in self.used:
+            return [self.reject_command(RejectReason.UNKNOWN_PARTICIPANT)]
+        if participant not in self.checked:
+            return []
+        tape = self.on_block(participant, CancelReason.BUDGETS_SUSPENDED) + self.release(participant, is_reset=True)
+        del self.checked[participant]
+        self.checked[participant] = SlowAccount(self.position)
+        return tape
+
+    def release(self, participant: str, blocked_through: int = -1, is_reset: bool = False) -> list[Any]:
         """Handle a participant's parked requests again, until one stays parked."""
         limit = min(MAX_WAIT, (self.stall_timeout_ms or 5000) * 10**6)
         tape = self.release_stops(participant, limit)
@@ -481,7 +494,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.sender = participant, parked.session
             request, is_order = parked.request, isinstance(parked.request, NewOrder)
             is_blocked = parked.position <= blocked_through
-            if 0 <= self.now - parked.time < limit and not is_blocked:
+            if 0 <= self.now - parked.time < limit and not is_blocked and not is_reset:
                 self.released = parked
                 tape += (self.enter if is_order else self.replace)(*self.sender, request)
                 self.released = None

@@ -106,17 +106,19 @@ class SlowCredit(SlowLimits):
             role: max(0, self.rate(it, "maker")) if is_auction else self.rate(it, role) for role, it in orders.items()
         }
         paid: dict[str, Fraction] = {}
-        for role in sorted(orders, key=lambda role: rates[role] < 0):  # a rebate depends on the other side's fee
-            order, exact = orders[role], worth * rates[role]
-            rounded = int(exact / unit) * unit
-            carried = self.carried_fees[order.participant, asset] + exact - rounded
-            if exact > 0:
-                extra = max(0, min(carried, self.leeway(order, worth, rounded)) // unit)
-            else:
-                extra = -max(0, min(-carried, sum(paid.values()) + rounded) // unit) if exact else 0
-            self.reached["carried fee" if extra > 0 else "carried rebate" if extra else "rounded fee"] += 1
+        for role, order in orders.items():
+            rounded = int(worth * rates[role] / unit) * unit
+            carried = self.carried_fees[order.participant, asset] + worth * rates[role] - rounded
+            extra = max(0, min(carried, self.leeway(order, worth, rounded)) // unit) if rates[role] > 0 else 0
+            self.reached["carried fee"] += extra > 0
             paid[role] = rounded + extra * unit
             self.carried_fees[order.participant, asset] = carried - extra * unit
+        for role, order in orders.items():
+            bounds = [-self.carried_fees[order.participant, asset], sum(paid.values())]
+            returned = max(0, min(bounds + [paid[role]] * (rates[role] > 0)) // unit) if rates[role] else 0
+            self.reached["carried rebate"] += returned > 0
+            paid[role] -= returned * unit
+            self.carried_fees[order.participant, asset] += returned * unit
         for role, order in orders.items():
             fee = (
                 Fee(pack(int(paid[role] / unit)), scale, asset, int(rates[role] * WHOLE_RATE)) if rates[role] else None
@@ -335,11 +337,11 @@ class SlowCredit(SlowLimits):
     def on_revocation(self, revocation: RevokeBudget) -> None:
         self.checked[revocation.account].budgets[revocation.asset].amount -= Fraction(int(revocation.amount), EXACT)
 
-    def on_block(self, participant: str) -> list[Any]:
+    def on_block(self, participant: str, reason: CancelReason = CancelReason.INSUFFICIENT_CREDIT) -> list[Any]:
         """Cancel all orders that are not parked."""
         own = [it for it in self.orders if it.participant == participant and it.leaves and it.place != Place.PARKED]
         own.sort(key=lambda order: order.position)
-        canceled = [self.mark_canceled(order, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT) for order in own]
+        canceled = [self.mark_canceled(order, UNSOLICITED, reason) for order in own]
         return [structs.replace(record, ends_event=True) for record in canceled]
 
     def on_grant(self, grant: GrantBudget) -> list[Any]:

@@ -23,6 +23,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     KillScope,
     KillSwitchSet,
     PhaseSet,
+    ResetBudgets,
     SessionReset,
 )
 from ordinal.exchange.records.trading.order_entry import (
@@ -547,6 +548,8 @@ class RandomProgram:
             request = self.choice.choice((parked.position, request))
         elif (stops := self.slow.parked_stops_of(account)) and not self.one_in(5):
             asset, request = "USD", self.choice.choice((stops[0].parked_since[0], request))
+        if self.one_in(25):
+            return 0, "operator", ResetBudgets(account, "jane", "")
         if self.one_in(8):
             return 0, "credit", RecallBudget(account, asset, "sym-1", self.position)
         amount = self.choice.choice((-20, 0, 1, 5, 20, 20, 100)) * EXACT

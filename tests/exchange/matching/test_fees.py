@@ -161,6 +161,15 @@ def test_carried_sum_follows_busts_and_corrections(
     assert [fees(cross(market, 4, 49))[0][1] for _ in range(2)] == next_fees
 
 
+def test_later_fees_pay_back_the_fractions_of_busted_fills() -> None:
+    market = CreditPartition()
+    market.put("refdata", instrument_set("ALFA", taker_fee="1"))
+    trades = [cross(market, 1, 50)[-1] for _ in range(8)]  # each costs half a cent, and every second one reports 1
+    for trade in trades[::2]:
+        market.put("operator", AmendTrade(trade.cause, 1, None, "0", "jane", ""))
+    assert [fees(cross(market, 1, price))[0][1] for price in (100, 500, 500)] == [0, 4, 5]
+
+
 def test_carried_fee_waits_until_a_checked_buyer_can_pay_it(market: CreditPartition) -> None:
     market.order("ACME-1", "A", SELL, 9, 500)
     assert fees(market.order("DUNE-1", "D1", BUY, 1, 500)) == [(0, 0)]  # half a cent is carried

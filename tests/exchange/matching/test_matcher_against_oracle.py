@@ -56,9 +56,8 @@ REJECTS = (
     RejectReason.CREDIT_UNAVAILABLE, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
     RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED,
 )  # fmt: skip
-TESTED_ELSEWHERE = CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED, CancelReason.BUDGETS_SUSPENDED
-"""By test_poss_dup.py, test_quotas.py, the sandbox's tests and test_suspended_budgets.py."""
-CANCELS = sorted(set(CancelReason) - set(TESTED_ELSEWHERE))
+CANCELS = sorted(set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED})
+"""test_poss_dup.py covers a loss, test_quotas.py the quota, and the sandbox's tests a scripted cancel."""
 EXPECTED_OUTCOMES = (
     *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),
     *(mode.name for mode in SelfTradeMode),

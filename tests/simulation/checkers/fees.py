@@ -1,8 +1,8 @@
 """Checks that the tape states each fee at the rate that was in force at the fill, and that no fraction is lost.
 
 A fill reports its fee rounded towards zero to a cent, and any whole cents that the fractions have added up to. Only a
-checked buyer can pay those late, and a rebate gets them only from the other side's fee. The trades checker compares
-these fees with the members' reports, and the balances checker with the ledger.
+checked buyer can pay those late, and a negative sum is paid back only from the trade's fees. The trades checker
+compares these fees with the members' reports, and the balances checker with the ledger.
 """
 
 from collections import defaultdict
@@ -51,19 +51,24 @@ def _carry(trade: Trade | TradeAmended, rates: Rates, carried: Carried, sign: in
 
 def _check_trade(terms: Terms, trade: Trade, rates: Rates, carried: Carried) -> None:
     value, income = 100 * read_value(trade), 100 * (read_fee(trade.maker) + read_fee(trade.taker))
-    sides = sorted(zip((trade.maker, trade.taker), rates, strict=True), key=lambda side: side[1] < 0)
-    for half, rate in sides:
+    for half, rate in zip((trade.maker, trade.taker), rates, strict=True):
         name, rounded = half.participant, trunc(rate * value)
-        carried[name] += rate * value - rounded
-        extra = 100 * read_fee(half) - rounded
-        if rate <= 0:
-            least = most = -max(0, min(floor(-carried[name]), income - extra)) if rate else 0
+        due, extra = carried[name] + rate * value - rounded, 100 * read_fee(half) - rounded
+        carried[name] = due - extra
+        if trade.maker.participant == trade.taker.participant:
+            continue  # both sides change one sum, in an order that the reference matcher checks
+        if due < 0 and rate:
+            is_limited = income == 0 or (rate > 0 and not read_fee(half)) or (income < 0 and not extra)
+            assert trunc(due) <= extra <= 0, f"{name} was paid back more than {-due} cents: {trade}"
+            assert extra == trunc(due) or is_limited, f"{name} must be paid back {-trunc(due)} cents: {trade}"
+            assert income >= 0 or not extra, f"the venue pays a carried cent to {name}: {trade}"
+        elif rate <= 0:
+            assert not extra, f"the rebate of {name} must be {-rounded} cents: {trade}"
         elif terms.participants[name].credit_check and half.attributes.side == Side.BUY:
-            least, most = 0, max(0, floor(carried[name]))
+            assert 0 <= extra <= floor(due), f"the fee of {name} must be at most {rounded + floor(due)} cents: {trade}"
         else:
-            least = most = max(0, floor(min(carried[name], value - rounded)))
-        assert least <= extra <= most, f"the fee of {name} must be {rounded + most} cents: {trade}"
-        carried[name] -= extra
+            extra_due = max(0, floor(min(due, value - rounded)))
+            assert extra == extra_due, f"the fee of {name} must be {rounded + extra_due} cents: {trade}"
 
 
 def _check_correction(trade: TradeAmended, rates: Rates) -> None:
