@@ -198,7 +198,7 @@ class LedgerService:
             raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
         self._check_ready()
         if Forced in [type(each.operation) for each in submissions] and self._view.state.rules < Rules.RELEASE_1_1:
-            raise InvalidRequestError("force: the venue still has the rules of release 1.0; complete the upgrade first")
+            raise UnavailableError("force: the venue still has the rules of release 1.0; complete the upgrade first")
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
             return _encode_submissions(submissions)  # it must not wait for room behind a payout run

@@ -68,8 +68,9 @@ async def test_only_an_administrator_forces_funds_out(api: Api) -> None:
 
 
 async def test_nothing_is_forced_until_every_process_can_read_it(api: Api) -> None:
-    with pytest.raises(ApiError, match=r"force: the venue still has the rules of release 1\.0"):
-        await (await api.connect()).submit(op.Reversal(4, force=True))
+    reversal = {"type": "reversal", "transaction": 4, "force": True}
+    status, reply = await api.request("/v1/operations", {"operation": reversal})
+    assert (status, "force: the venue still has the rules of release 1.0" in str(reply)) == (503, True)
 
 
 async def test_guide_s_pending_withdrawal_pays_once_and_never_to_a_debtor(api: Api) -> None:
