@@ -202,7 +202,7 @@ _FAILURES = {
     live_clearer: "before its cause was settled",
     no_credit_check: "beyond its budget",
     fee_not_reserved: "beyond its budget",
-    uncovered_orders_stay: "beyond its budget",
+    uncovered_orders_stay: "uncovered orders of",
     funds_granted_twice: "the spare funds are",
     no_recall: "refused without a recall",
     no_revocation: "exceed its funds",
