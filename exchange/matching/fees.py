@@ -80,6 +80,18 @@ def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[Trade
         market.fees.carried[key] = pack_amount(int(market.fees.carried.get(key, 0)) + change)
 
 
+def find_overdue_fees(market: Market, participant: str, instrument: TradedInstrument) -> int:
+    """Return the exact amount that a checked participant's next buy must cover beyond its own cost.
+
+    That is the whole carried units beyond the first. A buyer that never leaves a unit unused would otherwise not pay.
+    """
+    carried = int(market.fees.carried.get((participant, instrument.quote_asset), 0))
+    if carried <= 0:
+        return 0
+    unit = to_exact(1, instrument.quote_scale)
+    return max(0, carried // unit - 1) * unit
+
+
 def _find_value(units: Units, price: int, lots: int) -> int:
     tick, tick_decimals, lot, lot_decimals = units
     return to_exact(price * tick * lots * lot, tick_decimals + lot_decimals)

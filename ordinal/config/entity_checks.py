@@ -210,13 +210,15 @@ def _check_rebates(state: VenueState, given: Entities) -> Iterator[Problem]:
     others = {name: record.participant for name, record in state.participants.items()} if given.instruments else {}
     for participant in given.participants:
         others.pop(participant.name, None)
-        yield from islice(_check_own_rates(participant, listed.values()), 1)
+        yield from islice(_check_own_rates(state, participant, listed.values()), 1)
     for participant in others.values():
-        yield from islice(_check_own_rates(participant, given.instruments), 1)
+        yield from islice(_check_own_rates(state, participant, given.instruments), 1)
 
 
-def _check_own_rates(participant: Participant, instruments: Iterable[Instrument]) -> Iterator[Problem]:
-    """Check a participant's taker rates against the rebates that any maker gets, and against its own."""
+def _check_own_rates(
+    state: VenueState, participant: Participant, instruments: Iterable[Instrument]
+) -> Iterator[Problem]:
+    """Check a participant's rates against the rebates that any other participant gets, and against its own."""
     key, makers, takers = f"participant[{participant.name}]", participant.maker_fees, participant.taker_fees
     for each in instruments if makers or takers else ():
         maker, taker = (own.get(each.symbol, own.get(ALL_SYMBOLS)) for own in (makers, takers))
@@ -226,6 +228,17 @@ def _check_own_rates(participant: Participant, instruments: Iterable[Instrument]
         if maker is not None:
             remedy = f"lower its rebate for {each.symbol}, or raise its own taker rate"
             yield from _check_rates(f"{key}.maker_fees", maker, taker or each.taker_fee, remedy)
+        if maker is not None and parse_rate(each.taker_fee or "0") < 0 and not _has_rates(state, participant, each):
+            remedy = f"raise its rate for {each.symbol}, or give that instrument's rebate only to named participants"
+            yield from _check_rates(f"{key}.maker_fees", maker, each.taker_fee, remedy)
+
+
+def _has_rates(state: VenueState, participant: Participant, instrument: Instrument) -> bool:
+    """Return whether the venue has these maker and taker rates already. A venue of 1.0 that has must still start."""
+    old, listing = state.participants.get(participant.name), state.instruments.get(instrument.symbol)
+    if old is None or listing is None:
+        return False
+    return old.participant.maker_fees == participant.maker_fees and listing.instrument.taker_fee == instrument.taker_fee
 
 
 def _check_rates(key: str, maker: str | None, taker: str | None, remedy: str) -> Iterator[Problem]:

@@ -17,6 +17,7 @@ from ordinal.exchange.ledger.transactor.budgets import (
 )
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.ledger import SUBMISSIONS, Demand, FundsKey, Ledger, RecallProgress
+from ordinal.exchange.records.amounts import pack_amount
 from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
 from ordinal.exchange.records.trading.credit import (
     AdjustBudgets,
@@ -101,6 +102,8 @@ class Allocator:
             key = report.account, report.asset
             if report.recall and (progress := self._ledger.recalls.get(partition)):
                 progress.answered, progress.silent_since = report.recall, now
+            if self._ledger.state.rules >= Rules.RELEASE_1_1:
+                self._raise_demands(key, partition, int(report.amount))
             if key in demands and demands[key][0].recall == report.recall and partition in demands[key][0].awaited:
                 demands[key][0].awaited.remove(partition)
                 self._due[key] = None
@@ -153,6 +156,16 @@ class Allocator:
                         deficit -= revoked
                 if builder.effects:
                     self._emit(builder, AdjustBudgets(account, asset))
+
+    def _raise_demands(self, key: FundsKey, partition: str, returned: int) -> None:
+        """Add what a partition has returned to its own waiting request, which had counted on those funds.
+
+        Otherwise its grant would be too small without being short, and two partitions could recall the same funds
+        from each other until their orders time out.
+        """
+        for demand in self._ledger.demands.get(key, ()):
+            if demand.source == partition and demand.wanted is not None:
+                demand.amount = pack_amount(demand.wanted + returned)
 
     def _is_ready(self, key: FundsKey, demand: Demand, now: UtcNs) -> bool:
         """Return whether the first demand of a queue can be served. Otherwise start its recall, unless it has one."""

@@ -8,6 +8,7 @@ from typing import Final
 
 from ordinal.exchange.matching.budgets import Budget, Credit, ParkedRequest, find_spent_asset
 from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.fees import find_overdue_fees
 from ordinal.exchange.matching.funds import estimate_price
 from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
 from ordinal.exchange.matching.live_orders import LiveOrders
@@ -84,6 +85,9 @@ class CreditHandler:
         least, wanted = self._find_costs(
             participant, attributes, lots, 0 if replaced is None else replaced.market_bound
         )
+        if attributes.side is Side.BUY and self._market.rules >= Rules.RELEASE_1_1:
+            overdue = find_overdue_fees(self._market, participant, self._market.instruments[attributes.symbol])
+            least, wanted = least + overdue, None if wanted is None else wanted + overdue
         budget = self._funds.find_budget(participant, attributes)
         available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
         asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
@@ -141,22 +145,21 @@ class CreditHandler:
     ) -> int | None:
         """Return the funds that a market buy could use, or None if any amount. Usually that is its `sweep_cost`."""
         instrument = self._market.instruments[attributes.symbol]
-        highest_offer = instrument.book.asks.worst()
-        if highest_offer is None or self._market.rules < Rules.RELEASE_1_1:
+        best_offer, highest_offer = instrument.book.asks.best(), instrument.book.asks.worst()
+        if best_offer is None or highest_offer is None or self._market.rules < Rules.RELEASE_1_1:
             return sweep_cost
-        if instrument.volatility_auction_s and bound is not None and bound > instrument.highest_price:
+        has_auctions = bool(instrument.volatility_auction_s)
+        is_offer_through_band = has_auctions and best_offer < instrument.lowest_price
+        if has_auctions and bound is not None and (bound > instrument.highest_price or is_offer_through_band):
             price = bound  # it may start an auction, in which it reserves at its bound
-        elif self._may_pass_offers(participant, attributes, instrument):
+        elif is_offer_through_band or self._may_pass_offers(participant, attributes):
             price = highest_offer if bound is None else min(bound, highest_offer)
         else:
             return sweep_cost
         return self._funds.find_cost(participant, attributes, price, lots)
 
-    def _may_pass_offers(self, participant: str, attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
-        """Return whether a market buy may have to be covered at higher prices than the best offers have."""
-        best_offer = instrument.book.asks.first()
-        if instrument.volatility_auction_s and best_offer is not None and instrument.is_through_band(best_offer):
-            return True  # that offer may be canceled instead of traded
+    def _may_pass_offers(self, participant: str, attributes: OrderAttributes) -> bool:
+        """Return whether self-trade prevention may make a market buy need funds for more than the best offers."""
         mode = find_mode(attributes)
         if mode is not None and find_minimum(attributes):
             return True  # its whole minimum must be covered at the worst price

@@ -230,7 +230,7 @@ class SlowCredit(SlowLimits):
         instrument, offers, mode = self.instruments[order.symbol], self.opposite(order), prevention_of(order)
         band = instrument.band if instrument.options.volatility_auction_s and offers else None
         own = [it for it in self.orders if it.leaves and it.participant == order.participant and it.side != BUY]
-        if band and bound and bound > band[-1]:
+        if band and bound and (bound > band[-1] or offers[0].price < band[0]):
             return self.cost(order, bound, order.leaves)
         if offers and (
             (band and offers[0].price < band[0])
@@ -275,6 +275,10 @@ class SlowCredit(SlowLimits):
         if order.participant not in self.checked:
             return
         required, wanted = self.find_needs(order)
+        if order.side == BUY:
+            unit = Fraction(1, 10 ** self.quote_scales[order.symbol])
+            overdue = max(0, self.carried_fees[order.participant, self.spent_asset(order)] // unit - 1) * unit
+            required, wanted = required + overdue, wanted + overdue
         available = self.unused(order.participant, self.spent_asset(order))
         available += 0 if replaced is None else self.reservation(replaced)
         position = self.position if self.released is None else self.released.position

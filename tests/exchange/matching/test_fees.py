@@ -115,16 +115,31 @@ def test_carried_fee_does_not_cost_a_market_order_its_last_lot(time_in_force: in
     assert (fees(records), market.budget()) == ([(None, 1), (None, 3)], (0, 0))
 
 
-def test_sale_pays_all_that_purchases_could_not() -> None:
+@pytest.fixture
+def indebted() -> CreditPartition:
+    """DUNE has bought three times with the funds for 90 cents and their fee of 0.9 cents, but no whole cent."""
     market = CreditPartition()
     market.put("refdata", instrument_set("ALFA", taker_fee="1"))
     market.order("ACME-1", "A", SELL, 99, 90)
     market.revoke(10_000)
-    for number in range(4):  # each has the funds for its 90 cents and its fee of 0.9 cents, but no whole cent
-        market.put("credit", GrantBudget("DUNE", "USD", "sym-1", 99, str((909 if number == 0 else 900) * 10**33), 2))
+    market.put("credit", GrantBudget("DUNE", "USD", "sym-1", 99, str(9 * 10**33), 2))
+    for number in range(3):
+        market.grant(90)
         assert fees(market.order("DUNE-1", f"D{number}", BUY, 1, 90)) == [(None, 0)]
-    market.order("ACME-1", "B", BUY, 1, 80)
-    assert fees(market.order("DUNE-1", "S", SELL, 1, 80)) == [(None, 4)]
+    return market
+
+
+def test_sale_pays_all_that_purchases_could_not(indebted: CreditPartition) -> None:
+    indebted.order("ACME-1", "B", BUY, 1, 80)
+    assert fees(indebted.order("DUNE-1", "S", SELL, 1, 80)) == [(None, 3)]
+
+
+def test_buyer_cannot_defer_its_fees_for_ever(indebted: CreditPartition) -> None:
+    indebted.grant(90)
+    assert indebted.order("DUNE-1", "D", BUY, 1, 90) == []
+    assert shortfall(indebted.refuse()) == "required 0.92 USD, available 0.90 USD"
+    indebted.grant(1)
+    assert fees(indebted.order("DUNE-1", "E", BUY, 1, 90)) == [(None, 1)]
 
 
 @pytest.mark.parametrize(("maker_fee", "taker_fee", "total"), [("-1", "1", (-49, 49)), ("1", "-0.5", (49, -24))])

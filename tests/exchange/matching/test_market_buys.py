@@ -102,6 +102,15 @@ def test_order_requests_funds_for_the_offers_behind_its_own(market: CreditMarket
     assert texts(market.grant(6000)) == ["Accepted B", "SELF_TRADE A", "Trade a/B 5@1000", "Trade b/B 3@2000"]
 
 
+def test_order_requests_funds_up_to_its_bound_if_an_offer_is_through_the_band() -> None:
+    market = CreditMarket()
+    market.put("refdata", instrument_set("ALFA", price_band_bps=400, volatility_auction_s=60, protection_ticks=90))
+    trade_at(market, 1000)
+    market.enter("a", SELL, 10, 950)
+    assert (market.enter("A", BUY, 10, None), market.requests()) == ([], [("USD", 400)])
+    assert texts(market.grant(400))[:2] == ["Accepted A", "VOLATILITY_AUCTION"]
+
+
 def test_order_requests_the_funds_with_which_it_would_join_a_volatility_auction() -> None:
     market = CreditMarket()
     market.put("refdata", instrument_set("ALFA", price_band_bps=500, volatility_auction_s=60, protection_ticks=1500))

@@ -35,7 +35,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from tests.exchange.ledger.functions.modules import load_example
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
 from tests.kit.records import instrument_set
-from tests.kit.symbol_partition import BUY, SELL
+from tests.kit.symbol_partition import BUY, IOC, SELL
 
 ACCEPTED = "OrderAccepted"
 
@@ -494,6 +494,18 @@ def arm_quarantine(venue: CreditVenue, role: str, position: int) -> list[str]:
 
     stage.decoder.apply = skip_or_apply
     return affected
+
+
+def test_two_partitions_do_not_take_the_same_funds_from_each_other_for_ever(venue: CreditVenue) -> None:
+    for symbol in ("ALFA", "BETA"):
+        venue.order("DUNE", symbol, BUY, 1, 1, IOC)
+        venue.run()
+    venue.submit(Withdrawal("DUNE", "USD", 300))
+    for symbol in ("ALFA", "BETA"):
+        venue.order("DUNE", symbol, BUY, 9, 100)
+    venue.run()
+    assert last_report(venue, "BETA") == "INSUFFICIENT_CREDIT: required 9.00 USD, available 7.00 USD"
+    assert last_report(venue, "ALFA").startswith("INSUFFICIENT_CREDIT")
 
 
 def test_stop_gets_the_funds_that_are_in_another_partition(venue: CreditVenue) -> None:
