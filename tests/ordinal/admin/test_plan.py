@@ -167,6 +167,15 @@ def test_only_a_named_maker_may_be_subsidized(log: Log) -> None:
     ]
 
 
+def test_fee_is_not_waived_for_the_maker_of_a_taker_that_gets_a_rebate(log: Log) -> None:
+    log.change(instruments=(instrument("SUN", maker_fee="0.2", taker_fee="-0.1"),))
+    waived = participant_set("X", maker_fees={"SUN": "0"}, taker_fees={"SUN": "0"}).participant
+    assert log.problems(participants=(waived,)) == [
+        "participant[X].maker_fees: a maker rate of 0 % and a taker rate of -0.1 % add up to less than zero, so trades "
+        "would drain @fees; raise its rate for SUN, or give that instrument's rebate only to named participants"
+    ]
+
+
 def test_tables_of_a_participant_name_known_symbols_and_assets(log: Log) -> None:
     tables = {"taker_fees": {"*": "1", "NONE": "0"}, "credit_lines": {"GBP": 1, "USD": "0.001", "ALFA": 5}}
     assert [
