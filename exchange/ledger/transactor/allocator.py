@@ -59,7 +59,7 @@ class Allocator:
         self._ledger.demands.setdefault(key, []).append(demand)
         self._due[key] = None
 
-    def claim(self, key: FundsKey, number: int, now: UtcNs) -> None:
+    def earmark(self, key: FundsKey, number: int, now: UtcNs) -> None:
         """Have funds recalled for a waiting submission, and keep them until `release`. Call `serve` afterwards."""
         queue = self._ledger.demands.get(key)
         # A recall that has begun may have missed a fill or a cancel that the submitter has seen.
@@ -69,14 +69,14 @@ class Allocator:
             self.add(key, Demand(SUBMISSIONS, now, number))
 
     def release(self, key: FundsKey, number: int) -> None:
-        """End the claim of a submission that has executed. Call `serve` afterwards."""
+        """End the earmark of a submission that has executed. Call `serve` afterwards."""
         queue = self._ledger.demands[key]
         index = next(index for index, demand in enumerate(queue) if demand.source == SUBMISSIONS)
         if queue[index].request == number:
             del queue[index]
             self._due[key] = None
 
-    def is_claimed(self, key: FundsKey) -> bool:
+    def is_earmarked(self, key: FundsKey) -> bool:
         """Return whether funds are or will be recalled for a submission."""
         return any(demand.source == SUBMISSIONS for demand in self._ledger.demands.get(key, ()))
 
@@ -185,11 +185,12 @@ class Allocator:
         demand.awaited = [name for name in builder.state.budgets.get(key[0], ()) if name != demand.source]
         demand.recall = builder.state.last_id + 1
         builder.effects += (RecallBudget(*key, partition, demand.recall) for partition in demand.awaited)
-        for partition in demand.awaited if builder.state.rules >= Rules.RELEASE_1_1 else ():
-            progress = self._ledger.recalls.setdefault(partition, RecallProgress())
-            if progress.answered >= progress.sent:
-                progress.silent_since = now
-            progress.sent = demand.recall
+        if builder.state.rules >= Rules.RELEASE_1_1:
+            for partition in demand.awaited:
+                progress = self._ledger.recalls.setdefault(partition, RecallProgress())
+                if progress.answered >= progress.sent:
+                    progress.silent_since = now
+                progress.sent = demand.recall
         if demand.awaited:
             self._emit(builder, AdjustBudgets(*key))
 

@@ -81,7 +81,8 @@ def block_orders(builder: TransactionBuilder, account: str, partition: str) -> N
     if account in state.frozen:
         detail = "the operator has frozen the ledger account"
     elif overdrafts := state.find_overdrafts(account):
-        detail = f"the ledger account is {builder.describe_overdrafts(overdrafts)} to trade again"
+        amount, remedy = builder.describe_overdrafts(overdrafts)
+        detail = f"the ledger account is overdrawn by {amount}; to trade again, {remedy}"
     else:
         detail = "the ledger account is overdrawn until a settlement is booked; retry in a moment"
     request = max(budget.request for budget in state.budgets[account][partition].values())

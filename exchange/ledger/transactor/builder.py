@@ -144,8 +144,9 @@ class TransactionBuilder:
         if self.state.budgets and not may_overdraw:
             self._check_budgets(since)
         if self._has_overdraft or self._is_wide:
-            for account, asset, shortfall in () if may_overdraw else self.find_overdrafts(since):
-                raise self._reject_overdraft(account, asset, shortfall)
+            if not may_overdraw:
+                for account, asset, shortfall in self.find_shortfalls(since):
+                    raise self._reject_overdraft(account, asset, shortfall)
             for entry in self.find_overflows(since):
                 text = f"the {entry.asset} balance of {entry.account} would leave the 128-bit range"
                 raise RejectedError(Status.OVERFLOW, text)
@@ -163,15 +164,16 @@ class TransactionBuilder:
             if total < old_total or held > old_held:
                 pending = {key[1]: balance for key, balance in self._balances.items() if key[0] == account}
                 if overdrafts := self.state.find_overdrafts(account, pending):
-                    text = f"account {account!a} is {self.describe_overdrafts(overdrafts)}"
-                    raise RejectedError(Status.ACCOUNT_OVERDRAWN, f"{text}, or force the operation")
+                    amount, remedy = self.describe_overdrafts(overdrafts)
+                    text = f"account {account!a} is overdrawn by {amount}; {remedy}, or force the operation"
+                    raise RejectedError(Status.ACCOUNT_OVERDRAWN, text)
 
-    def describe_overdrafts(self, overdrafts: Mapping[str, int]) -> str:
-        """Describe a result of `LedgerState.find_overdrafts` and its remedy: `overdrawn by 1.50 USD; deposit that`."""
+    def describe_overdrafts(self, overdrafts: Mapping[str, int]) -> tuple[str, str]:
+        """Return the amount of a result of `LedgerState.find_overdrafts`, such as `1.50 USD`, and the remedy."""
         (asset, amount), *others = overdrafts.items()
         more = f" and in {len(others)} more asset{'s' if len(others) > 1 else ''}" if others else ""
         remedy = "have the credit line raised" if asset in self.state.contracts else "deposit that"
-        return f"overdrawn by {self.format_amount(amount, asset)}{more}; {remedy}"
+        return f"{self.format_amount(amount, asset)}{more}", remedy
 
     def check_no_contract(self, since: Savepoint) -> None:
         """Raise RejectedError if an entry after a savepoint moves a contract, whose positions must sum to zero."""
@@ -215,7 +217,7 @@ class TransactionBuilder:
                 sums[entry.asset] = excess
         return sums
 
-    def find_overdrafts(self, since: Savepoint = START) -> Iterator[tuple[str, str, int]]:
+    def find_shortfalls(self, since: Savepoint = START) -> Iterator[tuple[str, str, int]]:
         """Yield (account, asset, shortfall) for each available balance that is negative and lower than at a savepoint.
 
         An account that a trade has overdrawn can therefore still receive funds and post its holds.

@@ -118,7 +118,8 @@ class DeduplicationWindow:
         times.count += 1
         if self._close_page(times.count, size) and pages:
             times.closed_at.setdefault(pages[-1].end, now)
-        while pages and max(pages[0].end, times.first_count) <= times.count - size:
+        window_start = times.count - size
+        while pages and pages[0].end <= window_start and times.first_count <= window_start:
             if is_busy and now - times.closed_at[pages[0].end] < _BUSY_NS:
                 return
             self._drop_page()

@@ -12,8 +12,8 @@ from ordinal.exchange.decoding.trade_window import TradeKey, TradeWindow, Window
 from ordinal.exchange.ledger.functions.registry import FunctionRegistry
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.ledger.state import LedgerState, restore_state
-from ordinal.exchange.ledger.transactor.backlog import Backlog
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
+from ordinal.exchange.ledger.transactor.wait_list import WaitList
 from ordinal.exchange.records.amounts import Amount, pack_amount
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
@@ -32,9 +32,9 @@ from ordinal.times import UtcNs
 
 _PART = "booked-trades"
 
-_RULES_PART = "rules"
+_LIMITS_PART = "rules"  # the name that release 1.0 has stored
 _WAITING_PART = "waiting"
-_BACKLOG_PART = "backlog"
+_WAIT_LIST_PART = "wait-list"
 _RECALLS_PART = "recalls"
 _RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
@@ -229,7 +229,7 @@ class Ledger:
         self.demands: dict[FundsKey, list[Demand]] = {}
         self.queued: dict[str, deque[QueuedSubmission]] = {}
         """Under the rules of release 1.0: by stream, a submission that waits for a recall and those after it."""
-        self.backlog = Backlog()
+        self.wait_list = WaitList()
         self.recalls: dict[str, RecallProgress] = {}
         """By symbol partition."""
 
@@ -265,9 +265,9 @@ class Ledger:
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
         yield self.state.snapshot()
-        yield Part(_RULES_PART, False, lambda: msgspec.msgpack.encode(self.limits))
+        yield Part(_LIMITS_PART, False, lambda: msgspec.msgpack.encode(self.limits))
         yield Part(_WAITING_PART, False, self._encode_waiting)
-        yield Part(_BACKLOG_PART, False, self.backlog.encode)
+        yield Part(_WAIT_LIST_PART, False, self.wait_list.encode)
         yield Part(_RECALLS_PART, False, lambda: msgspec.msgpack.encode(self.recalls))
         yield from self.window.snapshot()
         yield from self.trades.snapshot()
@@ -276,11 +276,11 @@ class Ledger:
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore a new ledger from a snapshot. Raises ValueError if it has another format."""
         self.state = restore_state(parts)
-        self.limits = msgspec.msgpack.decode(parts.get(_RULES_PART, b""), type=LedgerLimits)
+        self.limits = msgspec.msgpack.decode(parts.get(_LIMITS_PART, b""), type=LedgerLimits)
         self.demands, queued = _decode_waiting(parts.get(_WAITING_PART, b""))
         self.queued = {stream: deque(submissions) for stream, submissions in queued.items()}
-        if _BACKLOG_PART in parts:  # release 1.0 wrote neither part
-            self.backlog.restore(parts[_BACKLOG_PART])
+        if _WAIT_LIST_PART in parts:  # release 1.0 wrote neither part
+            self.wait_list.restore(parts[_WAIT_LIST_PART])
             self.recalls = msgspec.msgpack.decode(parts.get(_RECALLS_PART, b""), type=dict[str, RecallProgress])
         self.window.restore(parts)
         self.trades.restore(parts)

@@ -7,10 +7,10 @@ of a waiting submission are recalled when it arrives, so that all the recalls of
 from collections.abc import Callable
 from heapq import heappop, heappush
 
-from ordinal.exchange.ledger.footprint import ACCOUNT, REFERENCE, Footprint
+from ordinal.exchange.ledger.footprint import ACCOUNT, REFERENCE, Footprint, Subject
 from ordinal.exchange.ledger.transactor.allocator import Allocator
-from ordinal.exchange.ledger.transactor.backlog import WaitingSubmission
 from ordinal.exchange.ledger.transactor.ledger import SUBMISSIONS, FundsKey, Ledger
+from ordinal.exchange.ledger.transactor.wait_list import WaitingSubmission
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.ledger.operations import FreezeAccount, Submission, decode_submission, read_options
 from ordinal.times import UtcNs
@@ -26,7 +26,7 @@ It outputs the transaction or, without any effect, returns the funds that must b
 
 
 class Scheduler:
-    """Executes submissions, and keeps those that must wait in the ledger's `backlog`."""
+    """Executes submissions, and keeps those that must wait in the ledger's `wait_list`."""
 
     def __init__(self, ledger: Ledger, allocator: Allocator, execute: Execute) -> None:
         self._ledger = ledger
@@ -35,52 +35,53 @@ class Scheduler:
 
     def submit(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
         """Execute a submission, or make it wait."""
-        backlog = self._ledger.backlog
-        if backlog.submissions:  # so that the backlog stays bounded even without clock ticks
-            self._attempt(next(iter(backlog.submissions)), now)
+        wait_list = self._ledger.wait_list
+        if wait_list.submissions:  # so that the wait list stays bounded even without clock ticks
+            self._attempt(next(iter(wait_list.submissions)), now)
             self._allocator.serve(now)
-        submission = try_decode(decode_submission, payload) if backlog.submissions else None
+        submission = try_decode(decode_submission, payload) if wait_list.submissions else None
         lacking = None
-        if submission is None or not self._is_blocked(submission):
+        if submission is None or not self._must_wait(submission):
             lacking = self._execute(stream, stream_position, now, payload, _always)
             if lacking is None:
                 return
         submission = submission or decode_submission(payload)
         footprint = self._trace(submission)
         subjects = list(footprint.subjects)
-        waiting = WaitingSubmission(backlog.next_number, stream, stream_position, now, payload, subjects, [], lacking)
+        waiting = WaitingSubmission(wait_list.next_number, stream, stream_position, now, payload, subjects)
+        waiting.lacking, waiting.overtakes = lacking, _find_overtaken(submission)
         waiting.recalls = [key for key, amount in footprint.debits.items() if self._may_lack(key, amount)]
         if lacking is not None and lacking not in waiting.recalls:
             waiting.recalls.append(lacking)
-        backlog.add(waiting, footprint.placed)
+        wait_list.add(waiting, footprint.placed)
         for key in waiting.recalls:
-            self._allocator.claim(key, waiting.number, now)
+            self._allocator.earmark(key, waiting.number, now)
         self._allocator.serve(now)
 
     def on_recall(self, key: FundsKey, now: UtcNs) -> None:
         """Execute what has waited for a recall, if that has ended."""
-        first = self._ledger.backlog.find_first((ACCOUNT, key[0]))
+        first = self._ledger.wait_list.find_first((ACCOUNT, key[0]))
         if first is not None and first.lacking == key:
             self._attempt(first.number, now)
 
     def take_all(self) -> list[WaitingSubmission]:
         """Remove and return the waiting submissions. The next clock tick serves the demands behind theirs."""
-        taken = list(self._ledger.backlog.submissions.values())
+        taken = list(self._ledger.wait_list.submissions.values())
         for waiting in taken:
-            self._ledger.backlog.remove(waiting)
+            self._ledger.wait_list.remove(waiting)
         self._allocator.remove(SUBMISSIONS)
         return taken
 
     def _attempt(self, number: int, now: UtcNs) -> None:
-        """Execute a submission without blockers if it can be, and then those that it has blocked, earliest first."""
-        backlog, ready = self._ledger.backlog, [number]
+        """Execute a submission without predecessors if it can be, and then those that waited for it, in order."""
+        wait_list, ready = self._ledger.wait_list, [number]
         while ready:
-            waiting = backlog.submissions[heappop(ready)]
+            waiting = wait_list.submissions[heappop(ready)]
             if self._try_execute(waiting, now):
                 for key in waiting.recalls:
                     self._allocator.release(key, waiting.number)
-                for unblocked in backlog.remove(waiting):
-                    heappush(ready, unblocked)
+                for successor in wait_list.remove(waiting):
+                    heappush(ready, successor)
 
     def _try_execute(self, waiting: WaitingSubmission, now: UtcNs) -> bool:
         def may_wait(key: FundsKey) -> bool:
@@ -89,17 +90,15 @@ class Scheduler:
         if waiting.lacking is not None and may_wait(waiting.lacking):
             return False
         waiting.lacking = key = self._execute(waiting.stream, waiting.stream_position, now, waiting.payload, may_wait)
-        if key is not None and not self._allocator.is_claimed(key):  # the funds were still spare when it arrived
+        if key is not None and not self._allocator.is_earmarked(key):  # the funds were still spare when it arrived
             waiting.recalls.append(key)
-            self._allocator.claim(key, waiting.number, now)
+            self._allocator.earmark(key, waiting.number, now)
         return key is None
 
-    def _is_blocked(self, submission: Submission) -> bool:
+    def _must_wait(self, submission: Submission) -> bool:
         """Return whether a new submission depends on one that waits."""
         subjects = self._trace(submission).subjects
-        if isinstance(submission.operation, FreezeAccount) and not read_options(submission).in_order:
-            del subjects[ACCOUNT, submission.operation.account]  # it must stop the funds that have yet to leave
-        return any(map(self._ledger.backlog.find_first, subjects))
+        return self._ledger.wait_list.count_predecessors(subjects, _find_overtaken(submission)) > 0
 
     def _trace(self, submission: Submission) -> Footprint:
         footprint = Footprint(submission.operation, self._find_parties, self._ledger.state.assets)
@@ -108,7 +107,7 @@ class Scheduler:
         return footprint
 
     def _find_parties(self, name: str) -> list[str]:
-        hold, placed = self._ledger.state.holds.get(name), self._ledger.backlog.parties.get(name, [])
+        hold, placed = self._ledger.state.holds.get(name), self._ledger.wait_list.parties.get(name, [])
         return placed if hold is None else [hold.source, hold.target, *placed]
 
     def _may_lack(self, key: FundsKey, amount: int) -> bool:
@@ -116,10 +115,17 @@ class Scheduler:
         state, (account, asset) = self._ledger.state, key
         if account not in state.budgets or asset not in state.assets:
             return False
-        if self._ledger.backlog.find_first((ACCOUNT, account)):
+        if self._ledger.wait_list.find_first((ACCOUNT, account)):
             return True  # the earlier ones may take what is spare
         total, held = state.accounts[account].balances.get(asset, (0, 0))
         return state.find_unbudgeted(account, asset, int(total) - int(held) - amount) < 0
+
+
+def _find_overtaken(submission: Submission) -> Subject | None:
+    """Return the account of a freeze, which must stop the funds that have yet to leave it."""
+    if isinstance(submission.operation, FreezeAccount) and not read_options(submission).in_order:
+        return ACCOUNT, submission.operation.account
+    return None
 
 
 def _always(key: FundsKey) -> bool:

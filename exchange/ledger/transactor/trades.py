@@ -143,7 +143,7 @@ def add_rounding_entries(builder: TransactionBuilder) -> None:
 
 def add_balance_alerts(builder: TransactionBuilder) -> None:
     """Add an alert for each balance that the entries take beyond its credit line, or out of range."""
-    for account, asset, shortfall in builder.find_overdrafts():
+    for account, asset, shortfall in builder.find_shortfalls():
         contract = builder.state.contracts.get(asset)
         if contract is not None and contract.settlement is not None:
             continue  # the position is about to be converted

@@ -49,7 +49,6 @@ from ordinal.exchange.records.ledger.transactions import (
     AlertReason,
     AnyOperation,
     Details,
-    Entry,
     ExpireHold,
     Status,
     Transaction,
@@ -176,35 +175,37 @@ class Transactor:
         if submission is None:
             self._reject_unread(stream, stream_position, now, _MALFORMED)
             return None
-        operation, options, state = submission.operation, read_options(submission), ledger.state
+        operation, options = submission.operation, read_options(submission)
+        state, window = ledger.state, ledger.window
         keys = _list_reference_keys(submission, options.shared)
-        entries: tuple[Entry, ...] = ()
-        first = ledger.window.find_reference(keys, operation)
-        refusal = _report_repeat(first) if first else _check_age(options.created_at, ledger.window.horizon, now)
+        if first := window.find_reference(keys, operation):
+            self._skip(stream, stream_position, now, submission, _report_repeat(first))
+            return None
+        if options.created_at is not None and (untimely := _check_age(options.created_at, window.horizon, now)):
+            self._skip(stream, stream_position, now, submission, untimely)
+            return None
         bucket = hash_reference(submission.reference)
-        previous_use = state.last_uses.get(bucket, 0) if keys and refusal is None else None
-        if type(operation) is Transfer and refusal is None and not is_quarantined and not submission.memo:
-            entries = build_plain_transfer(state, operation)
-        if entries:
+        previous_use = state.last_uses.get(bucket, 0) if keys else None
+        may_be_plain = not is_quarantined and not submission.memo
+        if type(operation) is Transfer and may_be_plain and (entries := build_plain_transfer(state, operation)):
             transaction = Transaction(
                 state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
                 operation, _OK, entries, _SHARED if options.shared else NO_DETAILS, previous_use,
             )  # fmt: skip
             if keys:
-                ledger.window.add_reference(keys, operation, transaction.id, _OK, options.created_at)
+                window.add_reference(keys, operation, transaction.id, _OK, options.created_at)
                 state.last_uses[bucket] = transaction.id
             state.apply_entries(transaction.id, entries)
             if state.rules < _RELEASE_1_1:
-                ledger.window.count_transactions(state.count, ledger.limits.deduplication_window)
+                window.count_transactions(state.count, ledger.limits.deduplication_window)
             self._outputs.append((self._destination, encode(transaction)))
         else:
             builder = TransactionBuilder(ledger, now)
             try:
-                if refusal is None and is_quarantined:
+                if is_quarantined:
                     raise RejectedError(*_QUARANTINED)
-                if refusal is None:
-                    execute_operation(builder, operation)
-                status, details = refusal or (_OK, builder.details())
+                execute_operation(builder, operation)
+                status, details = _OK, builder.details()
             except RejectedError as reject:
                 if reject.lacking is not None and may_wait(reject.lacking):
                     return reject.lacking
@@ -214,11 +215,21 @@ class Transactor:
                 state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
                 operation, status, tuple(builder.entries), details, previous_use,
             )  # fmt: skip
-            self._commit_submission(submission, transaction, keys if refusal is None else ())
-        if refusal is None and state.rules >= _RELEASE_1_1:
-            is_busy = options.has_more or bool(ledger.backlog.submissions)
-            ledger.window.count_operation(now, ledger.limits.deduplication_window, is_busy)
+            self._commit_submission(submission, transaction, keys)
+        if state.rules >= _RELEASE_1_1:
+            is_busy = options.has_more or bool(ledger.wait_list.submissions)
+            window.count_operation(now, ledger.limits.deduplication_window, is_busy)
         return None
+
+    def _skip(self, stream: str, stream_position: int, now: UtcNs, submission: Submission, outcome: _Outcome) -> None:
+        """Output the transaction of a submission that is not executed, and so does not use its reference."""
+        status, details = outcome
+        details = replace(details, memo=submission.memo, shared=read_options(submission).shared)
+        transaction = Transaction(
+            self.ledger.state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
+            submission.operation, status, (), details,
+        )  # fmt: skip
+        self._commit_submission(submission, transaction, ())
 
     def _commit_submission(self, submission: Submission, transaction: Transaction, new_keys: tuple[bytes, ...]) -> None:
         """Apply and output a submission's transaction, and remember its reference under `new_keys`."""
@@ -334,8 +345,9 @@ class Transactor:
         partitions = state.budgets.get(account, {})
         self._allocator.revoke_uncovered({(account, asset): None for it in partitions.values() for asset in it}, now)
         builder = TransactionBuilder(self.ledger, now)
-        for partition in partitions if is_blocked(state, account) else ():
-            block_orders(builder, account, partition)
+        if is_blocked(state, account):
+            for partition in partitions:
+                block_orders(builder, account, partition)
         if builder.effects:
             self._emit_own(builder, BlockAccount(account))
 
@@ -404,10 +416,8 @@ def _list_reference_keys(submission: Submission, is_shared: bool) -> tuple[bytes
     return (own, encode((UNIX_USERS, reference))) if is_shared else (own,)
 
 
-def _check_age(created_at: UtcNs | None, horizon: UtcNs | None, now: UtcNs) -> _Outcome | None:
+def _check_age(created_at: UtcNs, horizon: UtcNs | None, now: UtcNs) -> _Outcome | None:
     """Return the reject for an operation whose reference is not remembered, unless it is certainly new."""
-    if created_at is None:
-        return None
     if horizon is not None and created_at <= horizon:
         text = (
             "the ledger has forgotten the references from the time of created_at, so it may have executed this already;"

@@ -34,7 +34,7 @@ def check(evidence: Evidence) -> None:
         if isinstance(decoder, Matcher):
             _check_idle_matcher(evidence, partition, decoder)
         elif isinstance(decoder, Transactor):
-            waiting = decoder.ledger.demands, decoder.ledger.queued, decoder.ledger.backlog.submissions
+            waiting = decoder.ledger.demands, decoder.ledger.queued, decoder.ledger.wait_list.submissions
             assert not any(waiting), f"still waiting for a recall: {waiting}"
 
 

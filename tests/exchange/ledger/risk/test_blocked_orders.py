@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
 from tests.kit.symbol_partition import BUY, SELL
 
-OVERDRAWN = "the ledger account is overdrawn by 10.00 USD; deposit that to trade again"
+OVERDRAWN = "the ledger account is overdrawn by 10.00 USD; to trade again, deposit that"
 CLEARERS = ("clearer:sym-1", "clearer:sym-2")
 
 
@@ -155,7 +155,7 @@ def test_chargeback_cancels_the_orders_in_other_assets(venue: DebtorVenue) -> No
     venue.order("DUNE", "ALFA", SELL, 1, 100)
     assert venue.read_reports() == [
         "canceled: INSUFFICIENT_CREDIT",
-        "the ledger account is overdrawn by 10 BETA; deposit that to trade again",
+        "the ledger account is overdrawn by 10 BETA; to trade again, deposit that",
     ]
 
 

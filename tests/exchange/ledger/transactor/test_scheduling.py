@@ -183,6 +183,26 @@ def test_freeze_stops_the_waiting_withdrawal_of_its_account() -> None:
     assert run.outcomes == ["1 OK", "0 ACCOUNT_FROZEN", "2 OK", "3 OK"]
 
 
+def test_freeze_that_waits_for_its_reference_keeps_only_later_operations_behind_it() -> None:
+    run = Payouts()
+    run.submit(Submission(pay("B"), "17", "bank"), pay("A"), Submission(FreezeAccount("A"), "17", "court"))
+    run.submit(Deposit("A", "USD", 1))
+    run.respond(1)
+    assert run.outcomes == ["0 OK", "2 OK"]
+    run.partition.tick(2)
+    assert run.outcomes == ["0 OK", "2 OK", "1 ACCOUNT_FROZEN", "3 ACCOUNT_FROZEN"]
+
+
+def test_operation_does_not_overtake_a_freeze_that_waits_for_its_reference() -> None:
+    run = Payouts()
+    run.submit(pay("A"), Submission(pay("B"), "17", "bank"), Submission(FreezeAccount("A"), "17", "court"))
+    run.submit(Deposit("A", "USD", 1))
+    run.respond(1)
+    assert run.outcomes == ["0 OK"]
+    run.respond()
+    assert run.outcomes == ["0 OK", "1 OK", "2 OK", "3 ACCOUNT_FROZEN"]
+
+
 def test_freeze_in_order_follows_the_final_payout() -> None:
     run = Payouts()
     run.submit(pay("A"), SubmissionWithOptions(FreezeAccount("A"), options=SubmissionOptions(in_order=True)))

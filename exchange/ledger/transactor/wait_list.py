@@ -27,17 +27,19 @@ class WaitingSubmission(msgspec.Struct, array_like=True, gc=False):
     """The funds for which it has a demand, each an account and an asset."""
     lacking: tuple[str, str] | None = None
     """The funds that it lacked at its last attempt."""
-    blockers: int = 0
-    """The number of its subjects that an earlier waiting submission has too."""
+    predecessors: int = 0
+    """The number of its subjects for which it waits behind an earlier submission."""
+    overtakes: Subject | None = None
+    """A subject for which it waits behind nothing, although later submissions wait behind it."""
 
 
 _decode = msgspec.msgpack.Decoder(tuple[int, list[WaitingSubmission], dict[str, list[str]]]).decode
 
 
-class Backlog:
-    """Keeps a queue for each subject. A submission may execute once it is the first in all of its queues.
+class WaitList:
+    """Keeps a queue for each subject. A submission may execute once it has no predecessors.
 
-    Adding or removing a submission takes time in proportion to its own subjects, however many others wait.
+    Adding or removing a submission takes time in proportion to its own subjects, and to those that it overtakes.
     """
 
     def __init__(self) -> None:
@@ -52,39 +54,44 @@ class Backlog:
         """Return the earliest waiting submission with a subject."""
         return self._queues[subject][0] if subject in self._queues else None
 
+    def count_predecessors(self, subjects: Iterable[Subject], overtakes: Subject | None) -> int:
+        """Return the number of queues in which a new submission would have to wait."""
+        return sum(subject in self._queues and subject != overtakes for subject in subjects)
+
     def add(self, submission: WaitingSubmission, placed: Iterable[PlaceHold] = ()) -> None:
         """Add the latest submission, which places the given holds."""
         self.submissions[submission.number] = submission
         self.next_number = submission.number + 1
-        submission.blockers = sum(subject in self._queues for subject in submission.subjects)
+        submission.predecessors = self.count_predecessors(submission.subjects, submission.overtakes)
         for subject in submission.subjects:
             self._queues.setdefault(subject, deque()).append(submission)
         for hold in placed:
             self.parties[hold.hold] = [*self.parties.get(hold.hold, ()), hold.source, hold.target][:_MAX_PARTIES]
 
     def remove(self, submission: WaitingSubmission) -> list[int]:
-        """Remove a submission without blockers, and return the numbers of those for which it was the last blocker."""
+        """Remove a submission without predecessors, and return the numbers of those for which it was the last one."""
         del self.submissions[submission.number]
-        unblocked = []
+        ready = []
         for subject in submission.subjects:
             queue = self._queues[subject]
-            queue.popleft()
-            if queue:
-                queue[0].blockers -= 1
-                if not queue[0].blockers:
-                    unblocked.append(queue[0].number)
-            else:
+            was_first = queue[0] is submission
+            queue.remove(submission)
+            if not queue:
                 del self._queues[subject]
                 if subject[0] == HOLD:
                     self.parties.pop(subject[1], None)
-        return unblocked
+            elif was_first and queue[0].overtakes != subject:
+                queue[0].predecessors -= 1
+                if not queue[0].predecessors:
+                    ready.append(queue[0].number)
+        return ready
 
     def encode(self) -> bytes:
         """Return the content of a snapshot part."""
         return encode((self.next_number, list(self.submissions.values()), self.parties))
 
     def restore(self, content: bytes) -> None:
-        """Restore a new backlog. Raises ValueError if the content has another format."""
+        """Restore a new wait list. Raises ValueError if the content has another format."""
         next_number, submissions, self.parties = _decode(content)
         for submission in submissions:
             self.add(submission)
