@@ -15,10 +15,12 @@ from operator import attrgetter
 from ordinal.exchange.ledger.service.errors import OutcomeUnknownError
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.streams.api import Publication
-from ordinal.times import MonotonicSeconds
+from ordinal.exchange.streams.api import Publication, ReadGapError
+from ordinal.times import SECOND_NS, MonotonicSeconds
 
 _FIRST = attrgetter("first")
+MAX_OVERTAKEN_S = 60
+"""How long the ledger may work on while the oldest batch is overtaken and makes no progress. A recall takes seconds."""
 
 
 class WaitLevel(StrEnum):
@@ -61,6 +63,10 @@ class SubmissionPipeline:
         """In the order of the stream."""
         self._awaiting_compute: set[int] = set()
         """The first positions of the batches whose requests wait for the level `computed`."""
+        self._committed_end = 0
+        """One more than the highest stream position that has a committed transaction."""
+        self._overtaken_seconds: set[int] = set()
+        """The seconds that have had transactions during that wait. Unlike a duration, they ignore outages."""
         self._in_flight_bytes = 0
         self.in_flight = 0
 
@@ -105,14 +111,27 @@ class SubmissionPipeline:
         """Answer the waiting requests on commit instead, so that no answer mixes the outcomes of two epochs."""
         self._awaiting_compute.clear()
 
-    def on_committed(self, transactions: Iterable[Transaction]) -> None:
-        """Answer requests from settled transactions."""
+    def on_committed(self, transactions: Sequence[Transaction]) -> None:
+        """Answer requests from settled transactions. Raises ReadGapError if an operation was left without one."""
         if not self._batches:
             return
         for batch, transaction in self._match(transactions):
             batch.committed[transaction.source_position] = transaction
+            self._committed_end = max(self._committed_end, transaction.source_position + 1)
+            if batch is self._batches[0]:
+                self._overtaken_seconds.clear()
             if len(batch.committed) == batch.end - batch.first:
                 self._complete(batch)
+        if self._batches and transactions:
+            self._check_for_gap(self._batches[0], transactions[-1])
+
+    def _check_for_gap(self, oldest: _Batch, latest: Transaction) -> None:
+        """Raise ReadGapError if an operation has been overtaken for so long that it cannot be waiting for funds."""
+        if self._committed_end > oldest.first + len(oldest.committed):
+            self._overtaken_seconds.add(latest.time // SECOND_NS)
+        if len(self._overtaken_seconds) > MAX_OVERTAKEN_S:
+            missing = next(each for each in range(oldest.first, oldest.end) if each not in oldest.committed)
+            raise ReadGapError(f"no transaction up to {latest.id} answers {self._publication.name}[{missing}]")
 
     def abandon(self, reason: str) -> None:
         """Fail every unanswered request with OutcomeUnknownError."""

@@ -1,11 +1,13 @@
 """Wait levels, backpressure and failures of a submission."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from ordinal.exchange.ledger.service.errors import LedgerError, OutcomeUnknownError, OverloadedError, UnavailableError
-from ordinal.exchange.ledger.service.pipeline import WaitLevel
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
+from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
 from ordinal.exchange.ledger.service.service import Receipt
 from ordinal.exchange.records.ledger.operations import (
     Chain,
@@ -17,11 +19,12 @@ from ordinal.exchange.records.ledger.operations import (
     Submission,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import Status
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned
+from ordinal.exchange.streams.api import ReadGapError
 from ordinal.exchange.telemetry.status import LedgerIndexes
 from tests.exchange.ledger.service.harness import LedgerVenue, transfers
-from tests.kit.clearing_partition import TRADES, totals
+from tests.kit.clearing_partition import SECOND, TRADES, totals
 from tests.kit.symbol_partition import exact
 from tests.kit.waiting import until
 
@@ -42,6 +45,25 @@ async def test_concurrent_requests_get_their_own_transactions(venue: LedgerVenue
 async def test_a_batch_of_several_runs_is_answered_whole(venue: LedgerVenue, wait: WaitLevel) -> None:
     receipt = await venue.service.submit([Submission(Deposit("bob", "USD", 1))] * 5_000, wait)
     assert [each.id for each in receipt.transactions] == list(range(5, 5_005))
+
+
+async def test_operation_without_a_transaction_stops_the_service() -> None:
+    stream = "operations/ledger"
+    publication = SimpleNamespace(name=stream, next=0, stage=lambda payloads: None)
+    pipeline = SubmissionPipeline(publication, LedgerServiceLimits())
+    pipeline.publish([b""] * 3, WaitLevel.COMMITTED, 0, 3)
+
+    def commit(second: int, source: str = TRADES, position: int = 0) -> None:
+        pipeline.on_committed([Transaction(second, second * SECOND, source, position, "", "", None, Status.OK)])
+
+    commit(1, stream, 0)
+    for second in range(2, 200):  # the others may not have been sequenced yet
+        commit(second)
+    commit(200, stream, 2)
+    for second in range(1_000, 1_059):  # an outage does not count
+        commit(second)
+    with pytest.raises(ReadGapError, match=r"no transaction up to 1059 answers operations/ledger\[1]"):
+        commit(1_059)
 
 
 async def lend_to_a_partition(venue: LedgerVenue) -> None:
