@@ -41,10 +41,11 @@ READING_KEYS = (
 """The keys of [profile] and [booking] that determine which entries a message or clearing record yields."""
 _FILL_GROUPS_KEY = "profile.fill_exec_ids"
 """Release 1.0 stored no value for this key, and ignored every FillsGrp(1362)."""
-_FILL_GROUPS_IGNORED = "the books were made by release 1.0, which ignored the FillsGrp(1362) of a booked report"
+_FILL_GROUPS_IGNORED = "the books were made by release 1.0, which may have ignored the FillsGrp(1362) of a report"
 _PAGE_ROWS = 2000
-_REBUILD = "restore the value, or run `ordinal dropcopy rebuild` to book the log again"
-_ACCEPT = "restore the value, or keep the booked fills with `accept-loss --config-change`; the log is pruned"
+_RESTORE = "restore the value, or"
+_REBUILD = "run `ordinal dropcopy rebuild` to book the log again"
+_ACCEPT = "keep the booked fills with `accept-loss --config-change`; the log is pruned"
 _STORED = select(booking_settings)
 _Terms = tuple[Decimal, Decimal]
 
@@ -118,16 +119,16 @@ class BookingSettings:
                 accounts = net_positions.c.account.in_((old[key], self._values[key]))
                 matters = connection.execute(select(net_positions).where(accounts)).first() is not None
             elif key == _FILL_GROUPS_KEY and key not in old:
-                if self._changes_entries(connection, old_config, key, None):
-                    return f"{_FILL_GROUPS_IGNORED}; {remedy.removeprefix('restore the value, or ')}"
+                if is_pruned or self._changes_entries(connection, old_config, key, None):
+                    return f"{_FILL_GROUPS_IGNORED}; {remedy}"
                 matters = False
             else:
                 matters = is_pruned or self._changes_entries(connection, old_config, key, old.get(key))
             if matters:
                 new_value, old_value = json.dumps(self._values[key]), json.dumps(old.get(key))
-                return f"{key} is {new_value}, but fills were booked with {old_value}; {remedy}"
+                return f"{key} is {new_value}, but fills were booked with {old_value}; {_RESTORE} {remedy}"
         if change := _find_changed_terms(connection, old_config, self._config):
-            return f"{change}; add new terms as a further entry with a later `effective` time, {remedy}"
+            return f"{change}; add new terms as a further entry with a later `effective` time, {_RESTORE} {remedy}"
         return None
 
     def _changes_entries(self, connection: Connection, old: DropCopyConfig, key: str, old_value: object) -> bool:

@@ -4,12 +4,12 @@ import json
 from itertools import permutations
 
 import pytest
-from sqlalchemy import select, update
+from sqlalchemy import delete, select, update
 
 from ordinal.dropcopy.booking import messages
 from ordinal.dropcopy.booking.reconcile import reconcile
 from ordinal.dropcopy.consumers.rebuild import rebuild
-from ordinal.dropcopy.database.schema import booking_settings
+from ordinal.dropcopy.database.schema import booking_settings, dropcopy_log
 from tests.ordinal.dropcopy.booking.books import NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 
@@ -137,8 +137,7 @@ def test_clearing_record_with_the_id_of_the_report_books_nothing(database, tmp_p
     assert (result.booked, result.matched, result.conflicts, booked(books)) == (0, 1, 1, [*BOTH, "F3 2 11"])
 
 
-@pytest.mark.parametrize(("report", "stop"), [(grouped(), "CONFIG_CHANGED"), (fill("E1", 5, "10.4", "14=5"), None)])
-def test_books_of_release_1_0_need_a_rebuild_only_if_a_group_was_ignored(database, monkeypatch, report, stop):
+def book_with_release_1_0(database, monkeypatch, report):
     books = Books(database)
     with monkeypatch.context() as patch:
         patch.setattr(messages, "read_fill_group", lambda fields: [])
@@ -147,6 +146,20 @@ def test_books_of_release_1_0_need_a_rebuild_only_if_a_group_was_ignored(databas
         settings = json.loads(connection.scalar(select(booking_settings.c.settings)))
         del settings["profile.fill_exec_ids"]
         connection.execute(update(booking_settings).values(settings=json.dumps(settings), digest="1.0.0"))
+    return books
+
+
+@on_sqlite
+def test_books_of_release_1_0_stop_if_the_log_cannot_show_that_no_group_was_ignored(database, monkeypatch):
+    books = book_with_release_1_0(database, monkeypatch, grouped())
+    with database.write() as connection:  # as after `prune`
+        connection.execute(delete(dropcopy_log))
+    assert books.consume()[1] == "CONFIG_CHANGED"
+
+
+@pytest.mark.parametrize(("report", "stop"), [(grouped(), "CONFIG_CHANGED"), (fill("E1", 5, "10.4", "14=5"), None)])
+def test_books_of_release_1_0_need_a_rebuild_only_if_a_group_was_ignored(database, monkeypatch, report, stop):
+    books = book_with_release_1_0(database, monkeypatch, report)
     assert books.consume(report)[1] == stop
     assert rebuild(database, books.config, "ann", lambda result: True).swapped
     assert (books.book(report), books.mismatches()) == (["ACME ALFA 5 10.4 0 0"], [])
