@@ -218,8 +218,8 @@ class DecoderStatus(Struct, kw_only=True):
     age_ns: int
     """Time since the last input, clock tick or audit pass."""
     version: str = ""
-    emitted: int = 0
-    """The records that a decoder has output for that input, in all of its streams."""
+    emitted: int | None = None
+    """The records that a decoder has output for that input, in all of its streams. Release 1.0 does not report this."""
     rewinds: int = 0
     stopped: str = ""
     """The reason that the role has stopped applying input. Empty while it runs."""

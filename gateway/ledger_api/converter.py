@@ -23,7 +23,7 @@ from ordinal.exchange.records.codec import MAX_INT, decimal_text
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.names import is_valid_name
 from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Token
-from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import check_role
 from ordinal.gateway.ledger_api import operations as api
@@ -88,8 +88,8 @@ def _convert_options(
         is_recent = created_at and abs(datetime.now(UTC) - created_at) < timedelta(seconds=records.MAX_CLOCK_LEAD_S)
         if is_recent and not token.shared_references:
             return None
-        subject = "shared_references" if token.shared_references else f"created_at {created_at}"
-        raise ApiError("not_ready", f"{subject} needs the rules of release 1.1; retry when the venue is upgraded")
+        field = "shared_references" if token.shared_references else "created_at"
+        raise ApiError("not_ready", f"{field}: {NEEDS_RELEASE_1_1}")
     if created_at is None:
         return records.SubmissionOptions(shared=True)
     nanoseconds = (created_at - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS

@@ -3,11 +3,11 @@
 import re
 import secrets
 from collections.abc import Iterable
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import cache
 from typing import Annotated, Literal, get_args
 
-from msgspec import Meta
+from msgspec import Meta, structs
 
 from ordinal.exchange.records.amounts import Scale
 from ordinal.exchange.records.codec import MAX_INT
@@ -216,22 +216,15 @@ def generate_reference() -> str:
     return secrets.token_hex(12)
 
 
-def make_repeatable(
-    batch: Iterable[Submission | Operation], prefix: str, created_at: datetime | None = None
-) -> list[Submission]:
-    """Return submissions that are safe to repeat.
-
-    An item without a reference gets `PREFIX/INDEX`, and one without a time gets `created_at` or the current time.
-    """
-    created_at = created_at or datetime.now(UTC)
+def add_references(batch: Iterable[Submission | Operation], prefix: str) -> list[Submission]:
+    """Return submissions that are safe to repeat: an item without a reference gets `PREFIX/INDEX`."""
+    submissions = (item if isinstance(item, Submission) else Submission(item) for item in batch)
     return [
-        Submission(
-            item.operation,
-            f"{prefix}/{index}" if item.reference is None else item.reference,
-            item.memo,
-            item.created_at or created_at,
-        )
-        if isinstance(item, Submission)
-        else Submission(item, f"{prefix}/{index}", "", created_at)
-        for index, item in enumerate(batch)
+        structs.replace(item, reference=f"{prefix}/{index}") if item.reference is None else item
+        for index, item in enumerate(submissions)
     ]
+
+
+def add_time(batch: Iterable[Submission], created_at: datetime | None) -> list[Submission]:
+    """Return the submissions, with `created_at` in those that have no time."""
+    return [Submission(item.operation, item.reference, item.memo, item.created_at or created_at) for item in batch]

@@ -13,7 +13,16 @@ from ordinal.admin.activation import ReplicaPair, activate
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.budgets import reset_budgets
 from ordinal.admin.clock import accept_clock
-from ordinal.admin.context import ByCompId, ByName, BySymbol, Context, find_partition, find_session, wait_for_gateways
+from ordinal.admin.context import (
+    ByCompId,
+    ByName,
+    BySymbol,
+    Context,
+    find_participant,
+    find_partition,
+    find_session,
+    wait_for_gateways,
+)
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.loss import check_local_engine
 from ordinal.admin.operator_peer import OperatorPeer
@@ -30,8 +39,7 @@ from ordinal.client.admin_messages import (
     Result,
     SetPhase,
 )
-from ordinal.config.entity_checks import list_names
-from ordinal.errors import CheckFailedError, RejectedError, UnknownNameError, UnreachableError, UsageError
+from ordinal.errors import CheckFailedError, RejectedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.local_storage import NotApplicableError, find_unaccepted_damage
 from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.partitions import COMMAND
@@ -51,7 +59,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     SessionReset,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
@@ -261,12 +269,11 @@ async def reset_participant_budgets(context: Context, parameters: ByName, body: 
     name = parameters.name
     async with context.connect() as peer:
         state = await context.writer.log.update(peer)
-        if name not in state.participants:
-            raise UnknownNameError(f"no participant {name}; allowed: {list_names(state.participants)}")
+        find_participant(state, name)
         if not context.venue.has_ledger or not context.venue.symbol_partitions:
             raise UsageError("the venue has no credit budgets, which need a market and a ledger")
         if state.rules < Rules.RELEASE_1_1:
-            raise ApiError("conflict", "the venue still follows the rules of release 1.0; complete the upgrade first")
+            raise ApiError("conflict", f"reset-budgets: {NEEDS_RELEASE_1_1}")
         locations = await reset_budgets(peer, name, Attribution(context.who, body.why))
     return Result(f"budgets of {name} reset: {', '.join(locations)}")
 

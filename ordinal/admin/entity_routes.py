@@ -66,7 +66,6 @@ from ordinal.exchange.records.trading.entities import (
     find_token_name,
 )
 from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
-from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
@@ -214,7 +213,7 @@ def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> 
 
 
 def _reject_taken(context: Context, only_new: bool, key: str, problem: str) -> None:
-    """Reject a PUT of a name that is taken, if it may only create."""
+    """Reject a PUT of a name that is taken, if it may only create. The two ways to say so differ only in the status."""
     if context.creates_only:
         raise ApiError("already_exists", f"{key}: {problem}")
     if only_new:
@@ -239,8 +238,8 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
         state = context.writer.log.state
         outcome = _describe_upsert(context, "instrument", symbol, symbol in state.instruments, parameters.only_new)
         if symbol in state.delisted:
-            problem = "was delisted, and members may still hold it; choose a new symbol"
-            _reject_taken(context, False, f"instrument[{symbol}]", problem)
+            problem = "was delisted, and members may hold it; choose a new symbol, or relist it with `instrument add`"
+            _reject_taken(context, parameters.only_new, f"instrument[{symbol}]", problem)
             outcome = f"{symbol} listed again, halted"
         instrument, unconfirmed = _read_entity(context, Instrument, request)
         wanted = Wanted(Entities(instruments=(instrument,)))
@@ -437,13 +436,7 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
         state = await _claim_log(context, peer)
         exists = name in state.tokens
         outcome = _describe_upsert(context, "token", name, exists, parameters.only_new)
-        if name in state.submitters:
-            problem = "was revoked, and the ledger keeps its references under this name; choose a new name"
-            _reject_taken(context, False, f"token[{name}]", problem)
         token, unconfirmed = _read_entity(context, Token, request)
-        if token.shared_references and state.rules < Rules.RELEASE_1_1:  # a process of release 1.0 cannot read the key
-            problem = "the venue still follows the rules of release 1.0; complete the upgrade first"
-            raise ApiError("conflict", f"shared_references: {problem}")
         secret = None if exists else generate_token()
         wanted = Wanted(Entities(tokens=(token,)), token_hashes={name: hash_token(secret)} if secret else {})
         plan = await _plan_confirmed(context.writer.plan(wanted, context.who, request.why), unconfirmed)

@@ -48,7 +48,7 @@ from ordinal.exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
-from ordinal.exchange.records.trading.rules import RULES, Rules
+from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, RULES, Rules
 from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.times import UtcSeconds
@@ -353,8 +353,7 @@ class _Planner:
             self._problems.append(Problem(key, message, is_conflict=True))
         if new.shared_references and max(self._state.rules, self._wanted.rules) < Rules.RELEASE_1_1:
             # A process of release 1.0 would skip the record, and with it others of the same plan.
-            message = "true needs the rules of release 1.1; complete the upgrade without the key, and then set it"
-            self._problems.append(Problem(f"{key}.shared_references", message, is_conflict=True))
+            self._problems.append(Problem(f"{key}.shared_references", NEEDS_RELEASE_1_1, is_conflict=True))
         self._add(TokenSet(new, token_hash), changes)
         if new.participant is not None and self._facts.symbol_partitions:
             self._set_token_sessions(new, new.participant, TOKEN_HASH_PREFIX + token_hash)

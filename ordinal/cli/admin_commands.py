@@ -126,7 +126,8 @@ async def add_instrument(
         "name": name, "maker_fee": maker_fee, "taker_fee": taker_fee, "cash_settled": cash_settled,
     }  # fmt: skip
     instrument = _read_table(Instrument, f"instrument[{symbol}]", table)
-    return await admin.set_instrument(instrument, why, only_new=True, confirm=confirm)
+    is_delisted = symbol in (await admin.list_instruments()).delisted
+    return await admin.set_instrument(instrument, why, only_new=not is_delisted, confirm=confirm)
 
 
 @api_command(_instrument, "change", "ALFA --set largest_order=5000 --unset price_band")

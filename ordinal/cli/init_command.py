@@ -90,7 +90,7 @@ _CREDENTIALS = """\
 [tokens.console]
 sha256 = "{token_hash}"
 role = "viewer"
-shared_references = true                # one set of ledger references with the command line; give new tokens it too
+shared_references = true                # shares ledger references with the command line; set it on new tokens too
 """
 
 _PASSWORDS = """\

@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import TypeVar
 
 import uvloop
+from msgspec.structs import replace
 
-from ordinal.client.ledger import LedgerClient, Transport
+from ordinal.client.ledger import LedgerClient, Transport, rejects_created_at
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
@@ -22,7 +23,7 @@ from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
-from ordinal.gateway.ledger_api.operations import Submission, Wait, make_repeatable
+from ordinal.gateway.ledger_api.operations import Submission, Wait, add_references
 from ordinal.gateway.ledger_api.responses import Outcome
 from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.gateway.ledger_api.statements import write_statement
@@ -35,8 +36,6 @@ from ordinal.history.venue_log import (
 )
 
 _Result = TypeVar("_Result")
-_MAX_LOOKUPS = 10
-"""How many references of a batch are looked up, because each lookup reads the log."""
 
 
 class LedgerTarget:
@@ -60,10 +59,14 @@ class LedgerTarget:
         """
 
         async def send(ledger: LedgerClient) -> list[Outcome]:
-            submissions = make_repeatable(batch, reference, created_at)
+            submissions = add_references(batch, reference)
             if may_be_repeat and created_at is None:
-                submissions = make_repeatable(batch, reference, await _find_first_attempt(ledger, submissions))
-            return await ledger.submit_batch(submissions, wait)
+                try:
+                    return await ledger.submit_batch(await _add_first_attempts(ledger, batch, reference), wait)
+                except ApiError as error:  # until an upgrade is complete, only the references protect a repeat
+                    if not rejects_created_at(error):
+                        raise
+            return await ledger.submit_batch(submissions, wait, created_at)
 
         with _translate_errors():
             try:
@@ -112,21 +115,31 @@ class LedgerTarget:
         return lambda call: answer_call(context, "GET", call)
 
 
-async def _find_first_attempt(ledger: LedgerClient, batch: list[Submission]) -> datetime | None:
-    """Return when a command's references were first used, if the log shows that it has run before.
+async def _add_first_attempts(ledger: LedgerClient, batch: list[Submission], prefix: str) -> list[Submission]:
+    """Return the submissions with their references, and with the time of the first use of each one that the log has.
 
     With that time, the ledger rejects a repeat whose reference it has forgotten. It would otherwise pay again.
     """
-    for submission in batch[:: len(batch) // _MAX_LOOKUPS + 1]:
-        try:
-            found = await ledger.find_transactions(submission.reference) if submission.reference else []
-        except ApiError as error:
-            if error.code not in ("history_removed", "history_damaged"):
-                raise
-            continue
-        if times := [transaction.time for transaction in found if transaction.shared_reference]:
-            return min(times)
-    return None
+    # By the item's own reference. Those without one were numbered together, so the first stands for all.
+    times: dict[str | None, datetime | None] = {}
+    unreadable = []
+    submissions = add_references(batch, prefix)
+    for item, submission in zip(batch, submissions, strict=True):
+        if item.created_at is None and item.reference not in times:
+            try:
+                found = await ledger.find_transactions(submission.reference or "")
+            except ApiError as error:
+                if error.code not in ("history_removed", "history_damaged"):
+                    raise
+                found = []
+                unreadable.append(item.reference)
+            times[item.reference] = min((each.time for each in found if each.shared_reference), default=None)
+    # An item whose history is gone may be as old as any other.
+    times |= dict.fromkeys(unreadable, min(filter(None, times.values()), default=None))
+    return [
+        replace(submission, created_at=item.created_at or times[item.reference])
+        for item, submission in zip(batch, submissions, strict=True)
+    ]
 
 
 @contextmanager

@@ -18,7 +18,6 @@ from typing import Literal, TypeVar
 import msgspec
 
 from ordinal.client.admin_messages import (
-    CREATE_HEADER,
     KEY_HEADER,
     PREFIX,
     RANKING_PATH,
@@ -65,7 +64,7 @@ _Response = TypeVar("_Response")
 class AdminClient:
     """Runs operator commands. Create it with `connect_admin`. Tasks may share one client.
 
-    A `set_` method adds an entity or replaces all of its settings. With `only_new`, it fails if the entity exists.
+    A `set_` method adds an entity or replaces all of its settings. With `only_new`, it fails if the name is taken.
     A key at its default counts as omitted, so loosening a risk control to its default needs `confirm`.
 
     A `change_` method sends a JSON merge patch, which the venue applies to the entity as it is then. None resets a key,
@@ -117,9 +116,10 @@ class AdminClient:
         return await self._put(TokenResult, "/tokens/{name}", token, {"why": why}, only_new, confirm)
 
     async def add_participant(self, name: str, keys: Keys, why: str = "") -> Result:
-        """Add a participant with these keys of its config table. Fails with `already_exists` if the name is taken."""
+        """Add a participant with these keys of its config table. Fails with `conflict` if the name is taken."""
+        parameters = {"name": name, "only_new": "true"}  # a monitor of release 1.0 would ignore If-None-Match
         body = msgspec.json.encode({"why": why} | keys)
-        call = AdminCall("PUT", f"{PREFIX}/participants/{{name}}", {"name": name}, body, self._key, creates_only=True)
+        call = AdminCall("PUT", f"{PREFIX}/participants/{{name}}", parameters, body, self._key)
         return msgspec.json.decode(await self.send(call), type=Result)
 
     async def change_instrument(self, symbol: str, patch: Keys, why: str = "", replace: Iterable[str] = ()) -> Result:
@@ -322,7 +322,6 @@ async def connect_admin(
     async def send(call: AdminCall) -> bytes:
         target, data = url + format_target(call.path, call.parameters), io.BytesIO(call.body) if call.body else None
         headers = {KEY_HEADER: call.idempotency_key} if call.idempotency_key else {}
-        headers |= {CREATE_HEADER: "*"} if call.creates_only else {}
         try:
             with convert_client_errors():
                 async with (

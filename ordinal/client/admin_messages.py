@@ -32,7 +32,7 @@ Phase = Literal["closed", "opening_auction", "continuous", "reopening_auction", 
 class AdminCall(NamedTuple):
     """A request. `path` is that of its route, and `parameters` has the values of the path and the query.
 
-    `creates_only` stands for the header `If-None-Match: *`.
+    The server sets `creates_only` for the header `If-None-Match: *`. AdminClient sends `only_new` instead.
     """
 
     method: str

@@ -23,7 +23,14 @@ from ordinal.client.http import NotSentError, convert_client_errors, format_targ
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.ledger_api.calls import LedgerCall
-from ordinal.gateway.ledger_api.operations import Operation, Submission, Wait, generate_reference, make_repeatable
+from ordinal.gateway.ledger_api.operations import (
+    Operation,
+    Submission,
+    Wait,
+    add_references,
+    add_time,
+    generate_reference,
+)
 from ordinal.gateway.ledger_api.responses import (
     Asset,
     Balances,
@@ -71,8 +78,9 @@ class LedgerClient:
         and pass both again, so that the repeat is safe even after the ledger has forgotten the reference.
         """
         reference = generate_reference() if reference is None else reference
-        body = msgspec.json.encode(Submission(operation, reference, memo, created_at or datetime.now(UTC)))
-        return msgspec.json.decode(await self._send(LedgerCall("/v1/operations", {"wait": wait}, body)), type=Outcome)
+        submission = Submission(operation, reference, memo, created_at)
+        (timed,) = add_time([submission], datetime.now(UTC))
+        return await self._post(Outcome, "/v1/operations", wait, timed, submission)
 
     async def submit_batch(
         self, batch: Iterable[Submission | Operation], wait: Wait = "readable", created_at: datetime | None = None
@@ -81,10 +89,9 @@ class LedgerClient:
 
         An item without a time of its own gets `created_at`, as in `submit`.
         """
-        body = msgspec.json.encode(make_repeatable(batch, generate_reference(), created_at))
-        return msgspec.json.decode(
-            await self._send(LedgerCall("/v1/batches", {"wait": wait}, body)), type=list[Outcome]
-        )
+        submissions = add_references(batch, generate_reference())
+        timed = add_time(submissions, created_at or datetime.now(UTC))
+        return await self._post(list[Outcome], "/v1/batches", wait, timed, timed if created_at else submissions)
 
     async def get_balances(self, account: str) -> Balances:
         """Return an account's balances."""
@@ -159,9 +166,24 @@ class LedgerClient:
         """Return a page of a function's key-value state."""
         return await self._get(Page[FunctionValue], "/v1/functions/{name}/state", name=name, cursor=cursor, limit=limit)
 
+    async def _post(self, schema: type[_Response], path: str, wait: Wait, timed: object, given: object) -> _Response:
+        """Submit the body `timed` or, if the venue takes no times yet, the body with only the caller's own times."""
+        try:
+            response = await self._send(LedgerCall(path, {"wait": wait}, msgspec.json.encode(timed)))
+        except ApiError as error:
+            if not rejects_created_at(error) or given == timed:
+                raise
+            response = await self._send(LedgerCall(path, {"wait": wait}, msgspec.json.encode(given)))
+        return msgspec.json.decode(response, type=schema)
+
     async def _get(self, schema: type[_Response], path: str, **parameters: str | int) -> _Response:
         call = LedgerCall(path, {name: str(value) for name, value in parameters.items()})
         return msgspec.json.decode(await self._send(call), type=schema)
+
+
+def rejects_created_at(error: ApiError) -> bool:
+    """Return whether nothing was submitted because of `created_at`, as happens until an upgrade to 1.1 is complete."""
+    return error.code in ("invalid_request", "not_ready") and "created_at" in error.message
 
 
 @asynccontextmanager
@@ -192,7 +214,7 @@ class RetryingTransport(ABC):
             try:
                 return await self._send_once(call, deadline - time.monotonic())
             except ApiError as error:
-                is_temporary = error.code in TEMPORARY_CODES and self._has_connected
+                is_temporary = error.code in TEMPORARY_CODES and self._has_connected and not rejects_created_at(error)
                 if not is_temporary or time.monotonic() + delay_s >= deadline:
                     if unknown is not None and error.outcome is None:
                         raise unknown from error  # this error would suggest that nothing was executed

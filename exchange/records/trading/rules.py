@@ -24,3 +24,6 @@ class Rules(IntEnum):
 
 
 LATEST_RULES = max(Rules)
+
+NEEDS_RELEASE_1_1 = "needs the rules of release 1.1; complete the upgrade first (`ordinal status` lists the steps)"
+"""The error for an input that the earlier rules cannot read. It follows the name of the field or the command."""

@@ -44,7 +44,9 @@ def replay_decoder(
                 apply_run(decoder, run, [])
             except DecoderCrashedError as crash:
                 reason = f"{partition} position {crash.position} of {crash.stream} crashes {restored.kind}s ({crash})"
-                raise CheckFailedError(f"{reason}; --as-of {crash.position} shows the book before it") from crash
+                if isinstance(restored, Matcher):
+                    reason += f"; --as-of {crash.position} shows the book before it"
+                raise CheckFailedError(reason) from crash
     progress(partition, end, end)
     return restored
 

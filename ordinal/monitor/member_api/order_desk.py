@@ -235,12 +235,12 @@ class OrderDesk:
 
     def _end_attempt(self, cl_ord_id: str, attempt: Attempt, done: asyncio.Future[Responses]) -> None:
         """Forget an attempt that has left no doubt, even if its request has timed out since."""
-        is_settled = done.exception() is not None and not attempt.is_resend
+        is_resolved = done.exception() is not None and not attempt.is_resend
         for partition, response in [] if done.exception() else done.result():
             if _uses_id(response):
                 self.reports.streams[partition].note_terms(cl_ord_id, attempt.terms)
-            is_settled = _uses_id(response) or not attempt.is_resend
-        if is_settled and self._attempts.get(cl_ord_id) is attempt:
+            is_resolved = _uses_id(response) or not attempt.is_resend
+        if is_resolved and self._attempts.get(cl_ord_id) is attempt:
             del self._attempts[cl_ord_id]
 
     async def _interpret(self, cl_ord_id: str, attempt: Attempt, partition: str, response: tape.Report) -> _Outcome:

@@ -1,6 +1,7 @@
 """Overdrawn members, forced operations and the guide's pending withdrawal, over HTTP."""
 
 import re
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
@@ -11,10 +12,12 @@ from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api import operations as op
 from tests.gateway.ledger_api.conftest import Api
+from tests.kit.clearing_partition import SECOND
 from tests.kit.records import participant_set
 from tests.kit.waiting import until
 from tests.tidy.sources import ROOT
 
+DEPOSIT = {"type": "deposit", "account": "bob", "amount": "10", "asset": "USD"}
 TAKE_COINS = {"type": "transfer", "source": "bob", "target": "alice", "amount": "2", "asset": "BTC"}
 
 
@@ -70,7 +73,7 @@ async def test_only_an_administrator_forces_funds_out(api: Api) -> None:
 async def test_nothing_is_forced_until_every_process_can_read_it(api: Api) -> None:
     reversal = {"type": "reversal", "transaction": 4, "force": True}
     status, reply = await api.request("/v1/operations", {"operation": reversal})
-    assert (status, "force: the venue still has the rules of release 1.0" in str(reply)) == (503, True)
+    assert (status, "force: needs the rules of release 1.1" in str(reply)) == (503, True)
 
 
 async def test_guide_s_pending_withdrawal_pays_once_and_never_to_a_debtor(api: Api) -> None:
@@ -82,23 +85,43 @@ async def test_guide_s_pending_withdrawal_pays_once_and_never_to_a_debtor(api: A
     await ledger.submit(op.OpenAccount("payouts"))
     deposit = await ledger.submit(op.Deposit("bob", "100", "USD"))
 
-    async def read_available() -> list[str]:
-        return [(await ledger.get_balances(name)).balances["USD"].available for name in ("bob", "payouts")]
+    async def read_funds() -> list[str]:
+        """Return what bob can spend, and what is on its way at the bank."""
+        bob, payouts = [(await ledger.get_balances(name)).balances["USD"] for name in ("bob", "payouts")]
+        return [bob.available, payouts.total]
 
+    now = datetime.now(UTC)
+    later = now + timedelta(seconds=1)
     for payout, amount in (("paid", "10"), ("returned", "20"), ("declined", "30"), ("late", "40")) * 2:
-        await guide.request(ledger, payout, "bob", amount, "USD")
-    paid, returned = [await guide.approve(ledger, payout) for payout in ("paid", "returned")]
-    assert await read_available() == ["0.00", "30.00"]
+        await guide.request(ledger, payout, "bob", amount, "USD", now)
+    for payout, amount in (("paid", "10"), ("returned", "20")) * 2:
+        await guide.approve(ledger, payout, "bob", amount, "USD", now)
+    assert await read_funds() == ["0.00", "30.00"]
 
-    await guide.confirm(ledger, "paid", "10", "USD")
-    with pytest.raises(ApiError, match=r"^reference_conflict"):
-        await guide.refund(ledger, "paid", paid)
-    await guide.refund(ledger, "returned", returned)
-    await guide.decline(ledger, "declined")
-    assert await read_available() == ["50.00", "0.00"]
+    await guide.confirm(ledger, "paid", "10", "USD", now)
+    with pytest.raises(ApiError, match=r"^hold_released"):
+        await guide.refund(ledger, "paid", now)
+
+    admin = await api.connect()
+    await admin.submit(op.FreezeAccount("bob"))
+    with pytest.raises(ApiError, match=r"^account_frozen"):
+        await guide.refund(ledger, "returned", now)
+    await admin.submit(op.UnfreezeAccount("bob"))
+    await guide.refund(ledger, "returned", later)
+    with pytest.raises(ApiError, match=r"^hold_posted"):
+        await guide.confirm(ledger, "returned", "20", "USD", later)
+    await guide.decline(ledger, "declined", now)
+    assert await read_funds() == ["50.00", "0.00"]
 
     await ledger.submit(op.Reversal(deposit.transaction, force=True))
     with pytest.raises(ApiError, match=r"^account_overdrawn"):
-        await guide.approve(ledger, "late")
-    await guide.decline(ledger, "late")
-    assert await read_available() == ["-10.00", "0.00"]
+        await guide.approve(ledger, "late", "bob", "40", "USD", now)
+    await guide.decline(ledger, "late", now)
+    assert await read_funds() == ["-10.00", "0.00"]
+
+    await api.venue.publish("refdata", LimitSet("deduplication_window", 2))
+    api.venue.wall_time += 30 * SECOND
+    for _ in range(20):
+        await api.request("/v1/operations", {"operation": DEPOSIT})
+    with pytest.raises(ApiError, match=r"^too_old"):
+        await guide.request(ledger, "paid", "bob", "10", "USD", now)

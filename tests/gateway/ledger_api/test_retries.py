@@ -10,14 +10,16 @@ from pathlib import Path
 import pytest
 
 from ordinal.cli.app import run_command
-from ordinal.client import ApiError, Deposit, Submission, Withdrawal
+from ordinal.client import ApiError, Deposit, FreezeAccount, Submission, Withdrawal
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.config.loader import load_venue
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.gateway.ledger_api.calls import LedgerCall
 from tests.gateway.ledger_api.conftest import Api
 from tests.kit.clearing_partition import SECOND
 from tests.kit.configs import LEDGER
 
+Run = Callable[[str], Awaitable[tuple[int, str]]]
 WITHDRAWAL = Withdrawal("alice", "1", "USD")
 JSON = {"type": "withdrawal", "account": "alice", "amount": "1", "asset": "USD"}
 
@@ -100,20 +102,59 @@ async def test_old_rules_accept_only_what_they_can_honour(api: Api) -> None:
     assert (await (await api.connect()).submit(WITHDRAWAL)).transaction == 5
 
 
-async def test_command_that_is_run_again_does_not_pay_again(
-    small: Api, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_client_works_with_a_service_of_release_1_0(api: Api) -> None:
+    client = await api.connect()
+
+    async def send(call: LedgerCall) -> bytes:
+        if b"created_at" in call.body:
+            raise ApiError("invalid_request", "Object contains unknown field `created_at`")
+        return await client._send(call)
+
+    old = LedgerClient(send)
+    assert (await old.submit(WITHDRAWAL)).transaction == 5
+    assert [outcome.status for outcome in await old.submit_batch([WITHDRAWAL, FreezeAccount("alice")])] == ["ok"] * 2
+    now = datetime.now(UTC)
+    for call in (old.submit(WITHDRAWAL, created_at=now), old.submit_batch([WITHDRAWAL], created_at=now)):
+        with pytest.raises(ApiError, match="created_at"):
+            await call
+
+
+@pytest.fixture
+async def run(api: Api, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Run:
+    """Runs an `ordinal ledger` command, and returns its exit code and the first status that it prints."""
+
     async def call_service(_: object, request: Callable[[LedgerClient], Awaitable[object]]) -> object:
-        async with connect(tmp_path / "socket") as ledger:
+        async with connect(tmp_path / "socket", timeout_s=5) as ledger:
             return await request(ledger)
 
-    async def run(line: str) -> tuple[int, str]:
+    async def run_line(line: str) -> tuple[int, str]:
         code = await asyncio.to_thread(run_command, ["ledger", str(LEDGER), *shlex.split(line)])
-        set_time(small)
-        return code, "".join(capsys.readouterr()).split(":")[1].strip()
+        set_time(api)
+        return code, "".join(capsys.readouterr()).split(":")[1].split()[0]
 
-    small.server.listen_unix(tmp_path / "socket")
+    api.server.listen_unix(tmp_path / "socket")
     monkeypatch.setattr("ordinal.cli.ledger_target.LedgerTarget._call_service", call_service)
+    return run_line
+
+
+async def test_command_returns_an_old_outcome_under_the_old_rules(
+    api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
+    monkeypatch.setattr("ordinal.exchange.records.ledger.operations.MAX_CLOCK_LEAD_S", 0)  # no time is recent
+    assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
+    assert (await (await api.connect()).get_balances("alice")).balances["USD"].total == "99.00"
+
+
+async def test_edited_batch_pays_only_its_new_lines(small: Api, run: Run, tmp_path: Path) -> None:
+    assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
+    await fill_window(small)
+    (tmp_path / "batch").write_text(json.dumps([{"operation": JSON, "reference": f"wire-{n}"} for n in range(30)]))
+    code, _ = await run(f"batch {tmp_path}/batch")
+    assert (code, (await (await small.connect()).get_balances("alice")).balances["USD"].total) == (1, "70.00")
+
+
+async def test_command_that_is_run_again_does_not_pay_again(small: Api, run: Run, tmp_path: Path) -> None:
     (tmp_path / "batch").write_text(json.dumps([{"operation": JSON, "reference": "wire-8"}]))
     withdraw, batch = "withdraw alice 1 USD --ref", f"batch {tmp_path}/batch"
     assert [await run(f"{withdraw} wire-7"), await run(batch)] == [(0, "ok")] * 2

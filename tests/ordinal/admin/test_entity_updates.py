@@ -211,7 +211,7 @@ async def test_one_of_concurrent_sign_ups_gets_the_name(demo: Api) -> None:
     sign_ups = [demo.create_direct_client().add_participant("TWIN", {}) for _ in range(3)]
     outcomes = await asyncio.gather(*sign_ups, return_exceptions=True)
     assert sorted(it.code if isinstance(it, ApiError) else "added" for it in outcomes) == [
-        "added", "already_exists", "already_exists",
+        "added", "conflict", "conflict",
     ]  # fmt: skip
 
 
@@ -248,6 +248,7 @@ async def test_delisted_symbol_is_taken_and_keeps_its_controls(demo: Api) -> Non
     assert (await demo.fail("PUT instruments/GONE", TERMS, CREATE)).startswith(
         "412 already_exists instrument[GONE]: was"
     )
+    assert (await demo.fail("PUT instruments/GONE?only_new=true", TERMS)).startswith("409 conflict instrument[GONE]: ")
     assert (await demo.fail("PUT instruments/GONE", TERMS)).startswith("409 confirmation_required")
     assert (await demo.expect("POST apply", {"instrument": [{"symbol": "GONE", **TERMS}]}))["changes"] == []
 
@@ -276,16 +277,24 @@ async def test_new_participant_does_not_take_a_ledger_account(demo: Api, monkeyp
     for request, body in (("PUT participants/treasury", {}), ("POST apply", {"participant": [{"name": "treasury"}]})):
         assert (await demo.fail(request, body)).startswith(f"409 confirmation_required {problem}")
     monkeypatch.setattr(taken_names, "_MAX_QUERIES", 0)  # the answer then comes from the log
-    with pytest.raises(ApiError, match=r"already_exists: participant\[treasury]: the ledger has an account"):
+    with pytest.raises(ApiError, match=r"participant\[treasury]: the ledger has an account"):
         await demo.create_direct_client().add_participant("treasury", {})
     await demo.expect("PUT participants/treasury", {"confirm": True})
+
+
+async def test_add_is_safe_with_a_monitor_that_ignores_the_header(demo: Api) -> None:
+    direct = demo.create_direct_client()
+    client = AdminClient(lambda call: direct.send(call._replace(creates_only=False)))
+    with pytest.raises(ApiError, match=r"participant\[ACME]: already exists"):
+        await client.add_participant("ACME", {"confirm": True})
 
 
 async def test_name_of_a_revoked_submitter_goes_only_to_its_replacement(demo: Api) -> None:
     async with connect_admin(demo.url, "demo") as client:
         await client.set_token(Token(name="bank", role="treasury"))
         await client.revoke_token("bank")
-        assert (await demo.fail("PUT tokens/bank", {"role": "treasury"}, CREATE)).startswith("412 already_exists")
+        await demo.expect("PUT tokens/bank", {"role": "treasury"}, CREATE)
+        await client.revoke_token("bank")
         member = {"role": "trader", "participant": "ACME"}
         assert (await demo.fail("PUT tokens/bank", member)).startswith("409 conflict token[bank]: was the name of")
         assert (await client.set_token(Token(name="bank", role="treasury"), only_new=True)).secret

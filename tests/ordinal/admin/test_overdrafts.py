@@ -9,6 +9,7 @@ from functools import partial
 from itertools import count
 
 import aiohttp
+import msgspec
 import pytest
 
 from ordinal import AsyncClient
@@ -28,6 +29,8 @@ from ordinal.client import (
 from ordinal.client.admin import AdminClient
 from ordinal.client.ledger import LedgerClient
 from ordinal.config.deployment import load_deployment
+from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.polling import poll_statuses
 from tests.kit.configs import write_demo
 from tests.kit.operations import admin as run_command
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -134,7 +137,7 @@ async def test_debtor_cannot_leave_after_a_bust_that_an_administrator_has_allowe
             await asyncio.sleep(0.01)
     with pytest.raises(ApiError, match=r"^account_overdrawn"):
         await desk.ledger.submit(Withdrawal(seller.name, "10", coin))
-    with pytest.raises(ApiError, match=r"overdrawn by 1000\.00 USD; deposit that to trade again"):
+    with pytest.raises(ApiError, match=r"overdrawn by 1000\.00 USD; to trade again, deposit that"):
         await seller.sell(coin, 1, "100")
     _, own = await send(f"{desk.url}/api/v1/balances", seller.secret)
     assert own["overdrawn"] == {"USD": "1000.00"}
@@ -203,3 +206,17 @@ async def test_command_needs_the_flag_while_the_ledger_is_not_current(
             assert (await refuse(command)).startswith("the ledger is not current (")
         await admin.bust(of_unchecked)
         await admin.bust(of_checked, allow_overdraft=True)
+
+
+async def test_command_needs_the_flag_while_a_clearer_runs_release_1_0(
+    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def poll_release_1_0(client: StatusClient, names: list[str], kind: type) -> object:
+        statuses = msgspec.json.encode(await poll_statuses(client, names, kind))
+        return msgspec.json.decode(statuses.replace(b'"emitted"', b'"unknown"'), type=dict[str, kind])
+
+    rain = await desk.add_instrument(cash_settled=True)
+    await desk.add_member({})
+    monkeypatch.setattr(overdrafts, "poll_statuses", poll_release_1_0)
+    admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
+    assert "partitioner of sym-1 still runs release 1.0" in await refuse(admin.settle(rain, "1"))

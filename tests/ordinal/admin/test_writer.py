@@ -198,7 +198,7 @@ async def test_token_option_of_a_later_release_waits_for_its_rules(
         with monkeypatch.context() as patch:
             patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
             await publish_reference_data(VENUE, tmp_path)
-        with pytest.raises(ConfigError, match=r"token\[bank\].shared_references: true needs the rules of release 1.1"):
+        with pytest.raises(ConfigError, match=r"token\[bank\].shared_references: needs the rules of release 1.1"):
             await publish_reference_data(venue, tmp_path)
         await change(tmp_path, Wanted(rules=Rules.RELEASE_1_1))
         await publish_reference_data(venue, tmp_path)
