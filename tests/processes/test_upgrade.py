@@ -56,7 +56,7 @@ def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DE
     )
     credentials = shipped.with_suffix(".credentials.toml").name
     (directory / credentials).write_text((old_release / "config" / credentials).read_text())
-    (directory / "venue.toml").write_text(f"{text}\n[limits]\ntick_interval_ms = 100\n")
+    (directory / "venue.toml").write_text(text)
     return directory / "venue.toml"
 
 
@@ -197,6 +197,14 @@ def activate(venue: RunningVenue) -> None:
         venue.output("admin", "activate", decoder, partition, "--version", versions[decoder], "--why", "upgrade")
 
 
+def restart_node(venue: RunningVenue, pid: int) -> None:
+    """Stop a node's supervisor, and wait until `run-cluster` has started it again after its delay."""
+    started, opened = len(venue.events("process started")), len(venue.events("venue open"))
+    os.kill(pid, signal.SIGTERM)
+    wait_until(lambda: len(venue.events("process started")) > started)
+    wait_until(lambda: len(venue.events("venue open")) > opened)
+
+
 def read_missing_steps(venue: RunningVenue) -> str:
     """Return what health says that the new rules wait for, or "" if it says nothing."""
     _, health = venue.http("/health/ready")
@@ -255,14 +263,13 @@ async def test_cluster_is_upgraded_node_by_node(old_release: Path, tmp_path: Pat
         history = await write_history(venue, old_release)
         nodes = {name: int(pid) for name, pid in re.findall(r"node (n\d) +pid (\d+)", venue.printed)}
         install(tmp_path, ROOT)
-        os.kill(nodes["n1"], signal.SIGTERM)  # run-cluster starts it again
+        restart_node(venue, nodes["n1"])
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
 
         activate(venue)
         steps = "restart gateway-2, restart monitor-2, restart ledger-2, restart monitor-3"
         wait_for(lambda: read_missing_steps(venue), steps)
-        os.kill(nodes["n2"], signal.SIGTERM)
-        wait_until(lambda: len(venue.events("venue open")) == 5)
+        restart_node(venue, nodes["n2"])
         wait_for(lambda: read_missing_steps(venue), "restart ledger-2, restart monitor-3")
 
         os.kill(nodes["n3"], signal.SIGSTOP)  # its processes go on, but cannot be asked
@@ -270,7 +277,7 @@ async def test_cluster_is_upgraded_node_by_node(old_release: Path, tmp_path: Pat
             wait_for(lambda: read_missing_steps(venue), "start or reconnect node n3")
         finally:
             os.kill(nodes["n3"], signal.SIGCONT)
-        os.kill(nodes["n3"], signal.SIGTERM)
+        restart_node(venue, nodes["n3"])
         await continue_history(venue, history)
 
 
