@@ -63,6 +63,8 @@ class VenueState:
         """Every hash that a CompID has had, oldest first."""
         self.password_owners: dict[tuple[str, str], str] = {}
         """The participant that last had each of those, by CompID and hash."""
+        self.session_owners: dict[str, str] = {}
+        """The participant that last had each CompID, even if the session was removed."""
         self.submitters: set[str] = set()
         """Every name that a token with one of SUBMITTER_ROLES has had. The ledger keeps references under it."""
         self.token_hashes: set[str] = set()
@@ -109,6 +111,7 @@ class VenueState:
                 self.assets.setdefault(record.asset, AssetSet(Asset(name=record.asset, scale=record.scale)))
             case SessionSet():
                 self.sessions[record.session.comp_id] = record
+                self.session_owners[record.session.comp_id] = record.session.participant
                 hashes = self.password_hashes.setdefault(record.session.comp_id, [])
                 if record.password_hash not in hashes:
                     hashes.append(record.password_hash)

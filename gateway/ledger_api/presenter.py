@@ -34,7 +34,18 @@ def present_outcome(transaction: Transaction, provisional: bool) -> responses.Ou
         assert details.first_id is not None and details.first_status is not None
         return responses.Outcome(details.first_id, details.first_status.name.lower(), provisional, duplicate=True)
     status = transaction.status.name.lower()
-    return responses.Outcome(transaction.id, status, provisional, False, details.text, details.failed_index)
+    return responses.Outcome(transaction.id, status, provisional, False, _explain(transaction), details.failed_index)
+
+
+def explain_conflict(first_id: int | None) -> str:
+    """Return the message of `reference_conflict`. A new reference without a second look could pay twice."""
+    advice = "look at it first, and use another reference only if both should be executed"
+    return f"transaction {first_id} used this reference for a different operation; {advice}"
+
+
+def _explain(transaction: Transaction) -> str | None:
+    details = transaction.details
+    return explain_conflict(details.first_id) if transaction.status is Status.REFERENCE_CONFLICT else details.text
 
 
 def sees_reference(token: Token, transaction: Transaction) -> bool:
@@ -86,7 +97,7 @@ class Presenter:
         """Convert a transaction. A token that is limited to some accounts gets only their entries."""
         token, details = self._token, transaction.details
         header = transaction.id, _to_datetime(transaction.time), transaction.status.name.lower()
-        operation = self._describe(transaction.operation)
+        operation = self.describe(transaction.operation)
         if trade_id := transaction.trade_id:
             operation["trade_id"] = trade_id
         entries = [self._present_entry(entry, transaction.is_fee(n)) for n, entry in enumerate(transaction.entries)]
@@ -104,14 +115,14 @@ class Presenter:
                 responses.Alert(alert.reason.name.lower(), alert.account or None, alert.asset or None, alert.text)
                 for alert in details.alerts
             ],
-            effects=[self._describe(effect) for effect in details.effects],
+            effects=[self.describe(effect) for effect in details.effects],
             functions=[
                 responses.FunctionRun(it.name, it.version, it.digest.hex(), it.code) for it in details.functions
             ],
             submitter=transaction.submitter or None,
             reference=(transaction.reference or None) if sees_reference(token, transaction) else None,
             shared_reference=transaction.has_shared_reference,
-            message=details.text,
+            message=_explain(transaction),
             failed_index=details.failed_index,
             first_transaction=details.first_id,
             memo=memo,
@@ -123,16 +134,16 @@ class Presenter:
         amount, total, held = (self.format_amount(it, entry.asset) for it in (entry.amount, entry.total, entry.held))
         return responses.Entry(entry.account, entry.asset, amount, total, held, fee)
 
-    def _describe(self, record: msgspec.Struct | None) -> dict[str, object]:
+    def describe(self, record: msgspec.Struct | None) -> dict[str, object]:
         """Convert an operation or an effect to its type and fields."""
         if record is None:
             return {"type": "unknown"}
         if isinstance(record, Forced):
-            return self._describe(record.operation) | {"force": True}
+            return self.describe(record.operation) | {"force": True}
         fields = msgspec.structs.asdict(record)
         match record:
             case Chain():
-                fields["operations"] = [self._describe(operation) for operation in record.operations]
+                fields["operations"] = [self.describe(operation) for operation in record.operations]
             case Reversal():
                 del fields["legs"]
             case RegisterFunction():
@@ -155,7 +166,7 @@ class Presenter:
             case SettleContract():
                 fields["price"] = decimal_text(int(record.price), fields.pop("price_decimals")).decode()
             case Contract(settlement=SettleContract() as settlement):
-                fields["settlement"] = self._describe(settlement)
+                fields["settlement"] = self.describe(settlement)
             case ParticipantSet() | InstrumentSet():
                 entity = record.participant.name if isinstance(record, ParticipantSet) else record.instrument.symbol
                 fields = {"name": entity, "who": record.who, "why": record.why}

@@ -30,11 +30,15 @@ class Outcome(Response, frozen=True):
 
     def explain(self) -> str:
         """Return the optional fields as text."""
+        advice = (
+            f"look at transaction {self.transaction} and the account's later history first, "
+            "and use a new reference only if the operation is still due"
+        )
         notes = (
             self.message,
             self.failed_index is not None and f"at index {self.failed_index} of the chain",
             self.duplicate and "repeated reference, not executed again",
-            self.duplicate and self.status != "ok" and not self.provisional and "to try again, use a new reference",
+            self.duplicate and self.status != "ok" and not self.provisional and advice,
             self.provisional and "provisional",
         )
         return "; ".join(note for note in notes if note)

@@ -24,9 +24,15 @@ from ordinal.admin.context import (
 )
 from ordinal.admin.halts import lock_halts, replay_sequenced
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.overdrafts import check_settlement, guard_overdrafts
+from ordinal.admin.overdrafts import check_settlement, find_lines_in_use, guard_overdrafts
 from ordinal.admin.plan import Plan, Wanted, list_absent
-from ordinal.admin.taken_names import find_ledger_accounts
+from ordinal.admin.taken_names import (
+    find_alterations,
+    find_doubtful_names,
+    find_existing,
+    find_replaced_passwords,
+    find_takeovers,
+)
 from ordinal.admin.updates import NAME_KEYS, UpdateReader
 from ordinal.admin.writer import WILL_COMPLETE
 from ordinal.client.admin_messages import (
@@ -66,7 +72,7 @@ from ordinal.exchange.records.trading.entities import (
     find_token_name,
 )
 from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
-from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.reference.venue_state import SUBMITTER_ROLES, VenueState
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import Route
@@ -77,7 +83,10 @@ from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_passw
 _Table = TypeVar("_Table", bound=Table)
 _Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]
 _MAX_PASSWORD_LENGTH = 1024
-_HAS_ACCOUNT = "the ledger has an account of this name, which the new member would own"
+_OWN_REFERENCES = (
+    "this token's ledger references are its own, so an operation that it repeats for another token or the command line"
+    " is executed twice; to prevent that, give it `shared_references` (--shared-references)"
+)
 
 
 class _PutInstrument(BySymbol, frozen=True):
@@ -174,6 +183,7 @@ class _Body(NamedTuple):
     table: Keys
     why: str
     confirm: bool
+    allow_overdraft: bool
 
 
 def _split_body(model: type[Table], name: str, body: Keys) -> _Body:
@@ -184,18 +194,26 @@ def _split_body(model: type[Table], name: str, body: Keys) -> _Body:
     why, confirm = table.pop("why", ""), table.pop("confirm", False)
     if not isinstance(why, str):
         problems.append(not_allowed("why", why, "text"))
-    if not isinstance(confirm, bool):
-        problems.append(not_allowed("confirm", confirm, "true or false"))
+    allow_overdraft = table.pop("allow_overdraft", False) if model is Participant else False
+    for flag, value in (("confirm", confirm), ("allow_overdraft", allow_overdraft)):
+        if not isinstance(value, bool):
+            problems.append(not_allowed(flag, value, "true or false"))
     if table[key] != name:
         problems.append(not_allowed(key, table[key], f"{format_value(name)} as in the path, or no such key"))
     if problems:
         raise InvalidKeysError(problems)
-    return _Body(table, why, confirm)
+    return _Body(table, why, confirm, allow_overdraft)
 
 
-def _read_entity(context: Context, model: type[_Table], body: _Body) -> tuple[_Table, list[Problem]]:
+def _create_reader(context: Context) -> UpdateReader:
+    return UpdateReader(context.writer.log.state, context.venue.facts)
+
+
+def _read_entity(
+    context: Context, model: type[_Table], body: _Body, reader: UpdateReader | None = None
+) -> tuple[_Table, list[Problem]]:
     """Return the entity of a PUT, and what it loosens without `confirm`. Raises InvalidKeysError."""
-    reader = UpdateReader(context.writer.log.state, context.venue.facts)
+    reader = reader or _create_reader(context)
     entities = reader.read(model, [body.table])
     if reader.problems:
         raise InvalidKeysError(reader.problems)
@@ -261,20 +279,30 @@ async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -
     async with _claim(context) as peer:
         exists = name in context.writer.log.state.participants
         outcome = _describe_upsert(context, "participant", name, exists, parameters.only_new)
-        participant, unconfirmed = _read_entity(context, Participant, request)
-        for problem in await _find_takeovers(context, [participant]):
-            _reject_taken(context, parameters.only_new, problem.key, f"{_HAS_ACCOUNT}; choose a new name")
-            unconfirmed += [] if request.confirm else [problem]
+        reader = _create_reader(context)
+        participant, unconfirmed = _read_entity(context, Participant, request, reader)
         wanted = Wanted(Entities(participants=(participant,)))
+        unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
+        if not request.confirm and not request.allow_overdraft:
+            unconfirmed += await find_lines_in_use(context, peer, reader.dropped_lines)
         planning = context.writer.plan_with_halts(peer, wanted, context.who, request.why)
         return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
 
-async def _find_takeovers(context: Context, participants: Iterable[Participant]) -> list[Problem]:
-    """Return a problem for each new participant that would own an existing ledger account."""
-    new = [each.name for each in participants if each.name not in context.writer.log.state.participants]
-    message = f"{_HAS_ACCOUNT}; choose a new name, or hand the account over with `confirm` (--confirm)"
-    return [Problem(f"participant[{it}]", message, is_conflict=True) for it in await find_ledger_accounts(context, new)]
+async def _check_names(context: Context, given: Entities, only_new: bool, confirm: bool) -> list[Problem]:
+    """Return the names of new entities that still need `confirm`. Reject them if the request may only create.
+
+    Such a request cannot take over a ledger account even with `confirm`.
+    """
+    creates_only = only_new or context.creates_only
+    problems = [] if confirm else list(find_doubtful_names(context.writer.log.state, given))
+    if creates_only or not confirm:
+        problems += await find_takeovers(context, given.participants, can_confirm=not creates_only)
+    if problems and context.creates_only:
+        raise ApiError("already_exists", str(InvalidKeysError(problems)))
+    if problems and only_new:
+        raise InvalidKeysError(problems)
+    return problems
 
 
 async def patch_participant(context: Context, parameters: _PatchParticipant, body: Keys) -> Result:
@@ -319,6 +347,7 @@ async def put_session(context: Context, parameters: _PutSession, body: Keys) -> 
         outcome = _describe_upsert(context, "session", comp_id, exists, parameters.only_new)
         session, unconfirmed = _read_entity(context, Session, request)
         wanted = Wanted(Entities(sessions=(session,)), {} if await _is_current(context, comp_id, password) else hashes)
+        unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
         planning = context.writer.plan_with_halts(peer, wanted, context.who, request.why)
         return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
@@ -443,9 +472,9 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
         await context.writer.commit(peer, plan.records)
         warning = await wait_for_tokens(peer, context.writer.log.end)
     warning = warning or await _publish_token_sessions(context, plan)
-    return TokenResult(
-        f"token {outcome}{warning}" if plan.records else "nothing to change", [*map(str, plan.changes)], secret
-    )
+    message = f"token {outcome}{warning}" if plan.records else "nothing to change"
+    has_own_references = context.venue.has_ledger and token.role in SUBMITTER_ROLES and not token.shared_references
+    return TokenResult(message, [*map(str, plan.changes)], secret, _OWN_REFERENCES if has_own_references else None)
 
 
 async def add_member_tokens(context: Context, parameters: Request, body: AddMemberTokens) -> MemberTokens:
@@ -485,6 +514,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
 
     A delisted instrument stays delisted. `prune` removes the sessions and delists the halted instruments that are not
     given. `dry_run` only validates and describes the changes. Loosening a risk control by omission needs `confirm`.
+    With `only_new`, a name that is taken is a conflict.
     """
     passwords = {str(table.get("comp_id")): table.pop("password") for table in body.session if "password" in table}
     hashes = body.password_hashes | (await _find_hashes(context, passwords) if passwords else {})
@@ -495,14 +525,15 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
         await asyncio.to_thread(check_demo_credentials, replace(context.venue, password_hashes=body.password_hashes))
     async with _claim(context) as peer:
         state = context.writer.log.state
-        given, loosened = _read_entities(context, body)
+        given, reader = _read_entities(context, body)
+        if body.only_new and (existing := list(find_existing(state, given))):
+            raise InvalidKeysError(existing)
         notes = [f"instrument[{it.symbol}] stays delisted" for it in given.instruments if it.symbol in state.delisted]
         listed = tuple(each for each in given.instruments if each.symbol not in state.delisted)
         wanted = Wanted(replace(given, instruments=listed), hashes)
         if body.prune:
             wanted = await _prune(context, peer, wanted)
-        unconfirmed = [] if body.confirm else loosened + await _find_takeovers(context, given.participants)
-        plan = await _plan_confirmed(context.writer.plan_with_halts(peer, wanted, context.who, body.why), unconfirmed)
+        plan = await _plan_apply(context, peer, body, wanted, reader)
         counts = await _count_resting(peer, plan) if body.dry_run else {}
         notes += (
             f"instrument[{symbol}]: cancels {counts.get(symbol, 'its resting orders')}"
@@ -516,6 +547,20 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
             notes.append(f"published: {location}")
     changes = [*map(str, plan.changes)]
     return Result("\n".join([*(changes or ["nothing to change: the venue already matches"]), *notes]), changes)
+
+
+async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted: Wanted, reader: UpdateReader) -> Plan:
+    """Return the plan of an apply, unless it has effects that the request has excluded or must confirm."""
+    unconfirmed = [] if body.confirm else [*reader.loosened]
+    unconfirmed += await _check_names(context, wanted.entities, body.only_new, body.confirm)
+    if body.merge and not body.confirm:
+        unconfirmed += find_replaced_passwords(context.writer.log.state, wanted)
+    if not body.confirm and not body.allow_overdraft:
+        unconfirmed += await find_lines_in_use(context, peer, reader.dropped_lines)
+    plan = await _plan_confirmed(context.writer.plan_with_halts(peer, wanted, context.who, body.why), unconfirmed)
+    if body.only_new and (alterations := list(find_alterations(plan))):
+        raise InvalidKeysError(alterations)
+    return plan
 
 
 async def _find_hashes(context: Context, passwords: Mapping[str, object]) -> dict[str, str]:
@@ -545,10 +590,9 @@ async def _count_resting(peer: OperatorPeer, plan: Plan) -> dict[str, str]:
     return counts
 
 
-def _read_entities(context: Context, body: Apply) -> tuple[Entities, list[Problem]]:
-    """Return the entities of an apply, and the controls that it loosens by omission. Raises InvalidKeysError."""
-    state = context.writer.log.state
-    reader = UpdateReader(state, context.venue.facts)
+def _read_entities(context: Context, body: Apply) -> tuple[Entities, UpdateReader]:
+    """Return the entities of an apply, and the reader that knows what they omit. Raises InvalidKeysError."""
+    reader = _create_reader(context)
     entities = Entities(
         calendar=None if body.calendar is None else reader.read_calendar(body.calendar, body.merge),
         instruments=reader.read(Instrument, body.instrument, body.merge),
@@ -559,8 +603,8 @@ def _read_entities(context: Context, body: Apply) -> tuple[Entities, list[Proble
     )
     if reader.problems:
         raise InvalidKeysError(reader.problems)
-    reader.ignore_loosened(state.delisted)
-    return entities, reader.loosened
+    reader.ignore_loosened(context.writer.log.state.delisted)
+    return entities, reader
 
 
 async def _prune(context: Context, peer: OperatorPeer, wanted: Wanted) -> Wanted:
@@ -595,6 +639,7 @@ def _route_upsert(path: str, handler: Callable[..., Any], role: TokenRole, model
         if f"{{{each.name}}}" not in path
     ]
     fields += [("why", str, ""), ("confirm", bool, False), *((name, str | None, None) for name in more)]
+    fields += [("allow_overdraft", bool, False)] if model is Participant else []
     body = msgspec.defstruct(f"Put{model.__name__}", fields, kw_only=True)
     return Route("PUT", path, handler, role, table=body)
 
@@ -607,6 +652,7 @@ def _route_patch(path: str, handler: Callable[..., Any], role: TokenRole, model:
         if f"{{{name}}}" not in path:
             fields.append((name, (entries if key.default is msgspec.NODEFAULT else entries | None) | UnsetType, UNSET))
     fields += [("why", str, ""), *((name, str | UnsetType, UNSET) for name in more)]
+    fields += [("allow_overdraft", bool, False)] if model is Participant else []
     return Route("PATCH", path, handler, role, table=msgspec.defstruct(f"Patch{model.__name__}", fields, kw_only=True))
 
 

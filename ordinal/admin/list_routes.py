@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Annotated
 
 from msgspec import Meta
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from ordinal.admin.context import (
     ByCompId,
@@ -113,7 +113,9 @@ async def get_session(context: Context, parameters: ByCompId) -> SessionSettings
 
 async def list_tokens(context: Context, parameters: Request) -> Tokens:
     """List the tokens that are not revoked, without their secrets."""
-    return Tokens([record.token for record in (await _read_state(context)).tokens.values()])
+    tokens = [record.token for record in (await _read_state(context)).tokens.values()]
+    sharing = [token.name for token in tokens if token.shared_references]
+    return Tokens([replace(token, shared_references=False) for token in tokens], sharing)
 
 
 async def list_stored_sessions(context: Context, parameters: Search) -> Sessions:

@@ -5,12 +5,13 @@ that the ledger would book, such as fees. It is only advice, because members go 
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from typing import TypeVar
 
 from ordinal.admin.context import Context
 from ordinal.admin.halts import replay_sequenced
+from ordinal.admin.ledger_accounts import read_available
 from ordinal.admin.operator_peer import OperatorPeer, repeat_until_timeout
 from ordinal.errors import CommandError
 from ordinal.exchange.decoding.decoder import Decoder
@@ -22,6 +23,7 @@ from ordinal.exchange.records.ledger.names import trades_stream
 from ordinal.exchange.records.ledger.trades import SettleContract
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.tables import Problem
 from ordinal.exchange.records.trading import operator_commands, reference_data, trade_tape
 from ordinal.exchange.records.trading.entities import parse_decimal
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
@@ -102,6 +104,31 @@ async def check_settlement(context: Context, peer: OperatorPeer, symbol: str, pr
         async with context.replaying:
             with _convert_failures():
                 await _check_booking(context, peer, instrument.partition, booking, checked)
+
+
+async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mapping[str, list[str]]) -> list[Problem]:
+    """Return a problem for each dropped credit line that a balance or an open order uses, or may use.
+
+    `dropped` has the assets of the lines, by participant.
+    """
+    if not dropped or not context.venue.has_ledger:
+        return []
+    lines = [(name, asset) for name, assets in dropped.items() for asset in assets]
+    try:
+        await _wait_for_ledger(peer)
+        available = await read_available(context, dropped)
+    except (ApiError, CommandError, LogError):
+        uses = dict.fromkeys(lines, "may be in use, because the ledger is not current")
+    else:
+        amounts = {(name, asset): available.get(name, {}).get(asset, "0") for name, asset in lines}
+        uses = {line: f"is in use for {it[1:]} {line[1]}" for line, it in amounts.items() if it.startswith("-")}
+    remedy = "state its value, or repeat the command with `allow_overdraft` (--allow-overdraft) or `confirm`"
+    problems = []
+    for (name, asset), use in uses.items():
+        line = context.writer.log.state.participants[name].participant.credit_lines[asset]
+        message = f"omitted, which would drop a line of {line} that {use}; {remedy}"
+        problems.append(Problem(f"participant[{name}].credit_lines.{asset}", message, is_conflict=True))
+    return problems
 
 
 @contextmanager

@@ -1,41 +1,63 @@
-"""Finds the ledger accounts that new participants would take over, because each owns the account of its name."""
+"""Finds the new entities that would inherit something, or be mistaken for another, because of their names."""
 
-import asyncio
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
 
 from ordinal.admin.context import Context
-from ordinal.client.ledger import LedgerClient
-from ordinal.client.ledger_operator import call_ledger
-from ordinal.config.process_plan import OPERATOR, peer_config
-from ordinal.gateway.http.errors import ApiError
+from ordinal.admin.ledger_accounts import read_available
+from ordinal.admin.plan import Plan, Wanted
+from ordinal.config.entity_checks import Entities
+from ordinal.exchange.records.tables import Problem
+from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.reference.venue_state import VenueState
 
-_MAX_QUERIES = 200
-"""For more names, one replay of the ledger from its checkpoint replaces the queries."""
-_TIMEOUT_S = 2
-
-
-async def find_ledger_accounts(context: Context, names: Sequence[str]) -> list[str]:
-    """Return those of the names that the ledger has as accounts. Raises CheckFailedError if it cannot be read."""
-    if not names or not context.venue.has_ledger:
-        return []
-
-    async def ask(ledger: LedgerClient) -> list[str]:
-        return [name for name in names if await _has_account(ledger, name)]
-
-    services = [process.name for process in context.venue.processes_running("ledger")]
-    if services and len(names) <= _MAX_QUERIES:
-        with suppress(ApiError):  # the log has the answer too
-            return await call_ledger(peer_config(context.venue, context.data_dir, OPERATOR), services, ask, _TIMEOUT_S)
-    queries = await asyncio.to_thread(context.writer.read_ledger)
-    return [name for name in names if queries.has_account(name)]
+_CONFIRM = "choose a new name, or repeat the command with `confirm` (--confirm)"
 
 
-async def _has_account(ledger: LedgerClient, name: str) -> bool:
-    try:
-        await ledger.get_balances(name)
-    except ApiError as error:
-        if error.code != "unknown_account":
-            raise
-        return False
-    return True
+async def find_takeovers(context: Context, participants: Iterable[Participant], can_confirm: bool) -> list[Problem]:
+    """Return a problem for each new participant that would own an existing ledger account."""
+    new = [each.name for each in participants if each.name not in context.writer.log.state.participants]
+    message = "the ledger has an account of this name, which the new member would own; choose a new name"
+    message += ", or hand the account over with `confirm` (--confirm)" if can_confirm else ""
+    return [Problem(f"participant[{name}]", message, is_conflict=True) for name in await read_available(context, new)]
+
+
+def find_doubtful_names(state: VenueState, given: Entities) -> Iterator[Problem]:
+    """Yield a problem for each new participant that differs from another only in case, and each reused CompID."""
+    spellings = {name.casefold(): name for name in state.participants}
+    for name in (each.name for each in given.participants if each.name not in state.participants):
+        if (other := spellings.setdefault(name.casefold(), name)) != name:
+            yield Problem(f"participant[{name}]", f"differs from {other} only in case; {_CONFIRM}", is_conflict=True)
+    for session in (each for each in given.sessions if each.comp_id not in state.sessions):
+        if (owner := state.session_owners.get(session.comp_id, session.participant)) != session.participant:
+            effect = f"was a session of {owner}, so it would take over that session's open orders and kill switch"
+            yield Problem(f"session[{session.comp_id}]", f"{effect}; {_CONFIRM}", is_conflict=True)
+
+
+def find_existing(state: VenueState, given: Entities) -> Iterator[Problem]:
+    """Yield a problem for each given instrument, participant, account and session that the venue has."""
+    tables = (
+        ("instrument", state.last_settings, [each.symbol for each in given.instruments]),
+        ("participant", state.participants, [each.name for each in given.participants]),
+        ("account", state.accounts, [each.name for each in given.accounts]),
+        ("session", state.sessions, [each.comp_id for each in given.sessions]),
+    )
+    for table, held, names in tables:
+        for name in filter(held.__contains__, names):
+            yield Problem(f"{table}[{name}]", "already exists; choose a new name", is_conflict=True)
+
+
+def find_alterations(plan: Plan) -> Iterator[Problem]:
+    """Yield a problem for each change of a plan that does not add an entity, such as a password or the calendar."""
+    message = "would change, but `only_new` (--only-new) only adds; leave it out"
+    return (Problem(change.key, message, is_conflict=True) for change in plan.changes if change.action != "added")
+
+
+def find_replaced_passwords(state: VenueState, wanted: Wanted) -> Iterator[Problem]:
+    """Yield a problem for each session that gets a new password while members are added. It may be a taken CompID."""
+    given = wanted.entities
+    adds_participants = any(each.name not in state.participants for each in given.participants)
+    if adds_participants or any(each.comp_id not in state.sessions for each in given.sessions):
+        message = f"would replace that of an existing session, although other rows add members; {_CONFIRM}"
+        for comp_id, password_hash in wanted.password_hashes.items():
+            if comp_id in state.sessions and password_hash not in state.password_hashes[comp_id]:
+                yield Problem(f"session[{comp_id}].password", message, is_conflict=True)

@@ -42,6 +42,7 @@ class UpdateReader:
     """Turns tables into entities. Use it while holding the claim, so that no other change comes between.
 
     `problems` collects what is invalid, and `loosened` the risk controls that the tables loosen without naming them.
+    `dropped_lines` has the assets of the credit lines that checked participants lose in that way, by participant.
     """
 
     def __init__(self, state: VenueState, facts: VenueFacts) -> None:
@@ -49,6 +50,7 @@ class UpdateReader:
         self._facts = facts
         self.problems: list[Problem] = []
         self.loosened: list[Problem] = []
+        self.dropped_lines: dict[str, list[str]] = {}
 
     def read(self, model: type[_Table], tables: Iterable[Keys], merges: bool = False) -> tuple[_Table, ...]:
         """Return the valid entities. With `merges`, each table is a merge patch of the entity that has its name."""
@@ -80,9 +82,14 @@ class UpdateReader:
             values = default_to_credit_check(values)
         new = read_table(model, values)
         if old is not None and old != new:
-            for name, before, after in find_loosened(old, new, _omit_nulls(table) if merges else table, self._state):
+            stated = _omit_nulls(table) if merges else table
+            for name, before, after in find_loosened(old, new, stated, self._state):
                 change = f"omitted, which would loosen it from {format_setting(before)} to {format_setting(after)}"
                 self.loosened.append(Problem(f"{key}.{name}", f"{change}; {_REMEDY}", is_conflict=True))
+            if isinstance(old, Participant) and isinstance(new, Participant) and stated.get("credit_lines") != {}:
+                dropped = [asset for asset in old.credit_lines if asset not in new.credit_lines]
+                if dropped and new.credit_check:
+                    self.dropped_lines[new.name] = dropped
         return new
 
     def ignore_loosened(self, symbols: Collection[str]) -> None:

@@ -12,7 +12,7 @@ from msgspec import structs
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.loss import accept_loss
 from ordinal.cli import completion
-from ordinal.cli.admin_target import By, Confirm, Why, api_command
+from ordinal.cli.admin_target import AllowOverdraft, By, Confirm, Why, api_command
 from ordinal.cli.parameters import Config, Data, read_password
 from ordinal.client.admin import AdminClient
 from ordinal.client.admin_messages import (
@@ -52,9 +52,6 @@ CompId = Annotated[
     typer.Argument(
         metavar="COMP_ID", help="SenderCompID of the session, such as ACME-1.", autocompletion=completion.sessions
     ),
-]
-AllowOverdraft = Annotated[
-    bool, typer.Option("--allow-overdraft", help="Proceed even if this may overdraw a credit-checked member.")
 ]
 TradeId = Annotated[str, typer.Argument(metavar="TRADE_ID", help="SecondaryExecID(527), such as sym-1-1234-T1.")]
 Scope = Annotated[
@@ -204,6 +201,7 @@ async def add_participant(
     max_notional: Annotated[str | None, typer.Option(help="Largest value of an order, in its quote asset.")] = None,
     max_open_orders: Annotated[int | None, typer.Option(help="Most open orders in each symbol partition.")] = None,
     options: _Assignments = None,
+    confirm: Confirm = False,
     why: Why = "",
 ) -> Result:
     """Add a participant. Add its sessions afterwards."""
@@ -212,7 +210,7 @@ async def add_participant(
         "max_open_orders": max_open_orders, **({"credit_check": True} if credit_check else {}),
     } | _parse_assignments(options or ())  # fmt: skip
     _read_table(Participant, f"participant[{name}]", table)
-    return await admin.add_participant(name, table, why)
+    return await admin.add_participant(name, table | ({"confirm": True} if confirm else {}), why)
 
 
 @api_command(_participant, "change", "DUNE --set credit_check=true --set credit_lines.ALFA=100")
@@ -221,10 +219,12 @@ async def change_participant(
     name: Annotated[str, typer.Argument(metavar="NAME", help="Such as DUNE.")],
     options: _Assignments = None,
     unset: _Removals = None,
+    allow_overdraft: AllowOverdraft = False,
     why: Why = "",
 ) -> Result:
     """Change some of a participant's keys, and keep the others. A later `ordinal apply` sets them as in its file."""
     patch, replaced = _build_patch(options or (), unset or ())
+    patch |= {"allow_overdraft": True} if allow_overdraft else {}
     return await admin.change_participant(name, patch, why, replaced)
 
 
@@ -238,6 +238,7 @@ async def add_session(
     ] = DEFAULT_SYMBOL_PARTITION,
     purpose: Annotated[str, typer.Option(help=f"{' or '.join(PURPOSES)}.")] = "order_entry",
     options: _Assignments = None,
+    confirm: Confirm = False,
     why: Why = "",
 ) -> Result:
     """Add a FIX session. Prompts for the password or reads it from a pipe, and stores only its argon2 hash."""
@@ -245,7 +246,8 @@ async def add_session(
         "comp_id": comp_id, "participant": participant, "purpose": purpose, "home_partition": home_partition,
     }  # fmt: skip
     session = _read_table(Session, f"session[{comp_id}]", table)
-    return await admin.set_session(session, read_password("session add", f"Password for {comp_id}"), why, only_new=True)
+    password = read_password("session add", f"Password for {comp_id}")
+    return await admin.set_session(session, password, why, only_new=True, confirm=confirm)
 
 
 @api_command(_session, "change", "ACME-1 --set cancel_on_disconnect=true")

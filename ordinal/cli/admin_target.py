@@ -20,7 +20,7 @@ from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.ledger_output import print_rows
 from ordinal.cli.parameters import Data, Json, PortBase
 from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.admin_messages import PREFIX, AdminCall, MemberTokens, Ranking, Result, Valuation
+from ordinal.client.admin_messages import PREFIX, AdminCall, MemberTokens, Ranking, Result, TokenResult, Valuation
 from ordinal.config.deployment import admin_socket
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.operating_system import name_unix_user
@@ -42,7 +42,12 @@ Why = Annotated[str, typer.Option("--why", metavar="TEXT", help="Reason to recor
 Url = Annotated[
     str | None, typer.Option("--url", metavar="URL", help=f"The venue's HTTP port. Needs a token in {TOKEN_VARIABLE}.")
 ]
-Confirm = Annotated[bool, typer.Option("--confirm", help="Allow loosening a risk control by omitting it.")]
+Confirm = Annotated[
+    bool, typer.Option("--confirm", help="Proceed although this omits a risk control, or reuses a name.")
+]
+AllowOverdraft = Annotated[
+    bool, typer.Option("--allow-overdraft", help="Proceed even if this may overdraw a credit-checked member.")
+]
 _Key = Annotated[str, typer.Option("--key", metavar="KEY", help="An idempotency key, which makes repeating safe.")]
 
 _Response = TypeVar("_Response")
@@ -133,6 +138,8 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
         print("participant,token", *map(",".join, response.secrets.items()), sep="\n")  # neither needs quotes
         print(printable(response.message), file=sys.stderr)
     elif isinstance(response, Result):
+        if isinstance(response, TokenResult) and response.warning:
+            print(printable(response.warning), file=sys.stderr)
         print(*map(printable, response.message.split("\n")), sep="\n")
     elif isinstance(response, Ranking):
         print_rows(response.members)

@@ -12,7 +12,7 @@ import msgspec
 import typer
 
 from ordinal.admin.attribution import build_attribution
-from ordinal.cli.admin_target import AdminTarget, By, Confirm, Url, Why, print_response
+from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Url, Why, print_response
 from ordinal.cli.parameters import Config, Data, Json, PortBase
 from ordinal.client.admin_messages import Apply, Keys
 from ordinal.config.deployment import load_deployment, resolve_deployment
@@ -69,7 +69,11 @@ def apply(
     prune: Annotated[
         bool, typer.Option("--prune", help="Also remove the sessions and halted instruments that CONFIG lacks.")
     ] = False,
+    only_new: Annotated[
+        bool, typer.Option("--only-new", help="Only add, as for a sign-up: apply nothing if a name is taken.")
+    ] = False,
     confirm: Confirm = False,
+    allow_overdraft: AllowOverdraft = False,
     why: Why = "",
     data: Data = None,
     port_base: PortBase = None,
@@ -89,8 +93,9 @@ def apply(
         raise UsageError("--prune: not allowed with --csv, which has only some of the entities")
     values = _read_csv_files(files) if files else _read_config(config, prune)
     source = ", ".join(map(str, files or [config]))
+    values |= {"dry_run": dry_run, "prune": prune, "only_new": only_new}
     try:
-        request = msgspec.convert(values | {"dry_run": dry_run, "prune": prune, "confirm": confirm}, Apply)
+        request = msgspec.convert(values | {"confirm": confirm, "allow_overdraft": allow_overdraft}, Apply)
     except msgspec.ValidationError as error:
         raise ConfigError(f"{source}: {reason_of(error)}") from error
     request = msgspec.structs.replace(request, why=build_attribution(by, why).why)

@@ -87,10 +87,12 @@ _CREDENTIALS = """\
 
 [passwords]
 {hashes}
+# This token can change nothing. To create one that can, and whose retries are safe with those of the others:
+#   ordinal admin token add ops --role administrator --shared-references
 [tokens.console]
 sha256 = "{token_hash}"
 role = "viewer"
-shared_references = true                # shares ledger references with the command line; set it on new tokens too
+shared_references = true                # shares ledger references with the command line
 """
 
 _PASSWORDS = """\

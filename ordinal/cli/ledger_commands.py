@@ -47,9 +47,7 @@ Limit = Annotated[int, typer.Option(min=1, help="The largest number of items to 
 Ref = Annotated[str | None, typer.Option("--ref", help="Idempotency key: a repeat returns the first outcome.")]
 CreatedAt = Annotated[
     str | None,
-    typer.Option(
-        metavar="TIME", help="When it was first submitted, in RFC 3339. Default: the first use of --ref, or now."
-    ),
+    typer.Option(metavar="TIME", help="When it was first submitted, in RFC 3339. Default: now."),
 ]
 Memo = Annotated[str, typer.Option(help="Text for the transaction and the statements.", show_default=False)]
 Force = Annotated[bool, typer.Option("--force", help="Debit the account even if it is overdrawn or frozen.")]
@@ -264,7 +262,8 @@ def _chain(file: File) -> api.Operation:
 def _batch(file: File) -> list[api.Submission]:
     """Execute a JSON array of {"operation", "reference", "memo", "created_at"} as independent transactions.
 
-    An item without a reference gets REF/INDEX, and one without a memo or a time gets --memo or --created-at.
+    An item without a reference gets REF/INDEX, and one without a memo or a time gets --memo or --created-at. A repeat
+    submits only the items whose references are unused, and none if a reference was used for a different operation.
     """
     return _read_json(file, list[api.Submission])
 

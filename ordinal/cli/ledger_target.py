@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import TypeVar
 
 import uvloop
-from msgspec.structs import replace
 
-from ordinal.client.ledger import LedgerClient, Transport, rejects_created_at
+from ordinal.cli.ledger_repeats import submit_once
+from ordinal.client.ledger import LedgerClient, Transport
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
@@ -60,12 +60,8 @@ class LedgerTarget:
 
         async def send(ledger: LedgerClient) -> list[Outcome]:
             submissions = add_references(batch, reference)
-            if may_be_repeat and created_at is None:
-                try:
-                    return await ledger.submit_batch(await _add_first_attempts(ledger, batch, reference), wait)
-                except ApiError as error:  # until an upgrade is complete, only the references protect a repeat
-                    if not rejects_created_at(error):
-                        raise
+            if may_be_repeat:
+                return await submit_once(ledger, submissions, wait, created_at)
             return await ledger.submit_batch(submissions, wait, created_at)
 
         with _translate_errors():
@@ -113,33 +109,6 @@ class LedgerTarget:
         reader = Token(name="reader", role="administrator")  # whoever can read the log may see everything
         context = Context(reader, open_stored_queries(read_log(self._observer), self._limits))
         return lambda call: answer_call(context, "GET", call)
-
-
-async def _add_first_attempts(ledger: LedgerClient, batch: list[Submission], prefix: str) -> list[Submission]:
-    """Return the submissions with their references, and with the time of the first use of each one that the log has.
-
-    With that time, the ledger rejects a repeat whose reference it has forgotten. It would otherwise pay again.
-    """
-    # By the item's own reference. Those without one were numbered together, so the first stands for all.
-    times: dict[str | None, datetime | None] = {}
-    unreadable = []
-    submissions = add_references(batch, prefix)
-    for item, submission in zip(batch, submissions, strict=True):
-        if item.created_at is None and item.reference not in times:
-            try:
-                found = await ledger.find_transactions(submission.reference or "")
-            except ApiError as error:
-                if error.code not in ("history_removed", "history_damaged"):
-                    raise
-                found = []
-                unreadable.append(item.reference)
-            times[item.reference] = min((each.time for each in found if each.shared_reference), default=None)
-    # An item whose history is gone may be as old as any other.
-    times |= dict.fromkeys(unreadable, min(filter(None, times.values()), default=None))
-    return [
-        replace(submission, created_at=item.created_at or times[item.reference])
-        for item, submission in zip(batch, submissions, strict=True)
-    ]
 
 
 @contextmanager

@@ -88,10 +88,16 @@ class AdminClient:
         return await self._put(Result, "/instruments/{symbol}", instrument, {"why": why}, only_new, confirm)
 
     async def set_participant(
-        self, participant: Participant, why: str = "", only_new: bool = False, confirm: bool = False
+        self,
+        participant: Participant,
+        why: str = "",
+        only_new: bool = False,
+        confirm: bool = False,
+        allow_overdraft: bool = False,
     ) -> Result:
-        """Add a participant, or replace its settings."""
-        return await self._put(Result, "/participants/{name}", participant, {"why": why}, only_new, confirm)
+        """Add a participant, or replace its settings. `allow_overdraft` may drop a credit line that is in use."""
+        extra: Keys = {"why": why} | ({"allow_overdraft": True} if allow_overdraft else {})
+        return await self._put(Result, "/participants/{name}", participant, extra, only_new, confirm)
 
     async def set_account(self, account: Account, why: str = "") -> Result:
         """Register an account."""
@@ -268,7 +274,10 @@ class AdminClient:
 
     async def list_tokens(self) -> Tokens:
         """Return the tokens that are not revoked."""
-        return await self._get(Tokens, "/tokens")
+        listed = await self._get(Tokens, "/tokens")
+        sharing = set(listed.shared_references)
+        tokens = [msgspec.structs.replace(it, shared_references=it.name in sharing) for it in listed.tokens]
+        return Tokens(tokens, listed.shared_references)
 
     async def list_orders(self, participant: str = "", symbol: str = "", limit: int = 1_000) -> OpenOrders:
         """Return the open orders, optionally of one participant or instrument."""

@@ -133,7 +133,10 @@ class Apply(Command, frozen=True, kw_only=True):
     One that its session has had before is ignored.
 
     A table replaces all settings of its entity. With `merge`, it is a JSON merge patch, and the keys that it lacks
-    stay. `confirm` allows loosening a risk control by omitting its key or, with `merge`, by a null.
+    stay. `confirm` allows loosening a risk control by omitting its key or, with `merge`, by a null. It also allows
+    dropping a credit line that is in use in that way, and `allow_overdraft` allows only that.
+
+    With `only_new`, nothing is applied if a name is taken, or if anything that exists would change.
     """
 
     instrument: list[Keys] = field(default_factory=list)
@@ -147,6 +150,8 @@ class Apply(Command, frozen=True, kw_only=True):
     prune: bool = False
     merge: bool = False
     confirm: bool = False
+    allow_overdraft: bool = False
+    only_new: bool = False
 
 
 class Result(Struct, frozen=True):
@@ -157,9 +162,13 @@ class Result(Struct, frozen=True):
 
 
 class TokenResult(Result, frozen=True):
-    """`secret` is the bearer token, if this request has created it. It is not stored, and never shown again."""
+    """`secret` is the bearer token, if this request has created it. It is not stored, and never shown again.
+
+    `warning` is set if the token can move funds, but does not share its ledger references.
+    """
 
     secret: str | None = None
+    warning: str | None = None
 
 
 class MemberTokens(Result, frozen=True):
@@ -248,9 +257,13 @@ class Sessions(Struct, frozen=True):
 
 
 class Tokens(Struct, frozen=True):
-    """The tokens that are not revoked."""
+    """The tokens that are not revoked. `shared_references` has the names of those that have this key.
+
+    A response omits the key from `tokens`, because clients of release 1.0 reject it there. AdminClient restores it.
+    """
 
     tokens: list[Token]
+    shared_references: list[str] = field(default_factory=list)
 
 
 class OpenOrders(Struct, frozen=True):

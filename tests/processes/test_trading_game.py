@@ -68,7 +68,7 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
         assert [venue.http(f"/api/v1/operator/{name}")[0] for name in ("sessions", "ranking")] == [401, 401]
         assert "bob" not in venue.http("/metrics")[1]
 
-        (tmp_path / "members.csv").write_text(members + "late,true,100000,50\n")
+        (tmp_path / "members.csv").write_text(members.splitlines()[0] + "\nlate,true,100000,50\n")
         run(set_up)
         assert list(read_tokens()) == ["late"]
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shlex
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
@@ -130,7 +131,8 @@ async def run(api: Api, tmp_path: Path, capsys: pytest.CaptureFixture[str], monk
     async def run_line(line: str) -> tuple[int, str]:
         code = await asyncio.to_thread(run_command, ["ledger", str(LEDGER), *shlex.split(line)])
         set_time(api)
-        return code, "".join(capsys.readouterr()).split(":")[1].split()[0]
+        printed = re.sub(r"(?m)^\d{4}-.*\n", "", "".join(capsys.readouterr()))  # without the venue's log lines
+        return code, printed.split(":")[1].split()[0]
 
     api.server.listen_unix(tmp_path / "socket")
     monkeypatch.setattr("ordinal.cli.ledger_target.LedgerTarget._call_service", call_service)
@@ -151,7 +153,74 @@ async def test_edited_batch_pays_only_its_new_lines(small: Api, run: Run, tmp_pa
     await fill_window(small)
     (tmp_path / "batch").write_text(json.dumps([{"operation": JSON, "reference": f"wire-{n}"} for n in range(30)]))
     code, _ = await run(f"batch {tmp_path}/batch")
-    assert (code, (await (await small.connect()).get_balances("alice")).balances["USD"].total) == (1, "70.00")
+    assert (code, await read_total(small)) == (0, "70.00")
+
+
+def write_payouts(file: Path, *amounts: object) -> str:
+    """Write a batch without references, and return the command that runs it."""
+    file.write_text(json.dumps([{"operation": JSON | {"amount": str(amount)}} for amount in amounts]))
+    return f"batch {file} --ref run1"
+
+
+async def read_total(api: Api, account: str = "alice") -> str:
+    return (await (await api.connect()).get_balances(account)).balances["USD"].total
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+async def test_batch_whose_lines_have_moved_pays_nothing(
+    small: Api, run: Run, tmp_path: Path, is_forgotten: bool
+) -> None:
+    assert await run(write_payouts(tmp_path / "batch", 11, 12, 13)) == (0, "ok")
+    if is_forgotten:
+        await fill_window(small)
+    for option in ("", f"--created-at {datetime.now(UTC).isoformat()}"):
+        code, _ = await run(f"{write_payouts(tmp_path / 'batch', 10, 11, 12, 13)} {option}")
+        assert (code, await read_total(small)) == (1, "64.00")
+    assert await run("withdraw alice 10 USD --ref run1/0") == (1, "reference_conflict")
+    assert await run(write_payouts(tmp_path / "batch", "11.00", 12, 13, 10)) == (0, "ok")
+    assert await read_total(small) == "54.00"
+
+
+async def test_batch_is_not_paid_again_although_its_first_item_is_the_newest(
+    small: Api, run: Run, tmp_path: Path
+) -> None:
+    """The items are executed in this order if the first waits for a recall."""
+    assert await run("withdraw alice 2 USD --ref run1/1") == (0, "ok")
+    await fill_window(small)
+    set_time(small)
+    assert await run("withdraw alice 1 USD --ref run1/0") == (0, "ok")
+    assert await run(write_payouts(tmp_path / "batch", 1, 2)) == (0, "ok")
+    assert await read_total(small) == "97.00"
+
+
+async def test_repeat_of_every_kind_of_operation_is_recognized(small: Api, run: Run, tmp_path: Path) -> None:
+    (tmp_path / "chain").write_text(json.dumps([JSON, {"type": "reversal", "transaction": 7}]))
+    lines = (
+        "transfer alice bob 1.5 USD", "open cy", "asset GBP 2", "freeze cy", "unfreeze cy", "deposit cy 1 GBP",
+        "hold h1 alice bob 2 USD --timeout 3600", "post h1 1 USD --force", "hold h2 alice bob 2 USD", "post h2",
+        "hold h3 alice bob 2 USD", "release h3", f"chain {tmp_path}/chain", "reverse 4 --force",
+        f"function register split {LEDGER.parent}/functions/split_payment.wat",
+        "function call split --account cy --account bob --account alice --asset GBP 100 250", "function remove split",
+    )  # fmt: skip
+    for _ in range(2):
+        last = await (await small.connect()).get_status()
+        assert [await run(f"{line} --ref r{number}") for number, line in enumerate(lines)] == [(0, "ok")] * len(lines)
+    assert await (await small.connect()).get_status() == last
+
+
+async def test_conflict_tells_the_user_to_look_first(api: Api) -> None:
+    client = await api.connect()
+    await client.submit(WITHDRAWAL, "wire-7")
+    with pytest.raises(ApiError) as caught:
+        await client.submit(Deposit("alice", "1", "USD"), "wire-7")
+    assert (
+        caught.value.message
+        == (await client.get_transaction(6)).message
+        == (
+            "transaction 5 used this reference for a different operation; "
+            "look at it first, and use another reference only if both should be executed"
+        )
+    )
 
 
 async def test_command_that_is_run_again_does_not_pay_again(small: Api, run: Run, tmp_path: Path) -> None:
@@ -161,15 +230,45 @@ async def test_command_that_is_run_again_does_not_pay_again(small: Api, run: Run
     for token, reference in (("bank", "wire-9"), ("write", "private")):
         await (await small.connect(token)).submit(WITHDRAWAL, reference)
     await fill_window(small)
-    for line in (
-        f"{withdraw} wire-7",
-        batch,
-        f"{withdraw} wire-9",
-        f"{withdraw} new --created-at 2020-01-01T00:00:00Z",
-    ):
-        assert await run(line) == (1, "too_old")
+    assert [await run(line) for line in (f"{withdraw} wire-7", batch, f"{withdraw} wire-9")] == [(0, "ok")] * 3
+    assert await read_total(small) == "96.00"
+    assert await run(f"{withdraw} new --created-at 2020-01-01T00:00:00Z") == (1, "too_old")
     assert await run(f"{withdraw} private") == (0, "ok")
     assert (await run(f"{withdraw} new --created-at yesterday"))[0] == 2
+
+
+def find_commands(page: str, heading: str) -> list[list[str]]:
+    """Return the `ordinal ledger` commands of each block of a guide's section, except the blocks that show output."""
+    section = (LEDGER.parents[1] / "docs/operators" / page).read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    blocks = (re.findall(r"^ordinal ledger \S+ (.*)", block, re.MULTILINE) for block in section.split("```")[1::2])
+    return list(filter(None, blocks))
+
+
+async def test_guide_s_chargebacks_work_on_spent_funds(small: Api, run: Run) -> None:
+    _, part, fee = find_commands("ledger.md", "Chargebacks")
+    await run("open house")
+    await run("deposit alice 1000 USD")
+    await run("withdraw alice 1100 USD")
+    for line in (*fee, *part) * 2:
+        assert await run(line.replace("reverse 14", "reverse 8").replace("reverse 31", "reverse 10")) == (0, "ok")
+    assert [await read_total(small, name) for name in ("alice", "house")] == ["-315.00", "15.00"]
+
+
+async def test_guide_collects_a_debt_without_inventing_funds(small: Api, run: Run) -> None:
+    (collect,) = find_commands("credit.md", "Overdrawn members")
+    for line in ("open DUNE", "deposit DUNE 1000 USD", "withdraw DUNE 1000 USD", "reverse 8 --force"):
+        assert await run(line) == (0, "ok")
+    for line in ("asset ALFA 0", "deposit DUNE 10 ALFA", "open house", "deposit house 1000 USD", *collect, *collect):
+        assert await run(line) == (0, "ok")
+    house = (await (await small.connect()).get_balances("house")).balances
+    assert (await read_total(small, "DUNE"), house["USD"].total, house["ALFA"].total) == ("0.00", "0.00", "10")
+
+
+def test_guides_give_shared_references_to_every_token_that_moves_funds() -> None:
+    guides = "".join(page.read_text() for page in (LEDGER.parents[1] / "docs/operators").glob("*.md"))
+    assert set(re.findall(r"token add \S+ --role (?:treasury|administrator)( --shared-references)?", guides)) == {
+        " --shared-references"
+    }
 
 
 def test_token_of_a_new_venue_shares_references(tmp_path: Path) -> None:

@@ -169,7 +169,10 @@ async def test_reject_is_final_for_its_reference(api: Api) -> None:
     await (await api.connect()).submit(op.Deposit("alice", "100", "USD"))
     status, error = await api.request("/v1/operations", transfer("150.00", "r"))
     assert (status, error["outcome"]) == (422, {"transaction": 5, "status": "insufficient_funds", "duplicate": True})
-    assert error["message"] == "repeated reference, not executed again; to try again, use a new reference"
+    assert error["message"] == (
+        "repeated reference, not executed again; look at transaction 5 and the account's later history first, "
+        "and use a new reference only if the operation is still due"
+    )
     assert await api.fail("/v1/operations", transfer("1", "r")) == (409, "reference_conflict")
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from ordinal.admin import taken_names
+from ordinal.admin import ledger_accounts
 from ordinal.admin.service import OperatorService
 from ordinal.cli.app import run_command
 from ordinal.client import AdminClient, ApiError, OpenAccount, Token, connect, connect_admin
@@ -276,7 +276,7 @@ async def test_new_participant_does_not_take_a_ledger_account(demo: Api, monkeyp
     assert (await demo.fail("PUT participants/treasury?only_new=true", {})).startswith(f"409 conflict {problem}")
     for request, body in (("PUT participants/treasury", {}), ("POST apply", {"participant": [{"name": "treasury"}]})):
         assert (await demo.fail(request, body)).startswith(f"409 confirmation_required {problem}")
-    monkeypatch.setattr(taken_names, "_MAX_QUERIES", 0)  # the answer then comes from the log
+    monkeypatch.setattr(ledger_accounts, "_MAX_QUERIES", 0)  # the answer then comes from the log
     with pytest.raises(ApiError, match=r"participant\[treasury]: the ledger has an account"):
         await demo.create_direct_client().add_participant("treasury", {})
     await demo.expect("PUT participants/treasury", {"confirm": True})
@@ -311,6 +311,94 @@ async def test_old_password_does_not_open_the_session_of_another_participant(dem
     await demo.expect("POST sessions/DESK/remove")
     assert (await demo.fail("POST apply", build("BOLT"))).startswith("409 conflict session[DESK].password: is that of")
     await demo.expect("POST apply", build("ACME"))
+
+
+async def test_comp_id_goes_to_another_participant_only_if_confirmed(demo: Api) -> None:
+    for _ in range(2):
+        await demo.expect("PUT sessions/W", {"participant": "ACME", "password": "old"}, CREATE)
+        await demo.expect("POST sessions/W/remove")
+    body, problem = {"participant": "BOLT", "password": "new"}, "session[W]: was a session of ACME, so it would take"
+    assert (await demo.fail("PUT sessions/W", body, CREATE)).startswith(f"412 already_exists {problem}")
+    for request, keys in (("PUT sessions/W", body), ("POST apply", {"session": [{"comp_id": "W", **body}]})):
+        assert (await demo.fail(request, keys)).startswith(f"409 confirmation_required {problem}")
+    add = partial(admin, demo.venue, "session", "add", "W", "--participant", "BOLT", stdin="new\n")
+    assert [add()[0], add("--confirm")[0]] == [2, 0]
+
+
+async def test_sign_up_from_csv_files_does_not_take_over_a_member(demo: Api, tmp_path: Path) -> None:
+    def sign_up(members: str, sessions: str, *options: str) -> tuple[int, list[str]]:
+        (tmp_path / "m.csv").write_text(f"name,max_notional\n{members}")
+        (tmp_path / "s.csv").write_text(f"comp_id,participant,password\n{sessions}")
+        code, text = apply(demo.venue, "--csv", f"{tmp_path}/m.csv", "--csv", f"{tmp_path}/s.csv", *options)
+        return code, re.findall(r"\w+\[.*?][^;,\n]*", text)
+
+    assert sign_up("BOB,5", "BOB-1,BOB,bob", "--only-new") == (0, ["participant[BOB] added", "session[BOB-1] added"])
+    files = "BOB,9\nEVE,9", "BOB-1,BOB,newbob\nEVE-1,EVE,eve"
+    taken = ["participant[BOB]: already exists", "session[BOB-1]: already exists"]
+    assert sign_up(*files, "--only-new") == sign_up(*files, "--only-new", "--confirm") == (2, taken)
+    assert sign_up(*files) == (2, ["session[BOB-1].password: would replace that of an existing session"])
+    assert (await demo.expect("GET participants/BOB"))["max_notional"] == "5"
+    assert sign_up("BOB,5\nEVE,9", "BOB-1,BOB,bob") == (0, ["participant[EVE] added"])
+    assert sign_up("", "BOB-1,BOB,second") == (0, ["session[BOB-1].password changed"])
+    assert sign_up(*files, "--confirm")[0] == 0
+    body = {"only_new": True, "participant": [{"name": "FAY"}], "password_hashes": {"BOB-1": PASSWORD_HASH}}
+    assert (await demo.fail("POST apply", body)).startswith("409 conflict session[BOB-1].password: would change")
+
+
+async def test_name_that_differs_only_in_case_needs_confirm(demo: Api) -> None:
+    problem = "participant[acme]: differs from ACME only in case"
+    assert (await demo.fail("PUT participants/acme", {}, CREATE)).startswith(f"412 already_exists {problem}")
+    assert (await demo.fail("PUT participants/acme", {})).startswith(f"409 confirmation_required {problem}")
+    twins = {"participant": [{"name": "Gus"}, {"name": "GUS"}]}
+    assert (await demo.fail("POST apply", twins)).startswith("409 confirmation_required participant[GUS]: differs")
+    await demo.expect("POST apply", twins | {"confirm": True})
+    assert (await demo.expect("POST apply", twins))["changes"] == []
+    assert [admin(demo.venue, "participant", "add", "acme", *it)[0] for it in ((), ("--confirm",))] == [2, 0]
+
+
+async def test_credit_line_in_use_is_not_dropped_by_omission(demo: Api, tmp_path: Path) -> None:
+    await demo.expect("PUT instruments/LINE", TERMS)
+    checked, lines = {"credit_check": True}, {"credit_lines": {"LINE": 50, "USD": 7}}
+    await demo.expect("PUT participants/SHORT", checked | lines)
+    token = await demo.expect("PUT tokens/short", {"role": "trader", "participant": "SHORT"})
+    async with open_member(demo.venue, token["secret"]) as short, open_member(demo.venue, "acme") as acme:
+        await short.enter("sell", "20", "10.00", symbol="LINE")
+        await acme.enter("buy", "20", "10.00", symbol="LINE")
+    table = {"name": "SHORT", **checked}
+    for request, body in (
+        ("PUT participants/SHORT", checked),
+        ("PUT participants/SHORT", checked | {"credit_lines": {"USD": 7}}),
+        ("POST apply", {"participant": [table]}),
+    ):
+        assert await demo.fail(request, body) == (
+            "409 confirmation_required participant[SHORT].credit_lines.LINE: omitted, which would drop a line of 50 "
+            "that is in use for 20 LINE; state its value, or repeat the command with `allow_overdraft` "
+            "(--allow-overdraft) or `confirm`"
+        )
+    (tmp_path / "m.csv").write_text("name,credit_lines.LINE\nSHORT,\n")
+    assert [apply(demo.venue, "--csv", f"{tmp_path}/m.csv", *it)[0] for it in ((), ("--allow-overdraft",))] == [2, 0]
+    for request, body in (
+        ("PUT participants/SHORT", checked | {"credit_lines": {"LINE": 1}}),
+        ("PUT participants/SHORT", checked | {"confirm": True}),
+        ("PUT participants/SHORT", checked | {"allow_overdraft": True}),
+        ("PATCH participants/SHORT", {"credit_lines": None, "allow_overdraft": True}),
+    ):
+        await demo.expect("PATCH participants/SHORT", lines)
+        assert len((await demo.expect(request, body))["changes"]) == 2
+    assert ".credit_check: omitted" in await demo.fail("PUT participants/SHORT", {"allow_overdraft": True})
+
+
+async def test_list_of_tokens_has_only_the_keys_that_release_1_0_reads(own: Api) -> None:
+    listed = await own.expect("GET tokens")
+    assert (listed["tokens"][0], listed["shared_references"]) == ({"name": "console", "role": "viewer"}, ["console"])
+    async with connect_admin(own.url, own.token) as client:
+        assert [it.name for it in (await client.list_tokens()).tokens if it.shared_references] == ["console"]
+
+
+def test_token_that_moves_funds_is_told_that_its_references_are_its_own(demo: Api) -> None:
+    options = ("treasury", "administrator", "treasury --shared-references", "viewer")
+    replies = (admin(demo.venue, *f"token add t{n} --role {it}".split())[1] for n, it in enumerate(options))
+    assert ["ledger references are its own" in reply for reply in replies] == [True, True, False, False]
 
 
 async def test_required_check_is_the_default_of_every_way_in(own: Api, tmp_path: Path) -> None:

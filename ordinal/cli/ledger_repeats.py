@@ -1,0 +1,89 @@
+"""Makes an `ordinal ledger` command safe to run again, however long ago it first ran (decision 159).
+
+The log has the first use of each reference, even if the ledger has forgotten it.
+"""
+
+from datetime import datetime
+
+import msgspec
+
+from ordinal.client.ledger import LedgerClient, rejects_created_at
+from ordinal.errors import CheckFailedError
+from ordinal.exchange.records.ledger.names import UNIX_USERS
+from ordinal.exchange.records.trading.entities import Token
+from ordinal.exchange.records.trading.rules import LATEST_RULES
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.ledger_api.converter import convert_batch
+from ordinal.gateway.ledger_api.operations import Submission, Wait, add_time
+from ordinal.gateway.ledger_api.presenter import Presenter, explain_conflict
+from ordinal.gateway.ledger_api.responses import Outcome, Transaction
+
+_LISTED_CONFLICTS = 20
+_CONFLICT = "reference_conflict"
+_ADVICE = (
+    "nothing was submitted. Look at those transactions first (`transaction ID`), because they may have paid these items"
+    " already. An item without a reference is named by its position, so add new items at the end of the file"
+)
+
+
+async def submit_once(
+    ledger: LedgerClient, batch: list[Submission], wait: Wait, created_at: datetime | None
+) -> list[Outcome]:
+    """Submit the items whose references are unused, and return the first outcome of the others.
+
+    If a reference of several was used for another operation, submit nothing and raise CheckFailedError: the file may
+    have been edited, so that an item which was paid now has an unused reference.
+    """
+    uses = [await _find_uses(ledger, item.reference or "") for item in batch]
+    outcomes = await _compare(ledger, batch, uses) if any(uses) else {}
+    conflicts = [
+        f"[{index}] {_CONFLICT}: transaction {it.transaction} used {batch[index].reference!a} for a different operation"
+        for index, it in outcomes.items()
+        if it.status == _CONFLICT
+    ]
+    if conflicts and len(batch) > 1:
+        more = [f"and {len(conflicts) - _LISTED_CONFLICTS} more"] if len(conflicts) > _LISTED_CONFLICTS else []
+        raise CheckFailedError([*conflicts[:_LISTED_CONFLICTS], *more, _ADVICE])
+    unused = [index for index in range(len(batch)) if index not in outcomes]
+    if unused or not batch:  # the service explains that a batch must not be empty
+        # An item whose history is gone may be as old as any other. With that time, the ledger rejects it if in doubt.
+        oldest = created_at or min((each.time for found in uses for each in found or ()), default=None)
+        timed = [add_time([batch[it]], oldest)[0] if uses[it] is None else batch[it] for it in unused]
+        try:
+            submitted = await ledger.submit_batch(timed, wait, created_at)
+        except ApiError as error:  # until an upgrade is complete, only the references protect a repeat
+            if not rejects_created_at(error):
+                raise
+            submitted = await ledger.submit_batch([batch[it] for it in unused], wait, created_at)
+        outcomes |= zip(unused, submitted, strict=True)
+    return [outcomes[index] for index in range(len(batch))]
+
+
+async def _find_uses(ledger: LedgerClient, reference: str) -> list[Transaction] | None:
+    """Return the first uses of a reference in the command line's set, newest first, or None if the log cannot tell."""
+    try:
+        found = await ledger.find_transactions(reference)
+    except ApiError as error:
+        if error.code not in ("history_removed", "history_damaged"):
+            raise
+        return None
+    # A service of release 1.0 does not report `shared_reference`.
+    return [each for each in found if each.shared_reference or (each.submitter or "").startswith(UNIX_USERS)]
+
+
+async def _compare(
+    ledger: LedgerClient, batch: list[Submission], uses: list[list[Transaction] | None]
+) -> dict[int, Outcome]:
+    """Return the outcome of each item whose reference was used, by index. Raises ApiError if any item is invalid."""
+    scales = {each.asset: each.scale for each in await ledger.list_assets()}
+    operator = Token(name="operator", role="administrator")
+    presenter, outcomes = Presenter(scales, {}, operator), {}
+    for index, record in enumerate(await convert_batch(batch, operator, scales, LATEST_RULES)):
+        if found := uses[index]:
+            # As the service shows it, so that 10.5 and 10.50 are the same amount.
+            operation = msgspec.json.decode(msgspec.json.encode(presenter.describe(record.operation)))
+            if first := next((each for each in found if each.operation == operation), None):
+                outcomes[index] = Outcome(first.id, first.status, duplicate=True)
+            else:
+                outcomes[index] = Outcome(found[0].id, _CONFLICT, message=explain_conflict(found[0].id))
+    return outcomes
