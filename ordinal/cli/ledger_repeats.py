@@ -14,10 +14,11 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.converter import convert_batch
-from ordinal.gateway.ledger_api.operations import Submission, Wait, add_time
+from ordinal.gateway.ledger_api.operations import Submission, Wait, add_references, add_time
 from ordinal.gateway.ledger_api.presenter import Presenter, explain_conflict
 from ordinal.gateway.ledger_api.responses import Outcome, Transaction
 
+_SAMPLE = 20
 _LISTED_CONFLICTS = 20
 _CONFLICT = "reference_conflict"
 _ADVICE = (
@@ -27,14 +28,15 @@ _ADVICE = (
 
 
 async def submit_once(
-    ledger: LedgerClient, batch: list[Submission], wait: Wait, created_at: datetime | None
+    ledger: LedgerClient, items: list[Submission], prefix: str, wait: Wait, created_at: datetime | None
 ) -> list[Outcome]:
     """Submit the items whose references are unused, and return the first outcome of the others.
 
     If a reference of several was used for another operation, submit nothing and raise CheckFailedError: the file may
     have been edited, so that an item which was paid now has an unused reference.
     """
-    uses = [await _find_uses(ledger, item.reference or "") for item in batch]
+    batch = add_references(items, prefix)
+    uses = await _look_up(ledger, batch, [index for index, item in enumerate(items) if item.reference is None])
     outcomes = await _compare(ledger, batch, uses) if any(uses) else {}
     conflicts = [
         f"[{index}] {_CONFLICT}: transaction {it.transaction} used {batch[index].reference!a} for a different operation"
@@ -57,6 +59,21 @@ async def submit_once(
             submitted = await ledger.submit_batch([batch[it] for it in unused], wait, created_at)
         outcomes |= zip(unused, submitted, strict=True)
     return [outcomes[index] for index in range(len(batch))]
+
+
+async def _look_up(
+    ledger: LedgerClient, batch: list[Submission], numbered: list[int]
+) -> list[list[Transaction] | None]:
+    """Return the uses of each item's reference. `numbered` has the indexes of the items that the command has named.
+
+    Each lookup reads the log, and a run uses all of its numbered references. So if neither the first ones nor a sample
+    of the rest are used, and no other reference is, this is the first run, and the remaining lookups are saved.
+    """
+    deferred = set(numbered[_SAMPLE:]) - set(numbered[:: -(len(numbered) // _SAMPLE + 1)])
+    uses = [[] if it in deferred else await _find_uses(ledger, item.reference or "") for it, item in enumerate(batch)]
+    for index in sorted(deferred) if any(uses) else ():
+        uses[index] = await _find_uses(ledger, batch[index].reference or "")
+    return uses
 
 
 async def _find_uses(ledger: LedgerClient, reference: str) -> list[Transaction] | None:

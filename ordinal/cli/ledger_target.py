@@ -59,10 +59,9 @@ class LedgerTarget:
         """
 
         async def send(ledger: LedgerClient) -> list[Outcome]:
-            submissions = add_references(batch, reference)
             if may_be_repeat:
-                return await submit_once(ledger, submissions, wait, created_at)
-            return await ledger.submit_batch(submissions, wait, created_at)
+                return await submit_once(ledger, batch, reference, wait, created_at)
+            return await ledger.submit_batch(add_references(batch, reference), wait, created_at)
 
         with _translate_errors():
             try:

@@ -193,6 +193,17 @@ async def test_batch_is_not_paid_again_although_its_first_item_is_the_newest(
     assert await read_total(small) == "97.00"
 
 
+async def test_only_a_repeat_looks_up_every_numbered_reference(
+    small: Api, run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    find, lookups = LedgerClient.find_transactions, []
+    monkeypatch.setattr(LedgerClient, "find_transactions", lambda *it: lookups.append(it) or find(*it))
+    command = write_payouts(tmp_path / "batch", *["0.10"] * 100)
+    assert (await run(command), len(lookups)) == ((0, "ok"), 34)
+    await fill_window(small)
+    assert (await run(command), len(lookups), await read_total(small)) == ((0, "ok"), 134, "90.00")
+
+
 async def test_repeat_of_every_kind_of_operation_is_recognized(small: Api, run: Run, tmp_path: Path) -> None:
     (tmp_path / "chain").write_text(json.dumps([JSON, {"type": "reversal", "transaction": 7}]))
     lines = (
