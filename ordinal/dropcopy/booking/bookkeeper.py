@@ -12,12 +12,15 @@ from ordinal.dropcopy.booking.entry import (
     FILL_ID_REMEDY,
     ZERO,
     BookingError,
+    FillGroup,
     JournalEntry,
     build_sort_key,
     infer_resolution_ns,
     is_same_time,
     list_differences,
+    sum_fees,
 )
+from ordinal.dropcopy.booking.fill_groups import is_repeat_or_total, split_fees, sum_quantities
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.orders import OrderTotals
 from ordinal.dropcopy.booking.rules import BookingRules
@@ -37,6 +40,10 @@ class Bookkeeper:
     def book(self, report: JournalEntry, received_at: UtcNs) -> bool:
         """Book a report, and return False if it is a duplicate. Raise BookingError if it contradicts the journal."""
         with localcontext(EXACT):
+            if group := report.group:
+                entries = self._choose_entries(replace(report, group=None), group)
+                results = [self.book(replace(it, log_position=report.log_position), received_at) for it in entries]
+                return any(results)
             if (report.action == "status" or report.may_repeat_fill) and not self._is_new_fill(report):
                 if report.ref_exec_id:  # it ends a FillsGrp, and an amendment may have waited for the whole report
                     self._attach(self._journal.by_ref_exec_id.get(report.ref_exec_id, []))
@@ -52,25 +59,97 @@ class Bookkeeper:
             self._add(report, received_at)
             return True
 
+    def _choose_entries(self, report: JournalEntry, group: FillGroup) -> list[JournalEntry]:
+        """Return the entries of a report with a FillsGrp: its listed fills, or else what it says without them."""
+        known = [self._journal.by_identity.get(self._rules.identify(fill)) for fill in group.fills]
+        if report.action == "correction":
+            self._check_other_fills(report, group, known)
+            return [report]
+        without_group = [report] if group.is_itemized else group.without_group
+        if without_group is not None and not self._needs_listed_fills(report, group, known, without_group):
+            for entry in without_group:
+                entry.transact_time = entry.transact_time or report.transact_time
+            return without_group
+        report_id = group.fills[0].ref_exec_id
+        # The fees belong to the fills that this report is the first to list.
+        charged = [
+            fill
+            for fill, entry in zip(group.fills, known, strict=True)
+            if entry is None or (report_id and entry.ref_exec_id == report_id)
+        ]
+        if not charged and any(entry.action == "fill" for entry in without_group or ()):
+            charged = group.fills  # a later report has listed them first, so the fees must agree
+        if charged and (fees := group.read_fees(sum_quantities(charged))) is not None:
+            for fill, share in zip(charged, split_fees(fees, charged), strict=True):
+                fill.reported_fee = share
+        return [*group.fills, replace(report, action="status", exec_id="", quantity=ZERO, ref_exec_id=report_id)]
+
+    def _needs_listed_fills(
+        self,
+        report: JournalEntry,
+        group: FillGroup,
+        known: list[JournalEntry | None],
+        without_group: list[JournalEntry],
+    ) -> bool:
+        """Return whether a group has to be booked fill by fill. `known` has the journal's entry for each of its IDs.
+
+        An unknown ID does not prove that a fill is new, because the journal may have it under its report's ExecID.
+        """
+        pairs = list(zip(group.fills, known, strict=True))
+        repeated = [entry for fill, entry in pairs if entry and entry.ref_exec_id and not list_differences(entry, fill)]
+        if any(entry.ref_exec_id == group.fills[0].ref_exec_id for entry in repeated):
+            return True  # the report was booked so before
+        total, new = sum_quantities(group.fills), sum_quantities([fill for fill, entry in pairs if entry is None])
+        last_qty = sum_quantities([entry for entry in without_group if entry.action == "fill"])
+        is_booked = any(self._rules.identify(entry) in self._journal.by_identity for entry in without_group)
+        if is_booked and last_qty == total:
+            return False
+        if group.is_itemized and not any(entry.order_id == report.order_id for entry in repeated):
+            return False
+        order = self._orders.find(replace(report, multileg=None, log_position=None), report.order_id)
+        if order and report.cum_qty is not None and not report.multileg:
+            unexplained = order.find_unexplained(report.cum_qty)
+            if group.is_itemized:
+                return unexplained < total
+            is_first = order.first_time is not None and report.transact_time < order.first_time
+            # A group that exceeds CumQty is booked, so that a LastQty that fits does not hide the contradiction.
+            return not is_booked and (new <= unexplained or is_first or total > report.cum_qty + order.removed)
+        has_other_fills = order is None or order.booked > total - new
+        is_clear = new <= last_qty or not has_other_fills or not self._rules.profile.fill_exec_ids
+        if is_clear and not group.is_itemized and not is_booked:
+            return True
+        raise BookingError(
+            "no CumQty(14) that is checked shows which fills of the FillsGrp(1362) are new; if this venue lists each"
+            " fill only once, set profile.fill_exec_ids = false"
+        )
+
+    def _check_other_fills(self, correction: JournalEntry, group: FillGroup, known: list[JournalEntry | None]) -> None:
+        """Raise BookingError if a correction of one fill also gives new values for others, which would be lost."""
+        if self._rules.identify(correction) in self._journal.by_identity:
+            return
+        for fill, entry in zip(group.fills, known, strict=True):
+            versions = [entry, *self._journal.load_dependents(entry)] if entry else []
+            is_same = any(it.is_in_force and (it.quantity, it.price) == (fill.quantity, fill.price) for it in versions)
+            if (entry is not None) if group.is_itemized else not is_same:
+                raise BookingError(
+                    f"correction {correction.exec_id} amends {correction.ref_exec_id}, but its FillsGrp(1362) also"
+                    f" changes {fill.exec_id}; `reconcile` a correction of each fill"
+                )
+
     def _is_booked_in_other_form(self, report: JournalEntry) -> bool:
-        """Return whether a report was booked without the FillsGrp that it has now, or with one that it now lacks."""
-        if fills := self._journal.find_group(report):
-            booked = sum(fill.quantity for fill in fills)
-            if report.quantity == booked or any(report.quantity == fill.quantity for fill in fills):
-                self._orders.add_status(report)
-                return True
-            problem = f"ExecID {report.exec_id} has {report.quantity:f}, but its FillsGrp(1362) had {booked:f}"
-        else:
-            if report.group_qty is None or not report.ref_exec_id:
-                return False
-            whole = self._journal.by_identity.get((report.ref_exec_id, *self._rules.identify(report)[1:]))
-            if whole is None or whole.quantity == report.group_qty:
-                return whole is not None
-            problem = (
-                f"the FillsGrp(1362) of ExecID {whole.exec_id} has {report.group_qty:f},"
-                f" but the journal has {whole.quantity:f}"
-            )
-        raise BookingError(f"{problem}; {_ASK_VENUE}", CONFLICTING_DUPLICATE)
+        """Return whether a report was booked from a FillsGrp that it now lacks. Raise BookingError if it differs."""
+        if not (fills := self._journal.find_group(report)):
+            return False
+        fees = [fill.reported_fee for fill in fills if fill.reported_fee is not None]
+        first = replace(fills[0], liquidity="", is_time_estimated=False)
+        first.reported_fee = sum_fees(fee for each in fees for fee in each) if fees else None
+        if is_repeat_or_total(report.quantity, report.price, fills):
+            first.quantity, first.price = report.quantity, report.price
+        if differences := list_differences(first, report):
+            detail = f"ExecID {report.exec_id} was booked from its FillsGrp(1362): {'; '.join(differences)}"
+            raise BookingError(f"{detail}; {_ASK_VENUE}", CONFLICTING_DUPLICATE)
+        self._orders.add_status(report)
+        return True
 
     def _add(self, report: JournalEntry, received_at: UtcNs) -> None:
         amendments = self._journal.by_ref_exec_id.get(report.exec_id, [])
@@ -159,7 +238,7 @@ class Bookkeeper:
     def _merge_duplicate(self, known: JournalEntry, report: JournalEntry, received_at: UtcNs) -> None:
         """Keep the details that only the duplicate has, as if it had arrived first."""
         if differences := list_differences(known, report):
-            remedy = _ASK_VENUE if report.group_qty is None else f"{_ASK_VENUE}, or {FILL_ID_REMEDY}"
+            remedy = f"{_ASK_VENUE}, or {FILL_ID_REMEDY}" if report.is_listed else _ASK_VENUE
             raise BookingError(f"ExecID {report.exec_id}: {'; '.join(differences)}; {remedy}", CONFLICTING_DUPLICATE)
         self._journal.contracts.add(report, self._rules.contract_tags)
         self._count_duplicate(known, report)

@@ -1,12 +1,13 @@
 """An entry of the fill journal, and the rules for comparing and ordering entries."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from decimal import ROUND_HALF_EVEN, Context, Decimal
 from operator import attrgetter
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from ordinal.dropcopy.database.schema import Fees, format_fees
 from ordinal.dropcopy.errors import IngestionError
@@ -42,6 +43,19 @@ class BookingError(IngestionError):
     def __init__(self, detail: str, code: str = UNBOOKABLE_MESSAGE) -> None:
         super().__init__(detail)
         self.code = code
+
+
+class FillGroup(NamedTuple):
+    """The FillsGrp(1362) of a report. The bookkeeper decides whether it adds anything to the report's LastQty(32)."""
+
+    fills: list["JournalEntry"]
+    """The listed fills, without fees. In a correction, those that it does not amend."""
+    is_itemized: bool
+    """Whether LastQty at LastPx has exactly the quantity and the value of the group."""
+    without_group: list["JournalEntry"] | None
+    """The entries that the report has without its group, if it can be read so and is not one of them itself."""
+    read_fees: Callable[[Decimal], Fees | None]
+    """Returns the report's fees if they are for the given quantity."""
 
 
 class JournalEntry(Struct, eq=False, gc=False):
@@ -114,8 +128,9 @@ class JournalEntry(Struct, eq=False, gc=False):
     """Whether it is the status in a pending or rejected request, whose CumQty may be out of date."""
     is_status_answer: bool = False
     """Whether it is an order status report, which a venue sends on request or after a Logon."""
-    group_qty: Decimal | None = None
-    """The total quantity of the FillsGrp(1362) that lists this fill."""
+    is_listed: bool = False
+    """Whether it is a fill from a FillsGrp(1362)."""
+    group: FillGroup | None = None
     legs: int = 2
     """The number of leg fills that accompany a spread summary, at least."""
 
@@ -123,6 +138,16 @@ class JournalEntry(Struct, eq=False, gc=False):
     def is_in_force(self) -> bool:
         """Whether this is the version of a fill that applies."""
         return self.status in ("booked", "summary") and self.action != "placeholder"
+
+
+def unfold_groups(reports: Iterable[JournalEntry]) -> list[JournalEntry]:
+    """Return reports without their groups, and before them the listed fills that their LastQty does not cover."""
+    entries = []
+    for report in reports:
+        if report.group and report.action == "status":
+            entries += report.group.fills
+        entries.append(replace(report, group=None) if report.group else report)
+    return entries
 
 
 def sum_fees(fees: Iterable[tuple[str, Decimal]]) -> Fees:

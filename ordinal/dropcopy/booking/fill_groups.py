@@ -1,9 +1,10 @@
 """Reads the FillsGrp(1362) of an ExecutionReport, which lists several fills in one message (decision 167)."""
 
+from collections.abc import Sequence
 from decimal import Decimal, localcontext
 from typing import NamedTuple
 
-from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, sum_fees
+from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, JournalEntry, sum_fees
 from ordinal.dropcopy.booking.fields import Fields, build_error, parse_amount, parse_optional_text, parse_quantity
 from ordinal.dropcopy.database.schema import Fees
 from ordinal.gateway.fix.dictionary.tags import Tag
@@ -42,7 +43,7 @@ def read_fill_group(fields: Fields) -> list[ListedFill]:
     ]
 
 
-def sum_quantities(fills: list[ListedFill]) -> Decimal:
+def sum_quantities(fills: Sequence[ListedFill | JournalEntry]) -> Decimal:
     """Return the total quantity of a group."""
     with localcontext(EXACT):
         return sum((fill.quantity for fill in fills), ZERO)
@@ -62,17 +63,21 @@ def check_last_fill(fields: Fields, fills: list[ListedFill]) -> None:
     Any other LastQty may be a further fill, which booking the group alone would lose.
     """
     quantity, price = _read_last(fields)
-    prices = [fill.price for fill in fills]
-    is_repeat = any(fill.quantity == quantity and price in (None, fill.price) for fill in fills)
-    is_total = quantity == sum_quantities(fills) and (not price or min(prices) <= price <= max(prices))
-    if quantity and not is_repeat and not is_total:
+    if quantity and not is_repeat_or_total(quantity, price, fills):
         raise BookingError(
             f"LastQty(32) {quantity:f} at LastPx(31) {price} is neither a fill of the FillsGrp(1362) nor their total;"
             " ask the venue which fills it means"
         )
 
 
-def split_fees(fees: Fees, fills: list[ListedFill]) -> list[Fees]:
+def is_repeat_or_total(quantity: Decimal, price: Decimal | None, fills: Sequence[ListedFill | JournalEntry]) -> bool:
+    """Return whether a LastQty and a LastPx repeat one of the fills, or sum them up."""
+    prices = [fill.price for fill in fills]
+    is_repeat = any(fill.quantity == quantity and price in (None, fill.price) for fill in fills)
+    return is_repeat or (quantity == sum_quantities(fills) and (not price or min(prices) <= price <= max(prices)))
+
+
+def split_fees(fees: Fees, fills: list[JournalEntry]) -> list[Fees]:
     """Divide a report's fees among its fills by quantity. The last fill takes the rounding difference."""
     total = sum_quantities(fills)
     with localcontext(EXACT):

@@ -105,6 +105,8 @@ class Journal:
 
     def load_related(self, reports: Sequence[JournalEntry]) -> None:
         """Load every entry that the reports may duplicate, amend, pair with or be amended by, and their orders."""
+        groups = [report.group for report in reports if report.group]
+        reports = [*reports, *(entry for group in groups for entry in (*group.fills, *(group.without_group or ())))]
         if with_exec_id := [report for report in reports if report.exec_id]:
             self._load_entries(with_exec_id)
         self.orders.load(
@@ -141,7 +143,7 @@ class Journal:
 
     def find_group(self, report: JournalEntry) -> list[JournalEntry]:
         """Return the fills that were booked from the FillsGrp of a report, of which this is a copy without it."""
-        fills = self.list_group(report.exec_id) if report.action == "fill" and report.group_qty is None else []
+        fills = self.list_group(report.exec_id) if report.action == "fill" and not report.is_listed else []
         return [fill for fill in fills if self._rules.identify(fill)[1:] == self._rules.identify(report)[1:]]
 
     def load_lone_halves(self, until: UtcNs, limit: int) -> list[JournalEntry]:

@@ -1,6 +1,8 @@
 """Reads fills, busts, corrections, settlements and the status of orders from FIX 4.2, 4.4 and 5.0 messages."""
 
+from contextlib import suppress
 from decimal import Decimal
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -12,6 +14,7 @@ from ordinal.dropcopy.booking.entry import (
     ZERO,
     Action,
     BookingError,
+    FillGroup,
     JournalEntry,
     Multileg,
     sum_fees,
@@ -34,7 +37,6 @@ from ordinal.dropcopy.booking.fill_groups import (
     check_last_fill,
     is_itemized,
     read_fill_group,
-    split_fees,
     sum_quantities,
 )
 from ordinal.dropcopy.config import DropCopyConfig
@@ -119,82 +121,105 @@ class MessageReader:
 
     def _read_execution_report(self, fields: Fields) -> list[JournalEntry]:
         exec_type, trans_type = fields.get(Tag.EXEC_TYPE), fields.get(Tag.EXEC_TRANS_TYPE)
-        is_status, action = exec_type == "I" or trans_type == "3", None
-        if not is_status:
+        action = None
+        if not _is_status_answer(fields):
             action = parse_choice("ExecTransType(20)", trans_type, _AMENDMENTS)
             action = action or parse_choice("ExecType(150)", exec_type, _EXEC_TYPES)
-        if (fills := self._read_fill_group(fields)) and (entries := self._read_listed_fills(action, fields, fills)):
-            return entries
-        if is_status:
+        if (fills := self._read_fill_group(fields)) and (report := self._read_grouped_report(action, fields, fills)):
+            return [report]
+        return self._read_without_group(action, fields)
+
+    def _read_without_group(self, action: Action | None, fields: Fields) -> list[JournalEntry]:
+        if _is_status_answer(fields):
             return self._read_status_report(fields)
         if action:
             return [self._build_entry(action, fields.get(Tag.EXEC_ID), fields.get(Tag.EXEC_REF_ID), fields, fields)]
         if parse_amount("LastQty(32)", fields.get(Tag.LAST_QTY) or "0"):
-            problem = f"expected 0, because ExecType {exec_type} is not a trade"
+            problem = f"expected 0, because ExecType {fields[Tag.EXEC_TYPE]} is not a trade"
             raise build_error("LastQty(32)", fields[Tag.LAST_QTY], problem)
         return self._read_order_status(fields)
 
     def _read_fill_group(self, fields: Fields) -> list[ListedFill]:
         return [] if self._ignores_fill_groups else read_fill_group(fields)
 
-    def _read_listed_fills(self, action: Action | None, fields: Fields, fills: list[ListedFill]) -> list[JournalEntry]:
-        """Return the entries of a report with a FillsGrp, or none if the report is to be read without its group."""
+    def _read_grouped_report(
+        self, action: Action | None, fields: Fields, fills: list[ListedFill]
+    ) -> JournalEntry | None:
+        """Return a report with its FillsGrp, or None if the report is to be read without its group."""
         if action == "bust" or self._read_multileg(fields, fields) == "summary":
-            return []  # ExecRefID says what is busted, and the legs are the fills of a spread
+            return None  # ExecRefID says what is busted, and the legs are the fills of a spread
         if action == "correction":
-            is_described = Tag.LAST_QTY in fields and Tag.LAST_PX in fields
-            if not is_described or not (is_itemized(fields, fills) or self._names_listed_fill(fields, fills)):
-                raise BookingError("a correction has a FillsGrp(1362) that differs from its LastQty(32) and LastPx(31)")
-            return []
-        if self._profile.fill_exec_ids and all(fill.exec_id for fill in fills):
-            exec_ids = [fill.exec_id or "" for fill in fills]
-            if len(set(exec_ids)) < len(exec_ids):
-                raise BookingError(f"two fills of one report have the same FillExecID(1363); {FILL_ID_REMEDY}")
-        elif action is None:
+            return self._read_grouped_correction(fields, fills)
+        exec_ids = [fill.exec_id for fill in fills if fill.exec_id]
+        has_ids = self._profile.fill_exec_ids and len(exec_ids) == len(fills)
+        is_unique = has_ids and len(set(exec_ids)) == len(fills)
+        read_fees = partial(self._read_reported_fees, fields, fields)
+        if action and Tag.EXEC_ID in fields and is_itemized(fields, fills):
+            [report] = self._read_without_group(action, fields)
+            if is_unique:
+                report.group = FillGroup(
+                    self._build_listed_fills(report, fields, fills, exec_ids), True, None, read_fees
+                )
+            return report
+        if has_ids and not is_unique:
+            raise BookingError(f"two fills of one report have the same FillExecID(1363); {FILL_ID_REMEDY}")
+        if not has_ids and action is None:
             # Without IDs, the fills may repeat earlier ones. CumQty shows whether the books have them.
             if not self._read_order_status(fields):
                 raise BookingError("a FillsGrp(1362) has neither FillExecID(1363) nor a CumQty(14) to compare")
-            return []
-        elif is_itemized(fields, fills):
-            return []
-        else:
+            return None
+        if not has_ids:
             exec_id = parse_text("ExecID(17)", fields.get(Tag.EXEC_ID))
             exec_ids = [f"{exec_id}/{number}" for number in range(1, len(fills) + 1)]
         check_last_fill(fields, fills)
-        return self._build_listed_fills(fields, fills, exec_ids)
+        without_group = None
+        with suppress(BookingError):  # for example, a trade that has no LastQty
+            without_group = self._read_without_group(action, fields)
+        whole = self._build_entry("fill", exec_ids[0], None, fields, fields, (sum_quantities(fills), fills[0].price))
+        group = FillGroup(self._build_listed_fills(whole, fields, fills, exec_ids), False, without_group, read_fees)
+        return replace(whole, action="status", exec_id="", quantity=ZERO, group=group)
 
-    def _names_listed_fill(self, fields: Fields, fills: list[ListedFill]) -> bool:
-        """Return whether a correction amends one fill of its group, and gives the same new values as that entry."""
+    def _read_grouped_correction(self, fields: Fields, fills: list[ListedFill]) -> JournalEntry | None:
+        """Return a correction that names one fill of its group, or None if the group only itemizes the correction."""
         names = fields.get(Tag.EXEC_REF_ID), fields.get(Tag.EXEC_ID)
-        return any(fill.exec_id and fill.exec_id in names and is_itemized(fields, [fill]) for fill in fills)
+        named = [fill for fill in fills if fill.exec_id and fill.exec_id in names]
+        is_described = Tag.LAST_QTY in fields and Tag.LAST_PX in fields
+        if not is_described or not (is_itemized(fields, fills) or any(is_itemized(fields, [it]) for it in named)):
+            raise BookingError("a correction has a FillsGrp(1362) that differs from its LastQty(32) and LastPx(31)")
+        if not named:
+            return None
+        [report] = self._read_without_group("correction", fields)
+        others = [fill for fill in fills if fill not in named]
+        exec_ids = [parse_text("FillExecID(1363)", fill.exec_id) for fill in others]
+        listed = self._build_listed_fills(report, fields, others, exec_ids)
+        report.group = FillGroup(listed, is_itemized(fields, fills), None, lambda quantity: None)
+        return report
 
-    def _build_listed_fills(self, fields: Fields, fills: list[ListedFill], exec_ids: list[str]) -> list[JournalEntry]:
-        """Build an entry for each fill, and then a status with the CumQty after all of them.
+    def _build_listed_fills(
+        self, report: JournalEntry, fields: Fields, fills: list[ListedFill], exec_ids: list[str]
+    ) -> list[JournalEntry]:
+        """Build an entry for each listed fill.
 
         A group has no defined order and may repeat earlier fills, so a fill has neither a CumQty nor an exact time.
         """
-        total = sum_quantities(fills)
-        whole = self._build_entry("fill", exec_ids[0], None, fields, fields, (total, fills[0].price))
         report_id = parse_optional_text("ExecID(17)", fields.get(Tag.EXEC_ID))
-        if report_id not in (*exec_ids, "0"):
-            whole.ref_exec_id = report_id
-        whole.group_qty = total
-        fees = [None] * len(fills) if whole.reported_fee is None else split_fees(whole.reported_fee, fills)
-        entries = [
+        return [
             replace(
-                whole,
+                report,
+                action="fill",
                 exec_id=parse_text("the ID of a fill", exec_id),
+                ref_exec_id=None if report_id == "0" else report_id,
                 quantity=fill.quantity,
                 price=fill.price,
-                liquidity=fill.liquidity or (whole.liquidity if len(fills) == 1 else ""),
-                reported_fee=fee,
-                trade_id=whole.trade_id if len(fills) == 1 else None,
+                liquidity=fill.liquidity or (report.liquidity if len(fills) == 1 else ""),
+                reported_fee=None,
+                trade_id=report.trade_id if len(fills) == 1 else None,
                 cum_qty=None,
                 is_time_estimated=True,
+                is_listed=True,
             )
-            for exec_id, fill, fee in zip(exec_ids, fills, fees, strict=True)
+            for exec_id, fill in zip(exec_ids, fills, strict=True)
         ]
-        return [*entries, replace(whole, action="status", exec_id="", quantity=ZERO)]
 
     def _read_status_report(self, fields: Fields) -> list[JournalEntry]:
         """Read a report whose LastQty may repeat the last fill, or be a new one. The bookkeeper decides which."""
@@ -236,7 +261,7 @@ class MessageReader:
             entry.transact_time = parse_time("TransactTime(60)", fields[Tag.TRANSACT_TIME])
         # An acknowledgement shows only that the order began, and a venue may stamp it after the first fill.
         entry.is_time_estimated = Tag.TRANSACT_TIME not in fields or fields.get(Tag.EXEC_TYPE) == "0"
-        entry.is_status_answer = fields.get(Tag.EXEC_TYPE) == "I" or fields.get(Tag.EXEC_TRANS_TYPE) == "3"
+        entry.is_status_answer = _is_status_answer(fields)
         if fields.get(Tag.CUM_QTY):
             entry.cum_qty = parse_quantity("CumQty(14)", fields[Tag.CUM_QTY], "status")
         _read_order(entry, fields)
@@ -379,12 +404,15 @@ class MessageReader:
                 entry.contract[tag] = _read_contract_field(tag, value)
         if Tag.SETTL_DATE in entry.contract and fields.get(Tag.SECURITY_TYPE) not in _FORWARD_TYPES:
             del entry.contract[Tag.SETTL_DATE]  # elsewhere, SettlDate follows the trade date
+        entry.reported_fee = self._read_reported_fees(fields, side, entry.quantity)
+        if entry.multileg == "summary" and entry.reported_fee:
+            raise BookingError(f"spread summary {entry.exec_id} has a fee that belongs to no leg; {_FEE_REMEDY}")
+
+    def _read_reported_fees(self, fields: Fields, side: Fields, quantity: Decimal) -> Fees | None:
         has_fee = Tag.COMMISSION in side or Tag.MISC_FEE_AMT in side or Tag.COMMISSION_AMOUNT in side
-        if has_fee and self._booking.fees == "reported":
-            currency = side.get(Tag.CURRENCY) or fields.get(Tag.CURRENCY, "")
-            entry.reported_fee = _read_fees(side, entry.quantity, currency)
-            if entry.multileg == "summary" and entry.reported_fee:
-                raise BookingError(f"spread summary {entry.exec_id} has a fee that belongs to no leg; {_FEE_REMEDY}")
+        if not has_fee or self._booking.fees != "reported":
+            return None
+        return _read_fees(side, quantity, side.get(Tag.CURRENCY) or fields.get(Tag.CURRENCY, ""))
 
     def _find_account(self, side: Fields) -> str:
         """Return the reported account, or an empty string."""
@@ -415,6 +443,10 @@ def _read_settlement(fields: Fields) -> JournalEntry:
     return JournalEntry("settlement", exec_id, "", "", "", symbol, price=price, transact_time=time)
 
 
+def _is_status_answer(fields: Fields) -> bool:
+    return fields.get(Tag.EXEC_TYPE) == "I" or fields.get(Tag.EXEC_TRANS_TYPE) == "3"
+
+
 def _read_order(entry: JournalEntry, side: Fields) -> None:
     """Read the IDs of a report's order, and what shows where its CumQty may come from."""
     entry.order_id = parse_optional_text("OrderID(37)", side.get(Tag.ORDER_ID))
@@ -424,6 +456,8 @@ def _read_order(entry: JournalEntry, side: Fields) -> None:
         entry.cl_ord_id = parse_optional_text("ClOrdID(11)", side.get(Tag.CL_ORD_ID)) or ""
     if Tag.ORIG_CL_ORD_ID in side and Tag.CUM_QTY in side:
         entry.orig_cl_ord_id = parse_optional_text("OrigClOrdID(41)", side[Tag.ORIG_CL_ORD_ID])
+    elif side.get(Tag.EXEC_TYPE) in ("5", "D"):  # the venue has replaced or restated the order, which keeps its ClOrdID
+        entry.orig_cl_ord_id = parse_optional_text("ClOrdID(11)", side.get(Tag.CL_ORD_ID))
 
 
 def _read_contract_field(tag: bytes, value: str) -> str:

@@ -15,7 +15,7 @@ from ordinal.dropcopy.booking.entry import EXACT, NO_ORDER, ZERO, JournalEntry, 
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import epochs, format_amount, orders
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.times import UtcNs
 
 _UNBOUNDED = Decimal("Infinity")
 _LOG_START = select(epochs.c.started_at).filter_by(epoch=1)
@@ -24,8 +24,6 @@ _MAX_NAMESAKES = 100
 _MAX_LEGS = 100
 _MAX_IDLE_GENERATIONS = 32
 """The most trade generations that are searched for the earlier fills of an order."""
-_FIRST_STATUS_NS = 60 * SECOND_NS
-"""For this long after the log began, a status report describes what an order had done before."""
 
 
 class OrderTotals(msgspec.Struct, array_like=True, gc=False):
@@ -141,6 +139,10 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
             high = min(high, self.highest_qty)
         shortfall = max(self.highest_qty - self.removed, low) - total
         return shortfall if shortfall > 0 else min(high - total, ZERO)
+
+    def find_unexplained(self, cum_qty: Decimal) -> Decimal:
+        """Return the quantity that the books would lack if a report with this CumQty added nothing to them."""
+        return max(cum_qty, self.highest_qty - self.removed) - self.earlier_qty - self.booked
 
     def describe_mismatch(self) -> str | None:
         """Say how the venue's reports contradict the books, if they do."""
@@ -303,7 +305,7 @@ class Orders:
             qtys = ZERO, _UNBOUNDED
             if 0 <= order.last_time - time < infer_resolution_ns(time):
                 time = order.last_time
-        elif report.action == "fill" and is_exact and report.group_qty is None:
+        elif report.action == "fill" and is_exact and not report.is_listed:
             order.has_uncounted_fill = True
         order.add_last_qtys(time, qtys, report.is_time_estimated)
         order.add_change(report.transact_time, change, cum_qty if is_exact else None)
@@ -345,9 +347,9 @@ class Orders:
 
     def _has_known_origin(self, report: JournalEntry, order_id: str, earlier_qty: Decimal) -> bool:
         """Return whether the quantity that precedes an order's first report is known not to be lost."""
-        is_early = self._log_start is not None and report.transact_time < self._log_start + _FIRST_STATUS_NS
+        is_early = self._log_start is not None and report.transact_time < self._log_start
         if is_early and report.is_status_answer:
-            return True
+            return True  # a later status may include a fill that the log should have
         if report.action in ("bust", "correction") and report.may_inherit_cum_qty:
             return True  # its fill is booked under another OrderID
         if not self._has_generations:

@@ -26,6 +26,7 @@ from ordinal.dropcopy.booking.entry import (
     infer_resolution_ns,
     is_same_time,
     list_differences,
+    unfold_groups,
 )
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.messages import MessageReader
@@ -144,7 +145,8 @@ class HoleCoverage:
         for position in range(first, hole.position + _SEARCHED_ROWS, _PAGE_ROWS):
             for row in read_log(self._connection, position, position + _PAGE_ROWS - 1):
                 with suppress(BookingError):  # the consumer will stop at this message
-                    for report in self._reader.read(row.msg_type, row.raw) if row.unreadable is None else ():
+                    reports = self._reader.read(row.msg_type, row.raw) if row.unreadable is None else []
+                    for report in unfold_groups(reports):
                         amended.add(report.ref_exec_id)
                         is_repeated = self._rules.identify(report) in recorded
                         if report.action != "status":

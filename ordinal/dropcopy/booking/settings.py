@@ -12,7 +12,7 @@ from msgspec.structs import astuple
 from sqlalchemy import Connection, Row, func, insert, select, update
 
 from ordinal.dropcopy.booking.clearing import parse_record
-from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, JournalEntry, encode_time
+from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, JournalEntry, encode_time, unfold_groups
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms
@@ -173,7 +173,7 @@ def _read_record(text: str, config: DropCopyConfig) -> list[JournalEntry]:
 def _describe(read: Callable[[], list[JournalEntry]], config: DropCopyConfig) -> list[tuple[object, ...]] | None:
     """Return the comparable values of the entries that `read` yields, or None if it fails."""
     try:
-        entries = read()
+        entries = unfold_groups(read())
     except BookingError:
         return None
     for entry in entries:

@@ -117,6 +117,11 @@ COMPLETE = {
         event("E", 3, 2, "11=C2|41=C1"),
         event("5", 3, 3, "37=O2|11=C2|41=C1"),
     ],
+    "restatement with a new OrderID": [
+        trade("A", 3, 3, 1, "11=C1"),
+        event("D", 3, 2, "37=O2|11=C1"),
+        trade("B", 2, 5, 3, "37=O2|11=C1"),
+    ],
     "pending cancel with an old CumQty": [trade("A", 3, 3, 1), trade("B", 2, 5, 2), event("6", 3, 3)],
     "bust under a new OrderID": [trade("A", 3, 3, 1), bust("X", "A", "37=O2|14=0", at(2))],
     "replace with a new OrderID that names the old ClOrdID": [
@@ -178,8 +183,17 @@ def test_fills_before_the_first_report_are_missing_by_default(database, history,
 
 
 @on_sqlite
-def test_status_at_the_first_logon_states_what_predates_the_log(database):
+@pytest.mark.parametrize("extra", ["", "60="])
+def test_status_from_after_the_start_of_the_log_excuses_nothing(database, extra):
     start_log(database, NOW)
+    books = Books(database)
+    books.book(event("I", 5, 1, extra))
+    assert books.mismatches() == ["order O1 (buy ALFA): CumQty is 5, but the books explain 0, so 5 is missing"]
+
+
+@on_sqlite
+def test_status_at_the_first_logon_states_what_predates_the_log(database):
+    start_log(database, NOW + 2 * 10**9)
     books = Books(database)
     books.book(event("I", 7, 1), trade("A", 3, 10, 30))
     assert books.mismatches() == []
