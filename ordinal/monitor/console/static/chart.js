@@ -4,7 +4,8 @@ import { compact, decimalsOf, formatLike, grouped } from "./format.js";
 
 const MIN_SLOTS = 30; // a slot is the width of one candle; a new market starts with wide ones
 const MIN_SLOT_PX = 8;
-const PRICE_AXIS_PX = 64;
+const MIN_PRICE_AXIS_PX = 64;
+const PRICE_PADDING_PX = 16;
 const VOLUME_SHARE = 0.2; // of the height
 const TICK_STEPS = [0, 1, 2, 3, 4, 5, 6, 7, 8].flatMap((power) => [1, 2, 5].map((n) => n * 10 ** power));
 const TIME_STEPS_S = [5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14400, 21600, 43200, 86400, 172800];
@@ -13,6 +14,7 @@ export class Chart {
   #candles = [];
   #seconds = 1;
   #tick = "1";
+  #axisPx = MIN_PRICE_AXIS_PX;
   #plot;
 
   /** Fill `container` until `signal` aborts. `onCursor` gets the candle under the pointer, or the latest one. */
@@ -34,7 +36,7 @@ export class Chart {
 
   /** The number of candles that fit. */
   get capacity() {
-    return Math.max(MIN_SLOTS, Math.floor((this.container.clientWidth - PRICE_AXIS_PX) / MIN_SLOT_PX));
+    return Math.max(MIN_SLOTS, Math.floor((this.container.clientWidth - this.#axisPx) / MIN_SLOT_PX));
   }
 
   /** Show candles of the REST API, each `seconds` long, for an instrument with the tick size `tick`. */
@@ -45,9 +47,20 @@ export class Chart {
     // A sandbox accepts far more decimals than its prices have, and leaves out the zeros.
     const used = Math.max(2, ...candles.flatMap(({ high, low }) => [high, low].map(decimalsOf)));
     this.#tick = used < decimalsOf(tick) && candles.length ? (10 ** -used).toFixed(used) : tick;
+    this.#axisPx = this.#measureAxis();
     // Short candles are mostly single trades, which a line joins.
     this.#plot.series[1].width = seconds === 1 ? 1 : 0;
     this.#refresh();
+  }
+
+  /** Return the width that the price axis needs for its longest label. */
+  #measureAxis() {
+    if (!this.#candles.length) return MIN_PRICE_AXIS_PX;
+    const labels = this.#priceRange().map((price) => formatLike(price, this.#tick));
+    const ruler = document.createElement("canvas").getContext("2d");
+    ruler.font = `11px ${getComputedStyle(document.body).fontFamily}`;
+    const widths = [...labels, grouped(this.#candles.at(-1).close)].map((text) => ruler.measureText(text).width);
+    return Math.max(MIN_PRICE_AXIS_PX, Math.ceil(Math.max(...widths)) + PRICE_PADDING_PX);
   }
 
   #refresh() {
@@ -96,7 +109,7 @@ export class Chart {
         {
           ...axis,
           side: 1,
-          size: PRICE_AXIS_PX,
+          size: () => this.#axisPx,
           space: 40,
           incrs: () => TICK_STEPS.map((ticks) => Number((ticks * this.#tick).toFixed(decimalsOf(this.#tick)))),
           values: (plot, prices) => prices.map((price) => this.#priceLabel(plot, price)),
@@ -182,7 +195,7 @@ export class Chart {
     ctx.fillText(largest < 1000 ? String(largest) : compact(largest), right + 5 * scale, at(largest, "volume"));
     ctx.fillStyle = this.#colour("accent");
     for (let x = bbox.left; x < right; x += 5 * pixel) ctx.fillRect(x, y, 2 * pixel, pixel);
-    ctx.fillRect(right, y - 9 * scale, (PRICE_AXIS_PX - 6) * scale, 19 * scale);
+    ctx.fillRect(right, y - 9 * scale, (this.#axisPx - 6) * scale, 19 * scale);
     ctx.fillStyle = this.#colour("panel");
     ctx.fillText(grouped(close), right + 5 * scale, y + scale);
   }

@@ -29,6 +29,7 @@ export class Ticket {
   #isSending = false;
   #followsMarket = true;
   #isPointedAt = false;
+  #isTimeInForceChosen = false;
   /** For READ_MS after the ticket has set the price: {earlier}, the price that it replaced, if there was one. */
   #unread = null;
   #instrument = null;
@@ -65,7 +66,6 @@ export class Ticket {
     );
     this.#form = form(() => this.#submit(), this.#fields, this.#button, this.#dismiss, this.#report, this.#moved);
     this.node = panel("ticket", "Order ticket", this.#form, this.#owner);
-    inputs.price.addEventListener("focus", () => (this.#followsMarket = false));
     this.#form.addEventListener("input", ({ target }) => this.#onEdit(target));
     this.#form.addEventListener("focusout", () => setTimeout(() => this.#render()));
     for (const type of ["pointerenter", "pointerleave"]) {
@@ -159,16 +159,27 @@ export class Ticket {
     return this.#unread?.earlier === null && this.#unanswered === null;
   }
 
+  /** A market order does not rest, unless it has to wait for the end of an auction. */
+  get #defaultTimeInForce() {
+    return this.#isMarket && !this.#instrument?.status.endsWith("_auction") ? "ioc" : "day";
+  }
+
   /** The best price of the other side or, for a market order, the last one that its quantity would reach. */
   get #marketPrice() {
-    const [best, levels] = this.#side === "buy" ? ["ask", "asks"] : ["bid", "bids"];
-    const book = this.#isMarket ? (this.#instrument?.[levels] ?? []) : [];
+    const [best, levels, sign] = this.#side === "buy" ? ["ask", "asks", 1] : ["bid", "bids", -1];
+    if (!this.#isMarket) return this.#instrument?.[best]?.price;
+    const book = this.#instrument?.[levels] ?? [];
     let rest = Number(this.#inputs.quantity.value);
-    return (book.find((level) => (rest -= level.quantity) <= 0) ?? book.at(-1) ?? this.#instrument?.[best])?.price;
+    const last = book.find((level) => (rest -= level.quantity) <= 0) ?? book.at(-1) ?? this.#instrument?.[best];
+    // In an auction, a bound that falls short of the indicative price would not trade.
+    const indicative = this.#instrument?.indication?.price;
+    return indicative && (!last || sign * (indicative - last.price) > 0) ? indicative : last?.price;
   }
 
   #onEdit(input) {
-    const { price, quantity, type } = this.#inputs;
+    const { price, quantity, type, timeInForce } = this.#inputs;
+    if (input === timeInForce) this.#isTimeInForceChosen = true;
+    if (input === type && this.#isMarket && timeInForce.value !== "fok") this.#isTimeInForceChosen = false;
     const isAnotherOrder = input.name === "side" || input === type || (input === quantity && this.#isMarket);
     if (input === price) [this.#followsMarket, this.#unread] = [false, null];
     else if (input === type && this.#isMarket && this.#marketPrice) this.#clearPrice();
@@ -195,15 +206,16 @@ export class Ticket {
     const [wanted, shown] = [this.#marketPrice, this.#inputs.price.value];
     if (!this.#followsMarket || this.#unanswered || !wanted || wanted === shown) return null;
     if (shown && (this.#isPointedAt || this.#form.querySelector(":focus-visible"))) return wanted;
+    if (document.activeElement === this.#inputs.price) return wanted; // the user may be about to type
     if (!this.#unread) this.#showPrice(wanted, shown || null);
     return null;
   }
 
-  /** A market order is sent as an IOC order at its bound. */
+  /** A market order is sent as a limit order at its bound. */
   #read() {
     const { symbol, quantity, price, timeInForce } = this.#inputs;
     const terms = { symbol: symbol.value.trim(), side: this.#side, quantity: quantity.value, type: "limit" };
-    return { ...terms, price: price.value, time_in_force: this.#isMarket ? "ioc" : timeInForce.value };
+    return { ...terms, price: price.value, time_in_force: timeInForce.value };
   }
 
   /** Return the order to send. If the price has just become worse, it has the earlier one, and a `note` says so. */
@@ -234,7 +246,10 @@ export class Ticket {
     const heldBack = this.#followMarket();
     patch(this.#moved, heldBack && [`The market is now at ${grouped(heldBack)}.`, actionButton("follow", "Use it")]);
     this.#moved.hidden = !heldBack;
-    this.#inputs.timeInForce.disabled = this.#isMarket;
+    const { timeInForce } = this.#inputs;
+    if (!this.#isTimeInForceChosen && timeInForce.value !== this.#defaultTimeInForce) {
+      timeInForce.value = this.#defaultTimeInForce;
+    }
     const isStuck = unanswered !== null && !this.#isSending;
     this.#fields.disabled = isStuck;
     this.#dismiss.hidden = !isStuck;

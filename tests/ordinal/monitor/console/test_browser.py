@@ -33,6 +33,14 @@ _FLAGS = ["--disable-gpu", "--disable-quic"]
 _OPERATOR_TABS = ("members", "trades", "ranking", "commands")
 _NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
 _JARS = count()
+_WATCH_CANVAS_TEXT = """() => {
+  const { fillText } = CanvasRenderingContext2D.prototype;
+  CanvasRenderingContext2D.prototype.fillText = function (text, x, y) {
+    const fits = x + this.measureText(text).width <= this.canvas.width;
+    if (text === "123,456,789") document.body.dataset.lastPrice = fits ? "fits" : "clipped";
+    fillText.call(this, text, x, y);
+  };
+}"""
 
 
 class Offers(NamedTuple):
@@ -448,6 +456,51 @@ async def test_price_of_another_side_cannot_be_sent_at_once(page: Page, offers: 
     await expect(page.locator(".report")).to_contain_text(f"Filled: Sell 10 {offers.symbol} at 1.")
 
 
+async def test_market_order_can_be_fill_or_kill(page: Page, offers: Offers) -> None:
+    await page.get_by_label("Time in force").select_option(label="FOK")
+    await page.get_by_label("Type").select_option(label="Market")
+    await page.get_by_label("Quantity").fill("25")
+    await offers.button.click()
+    await expect(page.locator(".report")).to_have_text(
+        f"Canceled: Buy 25 {offers.symbol} at 9,000. The whole quantity was not available."
+    )
+
+
+async def test_market_order_joins_an_auction_at_its_bound(page: Page, traded: TradedVenue, offers: Offers) -> None:
+    async def set_phase(phase: str) -> None:
+        body, headers = {"phase": phase, "symbols": [offers.symbol]}, {"Authorization": "Bearer demo"}
+        assert (await page.request.post(f"{traded.url}/api/v1/admin/phase", data=body, headers=headers)).ok
+
+    await page.get_by_label("Type").select_option(label="Market")
+    await expect(page.get_by_label("Time in force")).to_have_value("ioc")
+    await set_phase("opening_auction")
+    await expect(page.get_by_label("Time in force")).to_have_value("day")
+    await expect(offers.button).to_have_text(f"Buy 10 {offers.symbol} at market, up to 740")
+    await offers.button.click()
+    await expect(page.locator(".report")).to_have_text(f"Accepted: Buy 10 {offers.symbol} at 740.")
+    await set_phase("continuous")
+    await expect_rows(page, ".trades tbody tr", "* 740 10 Auction")
+
+
+async def test_price_follows_the_side_unless_it_was_typed(page: Page, offers: Offers) -> None:
+    await offers.bolt.buy(offers.symbol, 10, 700)
+    await expect_rows(page, ".bids .level", "700 10 10 1")
+    await page.get_by_label("Type").select_option(label="Market")
+    await page.get_by_label("Price", exact=True).focus()
+    await page.keyboard.press("Tab")
+    await page.get_by_label("Sell", exact=True).check()
+    await expect(offers.button).to_have_text(f"Sell 10 {offers.symbol} at market, down to 700")
+
+
+async def test_chart_has_room_for_a_long_price(page: Page, traded: TradedVenue, offers: Offers) -> None:
+    await page.evaluate(_WATCH_CANVAS_TEXT)
+    await offers.bolt.cancel_all(offers.symbol)
+    await offers.bolt.sell(offers.symbol, 1, 123_456_789)
+    async with AsyncClient(traded.url, "acme") as acme:
+        await acme.buy(offers.symbol, 1, 123_456_789)
+    await expect(page.locator("body")).to_have_attribute("data-last-price", "fits")
+
+
 async def test_ladder_gives_the_price_that_was_under_the_pointer(page: Page, offers: Offers) -> None:
     await page.get_by_label("Price", exact=True).fill("5")
     await page.get_by_role("button", name="Use ask price 740").hover()
@@ -510,6 +563,7 @@ async def test_operator_adds_a_member_and_a_contract(page: Page, traded: TradedV
     await page.get_by_role("link", name="Operator").click()
     assert (await confirm(page, "Settle X/USD", **{"Settlement price": "3"})).startswith("X/USD settled at 3")
     await expect(watching.locator(".quote")).to_contain_text(re.compile(r"Settlement price\s*3"))
+    assert await watching.locator(".quote dt").evaluate("(term) => term.scrollWidth <= term.clientWidth")
     await watching.close()
 
 

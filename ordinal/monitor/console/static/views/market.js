@@ -316,7 +316,9 @@ function quote(instrument) {
     el("div.price", el("span.last", grouped(instrument.statistics?.last) ?? "–"), change(instrument, true)),
     instrument.indication
       ? el("div.indication", indicationFacts(instrument.indication))
-      : facts(settlement_price === null ? best : [["Settlement price", grouped(settlement_price)]]),
+      : settlement_price === null
+        ? facts(best)
+        : el("div.settlement", facts([["Settlement price", grouped(settlement_price)]])),
   ];
 }
 
