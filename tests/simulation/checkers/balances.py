@@ -88,8 +88,9 @@ class _Bookings:
             case BudgetRequested(account, asset, request, amount):
                 wanted = None if amount is None else slow.read_exact(asset, amount)
                 self._requests.setdefault((account, asset, partition, request), deque()).append((now, wanted))
-            case BudgetReturned(account, asset) if operation.recall:
+            case BudgetReturned(account, asset, amount) if operation.recall:
                 self._recalled_at[account, asset, partition] = now
+                self._raise_requests((account, asset, partition), slow.read_exact(asset, amount) if amount else 0)
         accepted = slow.apply(transaction.id, now, partition, operation)
         assert accepted == (transaction.status is Status.OK), f"wrong outcome: {transaction}"
         # Each balance is recalled once, and an order can take it while an operation waits for its next balance.
@@ -109,6 +110,12 @@ class _Bookings:
         if grant.is_short:
             self._check_recalled(key, since, transaction, grant.partition)
         self.slow.grant(grant, wanted)
+
+    def _raise_requests(self, budget: tuple[str, str, str], returned: Fraction | int) -> None:
+        """A request that still waits also needs what its partition has returned since."""
+        for key, waiting in self._requests.items():
+            if key[:3] == budget:
+                self._requests[key] = deque((time, None if it is None else it + returned) for time, it in waiting)
 
     def _check_recalled(self, key: Key, since: int, refusal: Transaction, requester: str = "") -> None:
         for partition in self.unbooked:
