@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
@@ -15,6 +15,7 @@ from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
 from ordinal.config.loader import load_venue
 from ordinal.errors import UsageError
+from ordinal.exchange.reference.venue_state import VenueState
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import values
 from tests.kit.operations import run_admin
@@ -83,9 +84,9 @@ async def test_quarantine_requires_a_decoder_of_the_partition(
     tmp_path: Path, kind: str, partition: str, reason: str
 ) -> None:
     venue = load_venue(write_demo(tmp_path, append=PROJECTION))
-    no_peer = cast(OperatorPeer, None)  # validation fails before the peer is used
+    peer = OperatorPeer(venue, tmp_path)  # validation fails before it connects
     with pytest.raises(UsageError, match=f"^--decoder: {reason}$"):
-        await quarantine(venue, tmp_path, no_peer, QuarantineTarget(kind, partition, 0), "ana", "")
+        await quarantine(peer, VenueState(), QuarantineTarget(kind, partition, 0), "ana", "")
 
 
 async def test_poison_record_stops_its_partition_until_quarantined(venue: RunningVenue, faulty: Path) -> None:
