@@ -11,7 +11,7 @@ from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
-from ordinal.exchange.records.ledger.trades import Contract, ConvertPositions, Remainder, TradeExecuted
+from ordinal.exchange.records.ledger.trades import Contract, ConvertPositions, Remainder, SettleContract, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
     AlertReason,
@@ -207,6 +207,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         self.apply_entries(transaction.id, transaction.entries, isinstance(transaction.operation, _TRADING))
         if type(transaction.operation) is ParticipantSet and self.rules >= Rules.RELEASE_1_1:
             self._set_check(transaction.operation.participant)
+        elif type(transaction.operation) is SettleContract:  # its positions may be converted only at later ticks
+            for account in self.checked:
+                if transaction.operation.asset in self.accounts[account].balances:
+                    self._review(account)
         for alert in details.alerts:
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
             self.last_alert = transaction.id

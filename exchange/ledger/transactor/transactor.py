@@ -40,7 +40,13 @@ from ordinal.exchange.records.ledger.operations import (
     decode_submission,
     read_options,
 )
-from ordinal.exchange.records.ledger.trades import Contract, ConvertPositions, TradeExecuted, decode_market_record
+from ordinal.exchange.records.ledger.trades import (
+    Contract,
+    ConvertPositions,
+    SettleContract,
+    TradeExecuted,
+    decode_market_record,
+)
 from ordinal.exchange.records.ledger.transactions import (
     MAX_TRANSACTION_BYTES,
     NO_DETAILS,
@@ -272,6 +278,8 @@ class Transactor:
             self._emit(builder, stream, stream_position, record, _reject(builder, stream, reject))
             return
         self._emit(builder, stream, stream_position, record, (_OK, builder.details()))
+        if isinstance(record, SettleContract):
+            self._block_new_debtors(now)
         if isinstance(record, BudgetReport):
             self._allocator.on_report(partition, record, now)
             self._allocator.serve(now)
@@ -326,6 +334,12 @@ class Transactor:
                 self._emit_own(builder, ConvertPositions(contract.asset))
             if not transactions:
                 return
+
+    def _block_new_debtors(self, now: UtcNs) -> None:
+        """Block the accounts that a settlement has just overdrawn, before their positions are converted."""
+        state = self.ledger.state
+        for account in [account for account, since in state.overdrawn.items() if since == state.last_id]:
+            self._review_budgets(account, now)
 
     def _follow_debits(self, transaction: Transaction) -> None:
         """Adjust the budgets after a transaction that, unlike an ordinary submission, may have taken their funds."""

@@ -4,12 +4,13 @@ from collections.abc import Collection
 
 import pytest
 
+from ordinal.exchange.ledger.transactor import transactor
 from ordinal.exchange.records.ledger.operations import Deposit, Forced, FreezeAccount, Operation, Withdrawal
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, ReplaceOrder
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from ordinal.exchange.records.trading.trade_tape import (
     OrderAccepted,
     OrderCanceled,
@@ -19,6 +20,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
+from tests.kit.records import instrument_set
 from tests.kit.symbol_partition import BUY, SELL
 
 OVERDRAWN = "the ledger account is overdrawn by 10.00 USD; to trade again, deposit that"
@@ -166,3 +168,20 @@ def test_chargeback_of_reserved_funds_cancels_only_the_orders_that_needed_them(v
     venue.read_reports()
     assert venue.execute(Forced(deposit.reversal())).details.alerts == ()
     assert venue.read_reports() == ["canceled: INSUFFICIENT_CREDIT"]
+
+
+def test_settlement_blocks_a_debtor_before_its_position_is_converted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
+    monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)  # which is ACME's
+    venue = CreditVenue()
+    venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
+    venue.set_participant("DUNE", credit_check=True, credit_lines={"BETA": 10})
+    venue.order("ACME", "BETA", BUY, 10, 100)
+    venue.order("DUNE", "BETA", SELL, 10, 100)
+    venue.run()
+    venue.order("DUNE", "ALFA", BUY, 1, 100)
+    venue.run()
+    venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="2"))
+    venue.run()
+    reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
+    assert [(each.cl_ord_id, each.reason.name) for each in reports] == [("C3", "INSUFFICIENT_CREDIT")]
