@@ -36,7 +36,7 @@ MAX_RECALL_NS = 2 * SECOND_NS
 class Allocator:
     """Serves the ledger's `demands`.
 
-    `emit` applies and outputs a transaction. `on_recall` is told that a recall for submissions may have ended. `resume`
+    `emit` applies and outputs a transaction. `on_recall` is called when a recall for submissions may be over. `resume`
     is its counterpart under the rules of release 1.0, and takes a stream, the time, and whether the wait has timed out.
     """
 

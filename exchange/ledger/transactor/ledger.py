@@ -201,7 +201,7 @@ class RecallProgress(msgspec.Struct, array_like=True, gc=False):
     sent: int = 0
     answered: int = 0
     silent_since: UtcNs = 0
-    """Since when it has owed a response and given none."""
+    """The time of its last response or, if later, of the recall that ended its idle time."""
 
 
 class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
