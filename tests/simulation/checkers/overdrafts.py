@@ -1,7 +1,7 @@
 """Checks that only the operator can overdraw a checked participant, and that each overdraft is reported and contained.
 
 It raises an alert. Until the account is back within its lines, only a forced operation takes anything from it. Each
-matcher that has its funds is told, and none of its orders there trades again.
+matcher that has its funds gets a block, and none of its orders there trades again.
 """
 
 from collections import defaultdict
@@ -33,7 +33,7 @@ class _Standing:
     alerted: set[str] = field(default_factory=set)
     """The assets that have had an alert since they were last within the line."""
     funded: set[str] = field(default_factory=set)
-    """The partitions that have had a grant since they were last told to block the account."""
+    """The partitions that have had a grant since their last block of the account."""
 
 
 def check(evidence: Evidence) -> None:
