@@ -74,7 +74,7 @@ test-newest:
 test-subset: $(INSTALLED_TEST) bytecode
 	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 2 \
 		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
-		tests/gateway/ledger_api/test_connections.py tests/ordinal/monitor/console/test_operator_routes.py \
+		tests/gateway/ledger_api/test_connections.py tests/ordinal/web/console/test_operator_routes.py \
 		tests/ordinal/fix_tools/test_certify.py tests/ordinal/dropcopy/test_service.py
 
 # Faults on a venue of three nodes in network namespaces, which need root. Part of test-long. FAULTS=9 sets the number.
@@ -160,7 +160,7 @@ vendor:
 	mkdir -p build/vendor && cp package.json build/vendor/
 	cd build/vendor && npm install --ignore-scripts --no-package-lock --no-audit --no-fund
 	cp $(addprefix build/vendor/node_modules/uplot/,LICENSE dist/uPlot.iife.min.js dist/uPlot.min.css) \
-		ordinal/monitor/console/static/vendor/uplot/
+		ordinal/web/console/static/vendor/uplot/
 
 # Precompile, so that a dozen processes starting together do not each compile the same modules.
 bytecode: | $(BIN)/pip

@@ -1,1 +1,1 @@
-"""The monitor process and `ordinal status`: health checks, metrics and the web console."""
+"""Health checks, metrics and `ordinal status`, all derived from the status of every process."""

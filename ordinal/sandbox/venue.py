@@ -11,7 +11,6 @@ from typing import TypeVar
 from aiohttp import web
 
 from ordinal.admin.activation import activate_installed
-from ordinal.admin.run_monitor import run_monitor
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
 from ordinal.config.entity_checks import Entities
@@ -29,7 +28,6 @@ from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.tokens import DEMO, hash_token
 from ordinal.gateway.run_gateway import Gateway, run_gateway
 from ordinal.gateway.sessions.ports.registry import Application
-from ordinal.monitor.console.access import ANY_HOST
 from ordinal.sandbox.combined_port import CombinedApplication
 from ordinal.sandbox.driver import RuleDriver
 from ordinal.sandbox.first_use import PASSWORD_HASH, FirstUse
@@ -38,6 +36,8 @@ from ordinal.sandbox.rules import Rules
 from ordinal.supervisor.data_directory import write_deployment, write_private_file
 from ordinal.supervisor.host import Host, import_bodies
 from ordinal.supervisor.node import write_process_config
+from ordinal.web.access import ANY_HOST
+from ordinal.web.run_monitor import run_monitor
 
 CONFIG_NAME = "sandbox.toml"
 _POLL_S = 0.002

@@ -41,7 +41,7 @@ _BODIES = {
     DECODER_SERVICE: "ordinal.exchange.hosting.run_decoders",
     "gateway": "ordinal.gateway.run_gateway",
     "ledger": "ordinal.gateway.ledger_api.run_ledger",
-    "monitor": "ordinal.admin.run_monitor",
+    "monitor": "ordinal.web.run_monitor",
     AUDITOR: "ordinal.history.audit.run_auditor",
 }
 """The module of each service, which has the function `run_SERVICE`. A process imports only those that it runs."""

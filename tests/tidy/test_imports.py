@@ -58,7 +58,7 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
 
 
 @pytest.mark.parametrize(
-    "entry", ["ordinal.gateway.run_gateway", "ordinal.admin.run_monitor", "ordinal.history.audit.run_auditor"]
+    "entry", ["ordinal.gateway.run_gateway", "ordinal.web.run_monitor", "ordinal.history.audit.run_auditor"]
 )
 def test_process_imports_no_cli_or_config_library(entry: str) -> None:
     assert CLI_AND_CONFIG_LIBRARIES & packages_loaded_by(entry) == set()
@@ -113,8 +113,8 @@ ENTRY_MODULES = {
     "ordinal.gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
     "ordinal.history.audit.run_auditor",
     "ordinal.gateway.ledger_api.run_ledger",
-    "ordinal.monitor.console.run_log_query",
-    "ordinal.admin.run_monitor",
+    "ordinal.web.console.run_log_query",
+    "ordinal.web.run_monitor",
     "ordinal.fix_tools.bots.run_bots",
     "ordinal.cli.console_script",
     "ordinal.pytest_plugin",

@@ -12,8 +12,8 @@ import aiohttp
 from jsonschema import Draft202012Validator
 
 from ordinal.admin.service import ADMIN_ROUTES
-from ordinal.admin.sign_in import SIGN_IN_ROUTE
-from ordinal.monitor.console.openapi import build_document
+from ordinal.web.openapi import build_document
+from ordinal.web.sign_in import SIGN_IN_ROUTE
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S
 

@@ -25,7 +25,7 @@ from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, http, running_venue
 from tests.kit.waiting import wait_for
 from tests.ordinal.history.audit.outsider import digest_export
-from tests.ordinal.monitor.console.traded_venue import trade
+from tests.ordinal.web.console.traded_venue import trade
 
 pytestmark = pytest.mark.long
 

@@ -12,8 +12,8 @@ from ordinal.exchange.operating_system import listen_unix
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.public_api.server import PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
-from ordinal.monitor.console.application import build_application
 from ordinal.monitor.monitor import Monitor
+from ordinal.web.application import build_application
 from tests.ordinal.monitor.demo_status import hosted, monitor_config, process_status
 
 SEQUENCER = encode(hosted("sequencer", process_status("sequencer", 10)))

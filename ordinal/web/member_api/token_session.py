@@ -19,8 +19,8 @@ from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.initiator import Initiator
-from ordinal.monitor.member_api.reports import MemberReports
-from ordinal.monitor.member_api.requests import encode_list_request, generate_id
+from ordinal.web.member_api.reports import MemberReports
+from ordinal.web.member_api.requests import encode_list_request, generate_id
 
 MEMBER_PENDING_REQUESTS = 1_000
 """Unanswered requests of one token. A further one is rejected."""

@@ -16,12 +16,12 @@ from ordinal.gateway.http.cors import allow_origins
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
-from ordinal.monitor.console.access import OPERATOR_PREFIX, check_access, check_site, may_read_session_metrics
-from ordinal.monitor.console.openapi import build_document, build_public_document
-from ordinal.monitor.console.operator_routes import add_console_routes
 from ordinal.monitor.monitor import Monitor
+from ordinal.web.access import OPERATOR_PREFIX, check_access, check_site, may_read_session_metrics
+from ordinal.web.console.operator_routes import add_console_routes
+from ordinal.web.openapi import build_document, build_public_document
 
-_STATIC = Path(__file__).with_name("static")
+_STATIC = Path(__file__).with_name("console") / "static"
 _HEADERS = {
     "Content-Security-Policy": "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",

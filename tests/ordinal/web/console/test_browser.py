@@ -23,8 +23,8 @@ from tests.kit.configs import write_demo
 from tests.kit.operations import DEMO_TOKEN, add_credentials, admin
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import DEADLINE_S
-from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader
+from tests.ordinal.web.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 
 pytestmark = pytest.mark.long
 expect.set_options(timeout=DEADLINE_S * 1000)

@@ -13,7 +13,7 @@ from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.schemas import Request
 
-_ENTRY_MODULE = "ordinal.monitor.console.run_log_query"
+_ENTRY_MODULE = "ordinal.web.console.run_log_query"
 _Result = TypeVar("_Result")
 
 

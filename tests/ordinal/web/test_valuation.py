@@ -11,7 +11,7 @@ from ordinal.client.admin_messages import Position, Standing, Valuation
 from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.records.trading.market_data import InstrumentDefined, PublicTrade
 from ordinal.gateway.ledger_api.responses import Balance
-from ordinal.monitor.valuation import Prices, find_prices, rank_by_pnl, select_currency, sum_balances, value_balances
+from ordinal.web.valuation import Prices, find_prices, rank_by_pnl, select_currency, sum_balances, value_balances
 from tests.kit.configs import write_demo
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue, running_venue

@@ -8,7 +8,6 @@ from typing import Any
 from aiohttp import web
 
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
-from ordinal.admin.sign_in import SIGN_IN_ROUTE
 from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.application import (
@@ -25,6 +24,7 @@ from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import collect_parameters
 from ordinal.gateway.http.tokens import authenticate
 from ordinal.monitor.monitor import Monitor
+from ordinal.web.sign_in import SIGN_IN_ROUTE
 
 _BODY_BYTES = 16 * 1024 * 1024
 _REQUESTS_PER_AUTHOR = 32

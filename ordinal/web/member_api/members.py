@@ -16,11 +16,11 @@ from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.transport.allowance import Allowance
-from ordinal.monitor.member_api.order_desk import Attempt, OrderDesk
-from ordinal.monitor.member_api.reports import MemberReports, UserPartitionReader
-from ordinal.monitor.member_api.token_session import Gateways, TokenSession
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import SECOND_NS, MonotonicNs
+from ordinal.web.member_api.order_desk import Attempt, OrderDesk
+from ordinal.web.member_api.reports import MemberReports, UserPartitionReader
+from ordinal.web.member_api.token_session import Gateways, TokenSession
 
 log = logger()
 

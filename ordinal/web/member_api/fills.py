@@ -5,8 +5,8 @@ from collections.abc import Callable
 from ordinal.client.member_messages import Fill, Fills
 from ordinal.exchange.records.trading import user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.monitor.member_api.presenter import present_fill
-from ordinal.monitor.member_api.reports import BATCH_RECORDS, MemberReports, Positions, ReportStream, format_cursor
+from ordinal.web.member_api.presenter import present_fill
+from ordinal.web.member_api.reports import BATCH_RECORDS, MemberReports, Positions, ReportStream, format_cursor
 
 MEMBER_FILL_SEARCH = 10_000
 """The reports that one request for fills examines. Its page then ends, even if it is not full."""

@@ -9,8 +9,8 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary import tags
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
-from ordinal.monitor.member_api.presenter import ORDER_TYPES, TIMES_IN_FORCE
 from ordinal.times import UtcNs
+from ordinal.web.member_api.presenter import ORDER_TYPES, TIMES_IN_FORCE
 
 _SIDES = {None: None, "buy": "1", "sell": "2"}
 _ORDER_TYPES = {name: ORDER_TYPE_CODES[value] for value, name in ORDER_TYPES.items()}

@@ -13,12 +13,12 @@ from ordinal.gateway.http.application import TokenGuard, add_routes, list_parame
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.tokens import authenticate, read_secret
-from ordinal.monitor.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
-from ordinal.monitor.member_api.members import Members, TokenAccess
-from ordinal.monitor.member_api.routes import COSTS, DEMO_TOKENS_ROUTE, MEMBER_ROUTES, Context
 from ordinal.monitor.monitor import Monitor
-from ordinal.monitor.valuation import Valuer
 from ordinal.times import MonotonicNs
+from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
+from ordinal.web.member_api.members import Members, TokenAccess
+from ordinal.web.member_api.routes import COSTS, DEMO_TOKENS_ROUTE, MEMBER_ROUTES, Context
+from ordinal.web.valuation import Valuer
 
 MEMBER_TOKEN_BYTES = 4 * 1024 * 1024
 """Size of a token's unfinished requests and responses at which further requests are rejected."""

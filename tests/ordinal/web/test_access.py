@@ -8,7 +8,7 @@ from ordinal.exchange.hosting.process_config import MonitorEntry
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import hash_token
-from ordinal.monitor.console.access import check_access, may_read_session_metrics
+from ordinal.web.access import check_access, may_read_session_metrics
 
 TOKENS = {
     hash_token("demo"): Token(name="demo", role="administrator"),

@@ -17,7 +17,7 @@ from ordinal.client.admin_messages import (
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search
-from ordinal.monitor.valuation import Valuer
+from ordinal.web.valuation import Valuer
 
 
 class _Member(Request, frozen=True):

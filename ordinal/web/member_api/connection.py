@@ -23,10 +23,10 @@ from ordinal.gateway.http.connections import renew_connection
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.http.schemas import decode_body
 from ordinal.gateway.http.tokens import check_role
-from ordinal.monitor.member_api.members import TokenAccess, present_member
-from ordinal.monitor.member_api.order_desk import OrderDesk
-from ordinal.monitor.member_api.presenter import present_event
-from ordinal.monitor.member_api.reports import BATCH_RECORDS, Positions, ReportStream, format_cursor
+from ordinal.web.member_api.members import TokenAccess, present_member
+from ordinal.web.member_api.order_desk import OrderDesk
+from ordinal.web.member_api.presenter import present_event
+from ordinal.web.member_api.reports import BATCH_RECORDS, Positions, ReportStream, format_cursor
 
 MEMBER_MESSAGE_BYTES = 4_096
 """Size of a request's body, or of a WebSocket message."""

@@ -16,19 +16,19 @@ import pytest
 from ordinal.exchange.hosting.process_config import LimitTable, ProcessConfig, load_process_config
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import hash_token
-from ordinal.monitor.console.log_queries import LogQueryRunner, OrdersQuery
-from ordinal.monitor.console.operator_responses import OrderList
-from ordinal.monitor.console.operator_routes import CONSOLE_ROUTES
+from ordinal.web.console.log_queries import LogQueryRunner, OrdersQuery
+from ordinal.web.console.operator_responses import OrderList
+from ordinal.web.console.operator_routes import CONSOLE_ROUTES
 from tests.kit.configs import write_demo
 from tests.kit.operations import add_credentials
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL
 from tests.kit.running_venue import http
 from tests.kit.waiting import wait_until
-from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
+from tests.ordinal.web.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 from tests.tidy.sources import ROOT
 
-STATIC = ROOT / "ordinal" / "monitor" / "console" / "static"
+STATIC = ROOT / "ordinal" / "web" / "console" / "static"
 
 
 @pytest.fixture(scope="module")

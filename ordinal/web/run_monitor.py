@@ -10,9 +10,7 @@ from typing import Protocol
 
 from aiohttp import web
 
-from ordinal.admin.http import add_socket_routes, add_token_routes
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
-from ordinal.admin.sign_in import SIGN_IN_ROUTE
 from ordinal.config.deployment import admin_socket, deployment_path, load_deployment
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service
@@ -26,13 +24,15 @@ from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
-from ordinal.monitor.console.application import build_application, build_public_application
-from ordinal.monitor.console.openapi import build_document
-from ordinal.monitor.console.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
-from ordinal.monitor.member_api.members import Members
-from ordinal.monitor.member_api.server import MemberApi
 from ordinal.monitor.monitor import Monitor
-from ordinal.monitor.valuation import Valuer
+from ordinal.web.application import build_application, build_public_application
+from ordinal.web.member_api.members import Members
+from ordinal.web.member_api.server import MemberApi
+from ordinal.web.openapi import build_document
+from ordinal.web.operator_api import add_socket_routes, add_token_routes
+from ordinal.web.sign_in import SIGN_IN_ROUTE
+from ordinal.web.valuation import Valuer
+from ordinal.web.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 
 log = logger()
 

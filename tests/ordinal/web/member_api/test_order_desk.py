@@ -10,9 +10,9 @@ import pytest
 from ordinal.client.member_messages import Amendment, NewOrder
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.http.errors import ApiError
-from ordinal.monitor.member_api.order_desk import OrderDesk
-from ordinal.monitor.member_api.reports import MemberReports, ReportStream, UserPartitionReader
-from ordinal.monitor.member_api.token_session import Gateways, Responses, TokenSession
+from ordinal.web.member_api.order_desk import OrderDesk
+from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader
+from ordinal.web.member_api.token_session import Gateways, Responses, TokenSession
 from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, session_with, venue
 from tests.kit.waiting import DEADLINE_S
 

@@ -37,8 +37,10 @@ from ordinal.history.messages import describe_entry, search_messages
 from ordinal.history.order_search import find_orders
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
-from ordinal.monitor.console.log_queries import BookQuery, LogQuery, MessagesQuery, TraceQuery
-from ordinal.monitor.console.operator_responses import (
+from ordinal.polling import PartitionPoller
+from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.web.console.log_queries import BookQuery, LogQuery, MessagesQuery, TraceQuery
+from ordinal.web.console.operator_responses import (
     MatchRow,
     MessageList,
     MessageRow,
@@ -48,8 +50,6 @@ from ordinal.monitor.console.operator_responses import (
     Trace,
     TraceRow,
 )
-from ordinal.polling import PartitionPoller
-from ordinal.times import MICROSECOND_NS, UtcNs
 
 _TRACED_RECORDS = 1_000
 _LISTED_MATCHES = 100

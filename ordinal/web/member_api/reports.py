@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_u
 from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, ReadGapError, ReadRun, StreamClient
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.sessions.journal_reader import find_first_retained, read_records
-from ordinal.monitor.member_api.presenter import OrderState
+from ordinal.web.member_api.presenter import OrderState
 
 MEMBER_HISTORY = 1_000
 """The outcomes of requests, and the ended orders, that are kept per participant and symbol partition."""

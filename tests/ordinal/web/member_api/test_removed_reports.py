@@ -6,8 +6,8 @@ import pytest
 
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.segment import SegmentBytes, write_archive
-from ordinal.monitor.member_api.fills import read_fills
-from ordinal.monitor.member_api.reports import MemberReports, UserPartitionReader
+from ordinal.web.member_api.fills import read_fills
+from ordinal.web.member_api.reports import MemberReports, UserPartitionReader
 from tests.exchange.streams.local.storage.bit_rot import locate
 from tests.kit.fix_client import FixClient
 from tests.kit.in_process_venue import venue
@@ -21,7 +21,7 @@ async def enter(client: FixClient, cl_ord_id: str, terms: str) -> None:
 
 @pytest.mark.parametrize("batch_records", [1, 256])
 async def test_reports_are_loaded_from_after_a_gap(batch_records: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.monitor.member_api.reports.BATCH_RECORDS", batch_records)
+    monkeypatch.setattr("ordinal.web.member_api.reports.BATCH_RECORDS", batch_records)
     async with venue(segment_blocks=100, recent_bytes=1) as running, asyncio.timeout(DEADLINE_S):
         acme, crux = await running.logged_on(), await running.logged_on("CRUX-1")
         await enter(acme, "FILLED-IN-THE-GAP", "buy 10 ALFA 9.90")

@@ -17,10 +17,10 @@ from ordinal.gateway.http.openapi import (
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.public_api.messages import ClientMessage, ServerMessage, Update
 from ordinal.gateway.public_api.server import ROUTES, STREAM_PATH
-from ordinal.monitor.console.access import OPERATOR_PREFIX
-from ordinal.monitor.console.operator_routes import CONSOLE_ROUTES
-from ordinal.monitor.console.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
-from ordinal.monitor.member_api.routes import DEMO_TOKENS_ROUTE, MEMBER_ROUTES
+from ordinal.web.access import OPERATOR_PREFIX
+from ordinal.web.console.operator_routes import CONSOLE_ROUTES
+from ordinal.web.member_api.routes import DEMO_TOKENS_ROUTE, MEMBER_ROUTES
+from ordinal.web.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 
 _ERROR_CODES = (
     "invalid_request",

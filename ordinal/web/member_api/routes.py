@@ -28,12 +28,12 @@ from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token
 from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.gateway.public_api.messages import Side
-from ordinal.monitor.member_api.fills import read_fills
-from ordinal.monitor.member_api.members import present_member
-from ordinal.monitor.member_api.order_desk import OrderDesk
-from ordinal.monitor.member_api.presenter import present_order
-from ordinal.monitor.member_api.reports import FoundOrder, format_cursor
-from ordinal.monitor.valuation import Valuer
+from ordinal.web.member_api.fills import read_fills
+from ordinal.web.member_api.members import present_member
+from ordinal.web.member_api.order_desk import OrderDesk
+from ordinal.web.member_api.presenter import present_order
+from ordinal.web.member_api.reports import FoundOrder, format_cursor
+from ordinal.web.valuation import Valuer
 
 _READ_COST = 20
 """The number of requests that a list counts as."""

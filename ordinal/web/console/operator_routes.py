@@ -14,8 +14,11 @@ from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search, SearchText
 from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
-from ordinal.monitor.console.log_queries import BookQuery, LogQueryRunner, MessagesQuery, OrdersQuery, TraceQuery
-from ordinal.monitor.console.operator_responses import (
+from ordinal.monitor.monitor import Monitor
+from ordinal.monitor.pipeline import Pipeline
+from ordinal.polling import group_rejected_logons, select_statuses
+from ordinal.web.console.log_queries import BookQuery, LogQueryRunner, MessagesQuery, OrdersQuery, TraceQuery
+from ordinal.web.console.operator_responses import (
     AccountRow,
     InstrumentRow,
     InstrumentRows,
@@ -28,10 +31,7 @@ from ordinal.monitor.console.operator_responses import (
     SessionRow,
     Trace,
 )
-from ordinal.monitor.monitor import Monitor
-from ordinal.monitor.pipeline import Pipeline
-from ordinal.monitor.valuation import read_ledger
-from ordinal.polling import group_rejected_logons, select_statuses
+from ordinal.web.valuation import read_ledger
 
 _ACCOUNTS_PER_PAGE = 25
 _ASSETS_PER_ACCOUNT = 12

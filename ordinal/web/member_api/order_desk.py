@@ -14,10 +14,10 @@ from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttribut
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, Reject, RejectReason
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.http.errors import ApiError
-from ordinal.monitor.member_api import requests
-from ordinal.monitor.member_api.presenter import ORDER_TYPES, OrderState, derive_status, explain_reject, present_order
-from ordinal.monitor.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, is_pending
-from ordinal.monitor.member_api.token_session import Responses, TokenSession
+from ordinal.web.member_api import requests
+from ordinal.web.member_api.presenter import ORDER_TYPES, OrderState, derive_status, explain_reject, present_order
+from ordinal.web.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, is_pending
+from ordinal.web.member_api.token_session import Responses, TokenSession
 
 MEMBER_REQUEST_TIMEOUT_S = 10
 """Time for which a request waits for the venue."""

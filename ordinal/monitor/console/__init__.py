@@ -1,1 +1,0 @@
-"""The monitor's HTTP port: access control, the operator endpoints and the web console."""
