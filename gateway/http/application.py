@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache, partial
 from typing import Any
@@ -18,13 +18,15 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.connections import error_response, renew_connection
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import RequestLimits
-from ordinal.gateway.http.routes import CsvFile, Route
+from ordinal.gateway.http.routes import ANYONE, CsvFile, Route
 from ordinal.gateway.http.tokens import check_account, check_role
 
 log = logger()
 
 RouteCall = Callable[[Route, Any, Iterable[tuple[str, str]], bytes], Awaitable[bytes | CsvFile]]
 """Has the arguments and the result of `Route.call`."""
+Serve = Callable[[Route, web.Request], Awaitable[web.StreamResponse]]
+"""Answers a request for a route."""
 Identify = Callable[[web.Request], Token]
 """Returns the token of a request, or raises ApiError."""
 
@@ -61,28 +63,30 @@ def create_application(openapi_path: str, build_document: Callable[[], object], 
     return application
 
 
-def add_routes(
-    application: web.Application,
-    routes: Iterable[Route],
-    serve: Callable[[Route, web.Request], Awaitable[web.StreamResponse]],
-    allow_head: bool = True,
-) -> None:
-    """Have `serve` answer the requests for these routes. With `allow_head`, a GET route also answers HEAD."""
+def add_open_routes(application: web.Application, routes: Sequence[Route], serve: Serve) -> None:
+    """Have `serve` answer the routes that are open to anyone. Raise ValueError for a route that has a role."""
+    for route in routes:
+        if route.needs_token:
+            raise ValueError(f"{route.method} {route.path} has the role {route.role}; add it with a TokenGuard")
+    _add_routes(application, routes, serve, allow_head=True)
+
+
+def serve_with_context(context: object, timeout_ms: int) -> Serve:
+    """Return a function that serves open routes without a body, whose handlers get `context`."""
+
+    async def serve(route: Route, request: web.Request) -> web.StreamResponse:
+        return await send_result(request, await route.call(context, list_parameters(request)), timeout_ms)
+
+    return serve
+
+
+def _add_routes(application: web.Application, routes: Sequence[Route], serve: Serve, allow_head: bool) -> None:
     for route in routes:
         # aiohttp's default pattern would give 404 for an empty value or one with braces. The schema decides instead.
         pattern = route.path.replace("}", ":[^/]*}")
         methods = ("GET", "HEAD") if route.method == "GET" and allow_head else (route.method,)
         for method in methods:
             application.router.add_route(method, pattern, partial(serve, route), expect_handler=_defer_continue)
-
-
-def add_open_routes(application: web.Application, routes: Iterable[Route], context: object, timeout_ms: int) -> None:
-    """Add routes without a body, whose handlers get `context`. The application must guard any that are private."""
-
-    async def serve(route: Route, request: web.Request) -> web.StreamResponse:
-        return await send_result(request, await route.call(context, list_parameters(request)), timeout_ms)
-
-    add_routes(application, routes, serve)
 
 
 async def _defer_continue(_request: web.Request) -> None:
@@ -139,7 +143,7 @@ async def send_response(
 
 def authorize(route: Route, request: web.Request, identify: Identify) -> Token:
     """Return a request's token. Raise ApiError unless it is valid now, and may use the route."""
-    assert route.role is not None
+    assert route.role != ANYONE
     token = identify(request)
     check_role(token, route.role)
     if not route.scoped:
@@ -161,7 +165,13 @@ class TokenGuard:
         self._limits = limits
         self._buffered_bytes: Counter[str] = Counter()
 
-    async def serve(self, route: Route, request: web.Request, identify: Identify) -> web.StreamResponse:
+    def add_routes(
+        self, application: web.Application, routes: Sequence[Route], identify: Identify, allow_head: bool = True
+    ) -> None:
+        """Serve routes to the tokens that have their roles. With `allow_head`, a GET route also answers HEAD."""
+        _add_routes(application, routes, partial(self._serve, identify=identify), allow_head)
+
+    async def _serve(self, route: Route, request: web.Request, identify: Identify) -> web.StreamResponse:
         """Answer a request whose token may use the route. Raises ApiError."""
         token = authorize(route, request, identify)
         renew_connection(request, is_protected=True)

@@ -32,12 +32,12 @@ def build_openapi(
     `error` is the schema of an error response, and `statuses` has the description of each error status. `other_types`
     are schemas to include although no route has them.
     """
-    always_needs_token = all(route.role for route in routes)
+    always_needs_token = all(route.needs_token for route in routes)
     paths: dict[str, Json] = {}
     for route in routes:
         operation = _describe_route(route)
         operation["responses"] |= refer_to_errors(statuses)
-        if route.role and not always_needs_token:
+        if route.needs_token and not always_needs_token:
             operation["security"] = TOKEN_SECURITY
         paths.setdefault(route.path, {})[route.method.lower()] = operation
     types = [
@@ -73,7 +73,7 @@ def describe_type(schema: object) -> Json:
 
 def _describe_route(route: Route) -> Json:
     summary, _, description = (inspect.getdoc(route.handler) or "").partition("\n\n")
-    if route.role:
+    if route.needs_token:
         description = f"{description}\n\nNeeds the role {route.role}.".strip()
     operation: Json = {"operationId": route.handler.__name__, "summary": summary}
     if description:

@@ -11,13 +11,16 @@ annotations define how the input is validated and, with its docstring, its entry
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import IO, Any, NamedTuple
+from typing import IO, Any, Final, Literal, NamedTuple
 
 import msgspec
 
 from ordinal.exchange.records.trading.entities import TokenRole
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.schemas import Remedies, Request, decode_body, decode_parameters
+
+ANYONE: Final = "anyone"
+"""The role of a route that needs no token."""
 
 
 class CsvFile(NamedTuple):
@@ -30,18 +33,23 @@ class CsvFile(NamedTuple):
 class Route:
     """A method, a path and their handler.
 
-    `role` is what a TokenGuard requires. Tokens that are limited to some accounts may use a route only if it is
-    `scoped`, which means that its handler enforces the limit. `table` documents a body that the handler validates
-    itself.
+    `role` is what a TokenGuard requires, or ANYONE. It has no default, so that no route is public by omission. Tokens
+    that are limited to some accounts may use a route only if it is `scoped`, which means that its handler enforces the
+    limit. `table` documents a body that the handler validates itself.
     """
 
     method: str
     path: str
     handler: Callable[..., Any]
-    role: TokenRole | None = None
+    role: TokenRole | Literal["anyone"]
     scoped: bool = False
     remedies: Remedies = field(default_factory=dict)
     table: type | None = None
+
+    @property
+    def needs_token(self) -> bool:
+        """Whether a TokenGuard must serve the route."""
+        return self.role != ANYONE
 
     @property
     def parameters(self) -> type[Request]:

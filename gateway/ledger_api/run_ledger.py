@@ -5,7 +5,7 @@ It serves the ledger API over TCP, on the operator's Unix socket and, in a clust
 
 import asyncio
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -27,7 +27,6 @@ from ordinal.exchange.telemetry.status import LedgerStatus
 from ordinal.gateway.http.application import (
     Identify,
     TokenGuard,
-    add_routes,
     create_application,
     identify_unix_user,
     to_api_error,
@@ -37,7 +36,7 @@ from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
-from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.tokens import Tokens, authenticate
 from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
 from ordinal.gateway.ledger_api.responses import Error
@@ -60,7 +59,7 @@ class ApiServer:
         timeout_ms = limits.ledger_client_timeout_ms
         self._limits = ListenerLimits(limits.ledger_connections, timeout_ms, _HEADER_BYTES, "ledger_connections")
         request_limits = RequestLimits(limits.ledger_request_bytes, limits.ledger_token_bytes, timeout_ms)
-        self._guard = TokenGuard(self._create_context, request_limits)
+        self._guard = TokenGuard(self._create_context, request_limits, _call_route)
         self._tokens: Tokens | None = None
         self._listeners: list[HttpListener] = []
         self.disconnects = Disconnects()
@@ -94,22 +93,19 @@ class ApiServer:
         await asyncio.gather(*(listener.close() for listener in self._listeners))
 
     def _authenticate(self, request: web.Request) -> Token:
-        return authenticate(self._tokens, request.headers.get("Authorization", ""))
+        token = request[_TOKEN] = authenticate(self._tokens, request.headers.get("Authorization", ""))
+        return token
 
     def _create_application(self, identify: Identify) -> web.Application:
         application = create_application("/openapi.json", build_document, self._limits.timeout_ms)
-        add_routes(application, ROUTES, partial(self._serve, identify), allow_head=False)
+        self._guard.add_routes(application, ROUTES, identify, allow_head=False)
         return application
-
-    async def _serve(self, identify: Identify, route: Route, request: web.Request) -> web.StreamResponse:
-        request[_TOKEN] = identify(request)
-        with convert_ledger_errors():
-            return await self._guard.serve(route, request, identify)
 
     def _create_context(self, token: Token, request: web.Request) -> Context:
         if "Idempotency-Key" in request.headers:
             raise ApiError("invalid_request", "the header Idempotency-Key is not supported; use the field `reference`")
-        return Context(token, self._service.queries, self._service, self._statements)
+        with convert_ledger_errors():  # the service has no queries until it has caught up
+            return Context(token, self._service.queries, self._service, self._statements)
 
     async def _answer(self, method: str, message: bytes) -> bytes:
         try:
@@ -122,6 +118,13 @@ class ApiServer:
             failure = to_api_error(error, "")
             reply = RelayedReply(error=Error(failure.code, failure.message, failure.outcome))
         return msgspec.msgpack.encode(reply)
+
+
+async def _call_route(
+    route: Route, context: Context, parameters: Iterable[tuple[str, str]], body: bytes
+) -> bytes | CsvFile:
+    with convert_ledger_errors():
+        return await route.call(context, parameters, body)
 
 
 async def _close_if_anonymous(request: web.Request, response: web.StreamResponse) -> None:

@@ -16,11 +16,11 @@ from msgspec import Meta
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.pacer import Pacer
-from ordinal.gateway.http.application import add_routes, list_parameters, send_result
+from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import Request, decode_parameters
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.public_api import messages
@@ -87,10 +87,10 @@ def list_candles(market: MarketPresenter, parameters: _CandlesQuery) -> messages
 
 
 ROUTES = (
-    Route("GET", "/api/v1/instruments", list_instruments),
-    Route("GET", "/api/v1/book", get_book),
-    Route("GET", "/api/v1/trades", list_trades),
-    Route("GET", "/api/v1/candles", list_candles),
+    Route("GET", "/api/v1/instruments", list_instruments, ANYONE),
+    Route("GET", "/api/v1/book", get_book, ANYONE),
+    Route("GET", "/api/v1/trades", list_trades, ANYONE),
+    Route("GET", "/api/v1/candles", list_candles, ANYONE),
 )
 
 
@@ -120,7 +120,7 @@ class PublicApi:
 
     def add_to(self, application: web.Application) -> None:
         """Add the API's routes to an application."""
-        add_routes(application, ROUTES, self._serve_query)
+        add_open_routes(application, ROUTES, self._serve_query)
         application.router.add_get(STREAM_PATH, self._serve_stream, allow_head=False)
 
     async def _serve_query(self, route: Route, request: web.Request) -> web.StreamResponse:

@@ -27,7 +27,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS
 from ordinal.gateway.order_entry.field_parsers import (
@@ -333,14 +333,14 @@ def _split_order(text: str) -> tuple[Side, bytes, bytes, bytes]:
 
 
 ROUTES = (
-    Route("GET", PREFIX, get_sandbox),
-    Route("GET", f"{PREFIX}/rules", get_rules),
-    Route("PUT", f"{PREFIX}/rules", put_rules),
-    Route("GET", f"{PREFIX}/orders", list_open_orders),
-    Route("POST", f"{PREFIX}/orders/{{id}}/{{do}}", run_step),
-    Route("GET", f"{PREFIX}/messages", list_messages),
-    Route("GET", f"{PREFIX}/sessions/{{session}}/faults", list_faults),
-    Route("POST", f"{PREFIX}/sessions/{{session}}/faults", add_fault, table=Fault),
-    Route("POST", f"{PREFIX}/book", enter_orders),
-    Route("POST", f"{PREFIX}/reset", reset),
+    Route("GET", PREFIX, get_sandbox, ANYONE),
+    Route("GET", f"{PREFIX}/rules", get_rules, ANYONE),
+    Route("PUT", f"{PREFIX}/rules", put_rules, ANYONE),
+    Route("GET", f"{PREFIX}/orders", list_open_orders, ANYONE),
+    Route("POST", f"{PREFIX}/orders/{{id}}/{{do}}", run_step, ANYONE),
+    Route("GET", f"{PREFIX}/messages", list_messages, ANYONE),
+    Route("GET", f"{PREFIX}/sessions/{{session}}/faults", list_faults, ANYONE),
+    Route("POST", f"{PREFIX}/sessions/{{session}}/faults", add_fault, ANYONE, table=Fault),
+    Route("POST", f"{PREFIX}/book", enter_orders, ANYONE),
+    Route("POST", f"{PREFIX}/reset", reset, ANYONE),
 )

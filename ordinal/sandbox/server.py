@@ -20,7 +20,7 @@ from ordinal.errors import CheckFailedError, ConfigError, UsageError
 from ordinal.exchange.hosting.termination import handle_stop_signals
 from ordinal.exchange.records.trading.entities import Purpose
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.http.application import add_routes, list_parameters, send_result
+from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
@@ -168,7 +168,7 @@ class Sandbox:
             return await send_result(request, result, limits.timeout_ms)
 
         application.middlewares.append(wait_until_open)
-        add_routes(application, ROUTES, serve)
+        add_open_routes(application, ROUTES, serve)
         while self._listeners:
             task = asyncio.create_task(self._listeners.pop().close())
             self._closing.add(task)

@@ -7,32 +7,27 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from ordinal.config.checks import is_loopback
 from ordinal.exchange.hosting.process_config import MonitorEntry
+from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.cors import check_origin
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import DEMO, Tokens, authenticate, check_account, hash_token
-
-OPERATOR_PREFIX = "/api/v1/operator/"
-"""The paths that show private data or are costly to serve."""
 
 ANY_HOST = "*"
 """In `http_hosts` of a sandbox that listens beyond loopback. A config cannot have this value."""
 
 _AUTHORITY = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9_.-]+))(?::[0-9]{1,5})?")
 _PROXY_HEADERS = ("Forwarded", "X-Forwarded-For", "X-Real-IP")
+_LOCAL_CONSOLE = Token(name="local console", role="viewer")
 
 
-def check_access(entry: MonitorEntry, tokens: Tokens | None, path: str, headers: Mapping[str, str], peer: str) -> None:
-    """Raise ApiError unless the request may be served. `peer` is the client's IP address."""
-    if path == "/metrics" or path.startswith("/health/"):
-        return  # scrapers and probes use names that the operator cannot list in advance
-    check_site(entry, headers)
-    if not path.startswith(OPERATOR_PREFIX):
-        return
+def identify_viewer(entry: MonitorEntry, tokens: Tokens | None, headers: Mapping[str, str], peer: str) -> Token:
+    """Return the token of a console's query, or raise ApiError. `peer` is the client's IP address."""
     # Browsers send no Origin with the request for an image or a script.
     if headers.get("Sec-Fetch-Site") in ("cross-site", "same-site") and not _is_cross_origin(headers):
         raise ApiError("forbidden_origin", "another site may not request operator data; open the console itself")
-    if "Authorization" in headers or not _is_local_demo(entry, tokens, headers, peer):
-        _check_token(tokens, headers)
+    if "Authorization" not in headers and _is_local_demo(entry, tokens, headers, peer):
+        return _LOCAL_CONSOLE
+    return authenticate(tokens, headers.get("Authorization", ""))
 
 
 def check_site(entry: MonitorEntry, headers: Mapping[str, str]) -> None:

@@ -11,14 +11,12 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from ordinal.exchange.telemetry.status import FAILED
 from ordinal.gateway.http.application import create_application
-from ordinal.gateway.http.connections import renew_connection
 from ordinal.gateway.http.cors import allow_origins
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.monitor.monitor import Monitor
-from ordinal.web.access import OPERATOR_PREFIX, check_access, check_site, may_read_session_metrics
-from ordinal.web.console.operator_routes import add_console_routes
+from ordinal.web.access import check_site, may_read_session_metrics
 from ordinal.web.openapi import build_document, build_public_document
 
 _STATIC = Path(__file__).with_name("console") / "static"
@@ -35,9 +33,9 @@ def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route,
     @web.middleware
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
         assert monitor.config.monitor is not None
-        check_access(monitor.config.monitor, monitor.tokens, request.path, request.headers, request.remote or "")
-        if request.path.startswith(OPERATOR_PREFIX):
-            renew_connection(request, is_protected=True)
+        # Scrapers and probes use names that the operator cannot list in advance.
+        if request.path != "/metrics" and not request.path.startswith("/health/"):
+            check_site(monitor.config.monitor, request.headers)
         return await handler(request)
 
     application = _create_application(monitor, partial(build_document, documented))
@@ -52,7 +50,6 @@ def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route,
         ]
     )
     api.add_to(application)
-    add_console_routes(application, monitor)
     return application
 
 

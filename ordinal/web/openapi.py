@@ -7,7 +7,6 @@ from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER
 from ordinal.client.member_messages import MemberMessage, VenueMessage
 from ordinal.gateway.http.errors import REJECTED, Error
 from ordinal.gateway.http.openapi import (
-    TOKEN_SECURITY,
     Json,
     build_openapi,
     describe_codes,
@@ -17,8 +16,7 @@ from ordinal.gateway.http.openapi import (
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.public_api.messages import ClientMessage, ServerMessage, Update
 from ordinal.gateway.public_api.server import ROUTES, STREAM_PATH
-from ordinal.web.access import OPERATOR_PREFIX
-from ordinal.web.console.operator_routes import CONSOLE_ROUTES
+from ordinal.web.console.operator_routes import CONSOLE_ROUTES, PIPELINE_ROUTE
 from ordinal.web.member_api.routes import DEMO_TOKENS_ROUTE, MEMBER_ROUTES
 from ordinal.web.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 
@@ -52,11 +50,13 @@ _CREATE_PARAMETER = {"name": CREATE_HEADER, "in": "header", "required": False, "
 
 def build_document(admin_routes: tuple[Route, ...] = ()) -> Json:
     """Return the document of the monitor's own port."""
-    document = _describe_routes((*ROUTES, *CONSOLE_ROUTES, *VALUATION_ROUTES, *admin_routes))
+    document = _describe_routes(
+        (*ROUTES, PIPELINE_ROUTE, *CONSOLE_ROUTES, *VALUATION_ROUTES, LEADERBOARD_ROUTE, *admin_routes)
+    )
     for route in admin_routes:
-        if route.method != "GET" and route.role:
+        if route.method != "GET" and route.needs_token:
             document["paths"][route.path][route.method.lower()]["parameters"].append(_KEY_PARAMETER)
-        if route.method == "PUT" and route.role:
+        if route.method == "PUT" and route.needs_token:
             document["paths"][route.path]["put"]["parameters"].append(_CREATE_PARAMETER)
     return document
 
@@ -74,9 +74,6 @@ def _describe_routes(routes: tuple[Route, ...]) -> Json:
     document = build_openapi(
         "Ordinal market data", (*routes, *MEMBER_ROUTES, DEMO_TOKENS_ROUTE), Error, statuses, messages
     )
-    for path, methods in document["paths"].items():
-        if path.startswith(OPERATOR_PREFIX):
-            methods["get"] |= {"security": TOKEN_SECURITY, "description": "Needs the role viewer."}
     stream = {
         "operationId": "open_stream",
         "summary": "Open a WebSocket for snapshots and updates.",

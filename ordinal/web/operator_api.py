@@ -14,9 +14,9 @@ from ordinal.gateway.http.application import (
     Identify,
     TokenGuard,
     add_open_routes,
-    add_routes,
     authorize,
     identify_unix_user,
+    serve_with_context,
 )
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import RequestLimits
@@ -24,26 +24,62 @@ from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import collect_parameters
 from ordinal.gateway.http.tokens import authenticate
 from ordinal.monitor.monitor import Monitor
+from ordinal.web.access import identify_viewer
+from ordinal.web.console.operator_routes import CONSOLE_ROUTES, PIPELINE_ROUTE, ConsoleContext
 from ordinal.web.sign_in import SIGN_IN_ROUTE
+from ordinal.web.valuation import Valuer
+from ordinal.web.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 
 _BODY_BYTES = 16 * 1024 * 1024
+_TOKEN_BYTES = 2 * _BODY_BYTES
+_QUERY_BODY_BYTES = 1024
+"""The console's queries take no body. A short one is read, so that the error can say so."""
 _REQUESTS_PER_AUTHOR = 32
 """Unfinished requests of one token or user. Each can have its own connections to the stream engine."""
 
 
-def add_token_routes(application: web.Application, service: OperatorService, monitor: Monitor, timeout_ms: int) -> None:
-    """Add the routes for clients with a bearer token, and the one that redeems a sign-in link."""
+class OperatorApi:
+    """Every route under /api/v1/admin/ and /api/v1/operator/. A TokenGuard checks the role of each."""
 
-    def identify(request: web.Request) -> Token:
-        return authenticate(monitor.tokens, request.headers.get("Authorization", ""))
+    def __init__(self, service: OperatorService, monitor: Monitor, valuer: Valuer, timeout_ms: int) -> None:
+        self._service = service
+        self._monitor = monitor
+        self._console = ConsoleContext(monitor)
+        self._valuer = valuer
+        self._timeout_ms = timeout_ms
 
-    _add_routes(application, service, timeout_ms, identify, "token:")
-    add_open_routes(application, [SIGN_IN_ROUTE], service, timeout_ms)
+    def add_to_port(self, application: web.Application) -> None:
+        """Add the routes for clients with a bearer token, and the one that redeems a sign-in link."""
+        self._add_routes(application, self._identify, self._identify_viewer, "token:")
+        add_open_routes(application, [SIGN_IN_ROUTE], serve_with_context(self._service, self._timeout_ms))
 
+    def add_to_socket(self, application: web.Application) -> None:
+        """Add the routes for the clients of a Unix socket."""
+        self._add_routes(application, identify_unix_user, identify_unix_user, "")
 
-def add_socket_routes(application: web.Application, service: OperatorService, timeout_ms: int) -> None:
-    """Add the routes for the clients of a Unix socket."""
-    _add_routes(application, service, timeout_ms, identify_unix_user, "")
+    def _identify(self, request: web.Request) -> Token:
+        return authenticate(self._monitor.tokens, request.headers.get("Authorization", ""))
+
+    def _identify_viewer(self, request: web.Request) -> Token:
+        assert self._monitor.config.monitor is not None
+        entry, tokens = self._monitor.config.monitor, self._monitor.tokens
+        return identify_viewer(entry, tokens, request.headers, request.remote or "")
+
+    def _add_routes(
+        self, application: web.Application, identify: Identify, identify_console: Identify, who_prefix: str
+    ) -> None:
+        # Each guard has its own limits, so that a token's polling consoles cannot use up those of its commands.
+        _create_admin_guard(self._service, self._timeout_ms, identify, who_prefix).add_routes(
+            application, ADMIN_ROUTES, identify
+        )
+        self._create_query_guard(self._console).add_routes(application, CONSOLE_ROUTES, identify_console)
+        self._create_query_guard(self._valuer).add_routes(application, VALUATION_ROUTES, identify_console)
+        add_open_routes(application, [PIPELINE_ROUTE], serve_with_context(self._console, self._timeout_ms))
+        add_open_routes(application, [LEADERBOARD_ROUTE], serve_with_context(self._valuer, self._timeout_ms))
+
+    def _create_query_guard(self, context: object) -> TokenGuard:
+        limits = RequestLimits(_QUERY_BODY_BYTES, _TOKEN_BYTES, self._timeout_ms)
+        return TokenGuard(lambda _token, _request: context, limits)
 
 
 def _is_create_only(route: Route, request: web.Request) -> bool:
@@ -56,15 +92,9 @@ def _is_create_only(route: Route, request: web.Request) -> bool:
     return True
 
 
-def _add_routes(
-    application: web.Application,
-    service: OperatorService,
-    timeout_ms: int,
-    identify: Identify,
-    who_prefix: str,
-) -> None:
+def _create_admin_guard(service: OperatorService, timeout_ms: int, identify: Identify, who_prefix: str) -> TokenGuard:
     running: Counter[str] = Counter()
-    limits = RequestLimits(_BODY_BYTES, 2 * _BODY_BYTES, timeout_ms)
+    limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
 
     async def call(route: Route, context: Any, parameters: Iterable[tuple[str, str]], body: bytes) -> bytes:
         who, request = context
@@ -79,5 +109,4 @@ def _add_routes(
         finally:
             running[who] -= 1
 
-    guard = TokenGuard(lambda token, request: (who_prefix + token.name, request), limits, call)
-    add_routes(application, ADMIN_ROUTES, partial(guard.serve, identify=identify))
+    return TokenGuard(lambda token, request: (who_prefix + token.name, request), limits, call)

@@ -17,7 +17,7 @@ from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.streams.tls import TlsEntry, server_context, watch_handshakes
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.http.application import add_open_routes, create_application
+from ordinal.gateway.http.application import add_open_routes, create_application, serve_with_context
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
@@ -29,10 +29,10 @@ from ordinal.web.application import build_application, build_public_application
 from ordinal.web.member_api.members import Members
 from ordinal.web.member_api.server import MemberApi
 from ordinal.web.openapi import build_document
-from ordinal.web.operator_api import add_socket_routes, add_token_routes
+from ordinal.web.operator_api import OperatorApi
 from ordinal.web.sign_in import SIGN_IN_ROUTE
 from ordinal.web.valuation import Valuer
-from ordinal.web.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
+from ordinal.web.valuation_routes import LEADERBOARD_ROUTE
 
 log = logger()
 
@@ -56,6 +56,30 @@ async def run_monitor(config: ProcessConfig, service: Service, extension: Extens
         return await _serve_http(config, service, Monitor(config, client, service.connect), extension)
 
 
+def build_applications(
+    monitor: Monitor,
+    api: PublicApi,
+    operator: OperatorService,
+    members: Members,
+    valuer: Valuer,
+    extension: Extension | None = None,
+) -> tuple[web.Application, web.Application, web.Application]:
+    """Return the applications of the monitor's own port, of the public port and of the Unix socket."""
+    timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
+    documented = (*ADMIN_ROUTES, SIGN_IN_ROUTE, *(() if extension is None else extension.routes))
+    main, public = build_application(monitor, api, documented), build_public_application(monitor, api)
+    local = create_application(OPENAPI_PATH, partial(build_document, ADMIN_ROUTES), timeout_ms)
+    operator_api = OperatorApi(operator, monitor, valuer, timeout_ms)
+    operator_api.add_to_port(main)
+    operator_api.add_to_socket(local)
+    member_api = MemberApi(monitor, members, valuer, timeout_ms)
+    member_api.add_to(public)
+    if extension is None:  # a sandbox takes orders only through its proxy, and its config does not have its ports
+        member_api.add_to(main)
+    add_open_routes(public, [LEADERBOARD_ROUTE], serve_with_context(valuer, timeout_ms))
+    return main, public, local
+
+
 async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor, extension: Extension | None) -> int:
     assert config.monitor is not None
     source = MarketDataSource(config, service.connect, lambda: monitor.entities)
@@ -67,23 +91,10 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
     if deployment is None:
         log.error("cannot read the deployment", path=str(deployment_path(Path(config.data_dir))))
         return 1
-    documented = (*ADMIN_ROUTES, SIGN_IN_ROUTE, *(() if extension is None else extension.routes))
-    operator, main = OperatorService(deployment), build_application(monitor, api, documented)
-    add_token_routes(main, operator, monitor, limits.timeout_ms)
-    local = create_application(OPENAPI_PATH, partial(build_document, ADMIN_ROUTES), limits.timeout_ms)
-    add_socket_routes(local, operator, limits.timeout_ms)
-    valuer = Valuer(monitor, source)
-    for application in (main, local):
-        add_open_routes(application, VALUATION_ROUTES, valuer, limits.timeout_ms)
-    members = Members(monitor, deployment.venue, service.connect)
-    member_api = MemberApi(monitor, members, valuer, limits.timeout_ms)
-    if extension is None:  # a sandbox takes orders only through its proxy, and its config does not have its ports
-        member_api.add_to(main)
+    operator, members = OperatorService(deployment), Members(monitor, deployment.venue, service.connect)
+    main, public, local = build_applications(monitor, api, operator, members, Valuer(monitor, source), extension)
     ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
     if entry.public_port is not None:
-        public = build_public_application(monitor, api)
-        add_open_routes(public, [LEADERBOARD_ROUTE], valuer, limits.timeout_ms)
-        member_api.add_to(public)
         ports.append((entry.public_host or entry.host, entry.public_port, public, entry.tls))
 
     async with AsyncExitStack() as stack:

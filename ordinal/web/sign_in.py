@@ -11,7 +11,7 @@ from ordinal.config.deployment import sign_in_path
 from ordinal.exchange.operating_system import name_unix_user
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.tokens import hash_token
 
@@ -37,4 +37,4 @@ async def sign_in(service: OperatorService, parameters: _Code) -> TokenResult:
     return await admin.set_token(_TOKEN, why="sign-in link", only_new=True)
 
 
-SIGN_IN_ROUTE = Route("POST", "/api/v1/sign-in", sign_in)
+SIGN_IN_ROUTE = Route("POST", "/api/v1/sign-in", sign_in, ANYONE)

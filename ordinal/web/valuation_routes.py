@@ -14,7 +14,7 @@ from ordinal.client.admin_messages import (
     Standing,
     Valuation,
 )
-from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search
 from ordinal.web.valuation import Valuer
@@ -48,9 +48,8 @@ async def get_leaderboard(valuer: Valuer, parameters: Search) -> Leaderboard:
     return Leaderboard([PublicStanding(each.rank, each.participant, each.pnl) for each in page], total, currency)
 
 
-LEADERBOARD_ROUTE = Route("GET", "/api/v1/leaderboard", get_leaderboard)
+LEADERBOARD_ROUTE = Route("GET", "/api/v1/leaderboard", get_leaderboard, ANYONE)
 VALUATION_ROUTES = (
-    Route("GET", VALUATION_PATH, get_valuation),
-    Route("GET", RANKING_PATH, get_ranking),
-    LEADERBOARD_ROUTE,
+    Route("GET", VALUATION_PATH, get_valuation, "viewer"),
+    Route("GET", RANKING_PATH, get_ranking, "viewer"),
 )

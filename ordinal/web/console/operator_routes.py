@@ -1,16 +1,9 @@
-"""The JSON endpoints of the console. `access.py` guards those under /api/v1/operator/.
-
-Docstrings appear in the OpenAPI document.
-"""
-
-from aiohttp import web
+"""The JSON endpoints of the console. Docstrings appear in the OpenAPI document."""
 
 from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.telemetry.status import DecoderHostStatus, GatewayStatus, SessionStatus, select_latest_sessions
-from ordinal.gateway.http.application import add_open_routes
-from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search, SearchText
 from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
@@ -51,18 +44,20 @@ class _OverdrawnQuery(Request, frozen=True):
     cursor: str = ""
 
 
-class _Context:
+class ConsoleContext:
+    """What the console's handlers read."""
+
     def __init__(self, monitor: Monitor) -> None:
         self.monitor = monitor
         self.queries = LogQueryRunner()
 
 
-async def get_pipeline(context: _Context, parameters: Request) -> Pipeline:
+async def get_pipeline(context: ConsoleContext, parameters: Request) -> Pipeline:
     """Return the venue's stages with their rates, lag and health, and its recent events."""
     return context.monitor.pipeline
 
 
-async def list_sessions(context: _Context, parameters: Search) -> SessionList:
+async def list_sessions(context: ConsoleContext, parameters: Search) -> SessionList:
     """List the FIX sessions and the recently rejected Logons. `search` matches a CompID or a participant."""
     gateways = select_statuses(context.monitor.polled, GatewayStatus).values()
     best = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
@@ -88,27 +83,27 @@ def _present_session(row: SessionStatus) -> SessionRow:
     )
 
 
-async def list_orders(context: _Context, parameters: OrdersQuery) -> OrderList:
+async def list_orders(context: ConsoleContext, parameters: OrdersQuery) -> OrderList:
     """List recently accepted orders."""
     return await context.queries.run(context.monitor.config, parameters, OrderList)
 
 
-async def trace_order(context: _Context, parameters: TraceQuery) -> Trace:
+async def trace_order(context: ConsoleContext, parameters: TraceQuery) -> Trace:
     """List the records that one order caused."""
     return await context.queries.run(context.monitor.config, parameters, Trace)
 
 
-async def replay_book(context: _Context, parameters: BookQuery) -> PastBook:
+async def replay_book(context: ConsoleContext, parameters: BookQuery) -> PastBook:
     """Return an order book as of a time or a log position."""
     return await context.queries.run(context.monitor.config, parameters, PastBook)
 
 
-async def list_messages(context: _Context, parameters: MessagesQuery) -> MessageList:
+async def list_messages(context: ConsoleContext, parameters: MessagesQuery) -> MessageList:
     """List a session's FIX messages, from the logs of the gateways on this node."""
     return await context.queries.run(context.monitor.config, parameters, MessageList)
 
 
-async def list_phases(context: _Context, parameters: Search) -> InstrumentRows:
+async def list_phases(context: ConsoleContext, parameters: Search) -> InstrumentRows:
     """List the instruments with their trading phases, as the matchers last reported them."""
     hosts = select_statuses(context.monitor.polled, DecoderHostStatus).values()
     markets = [(it.partition, it.trading) for host in hosts for it in host.decoders if it.trading is not None]
@@ -122,14 +117,14 @@ async def list_phases(context: _Context, parameters: Search) -> InstrumentRows:
     return InstrumentRows(rows, total)
 
 
-async def list_kill_switches(context: _Context, parameters: Request) -> KillSwitches:
+async def list_kill_switches(context: ConsoleContext, parameters: Request) -> KillSwitches:
     """List the kill switches that are active in any partition."""
     hosts = select_statuses(context.monitor.polled, DecoderHostStatus).values()
     switches = {(switch.scope, switch.name): switch for host in hosts for switch in host.kill_switches}
     return KillSwitches([switch for _, switch in sorted(switches.items())])
 
 
-async def list_balances(context: _Context, parameters: _BalancesQuery) -> Page[AccountRow]:
+async def list_balances(context: ConsoleContext, parameters: _BalancesQuery) -> Page[AccountRow]:
     """List the ledger's accounts with their first 12 assets. Each is read separately, so a page is not a snapshot."""
     assets = Search(search=parameters.asset, limit=_ASSETS_PER_ACCOUNT)
 
@@ -140,14 +135,14 @@ async def list_balances(context: _Context, parameters: _BalancesQuery) -> Page[A
     return await read_ledger(context.monitor.config, read_page)
 
 
-async def list_account_balances(context: _Context, parameters: _AccountQuery) -> AccountRow:
+async def list_account_balances(context: ConsoleContext, parameters: _AccountQuery) -> AccountRow:
     """List the balances of one account. `search` matches an asset."""
     return await read_ledger(
         context.monitor.config, lambda ledger: _read_account(ledger, parameters.account, parameters)
     )
 
 
-async def list_overdrawn(context: _Context, parameters: _OverdrawnQuery) -> Page[OverdrawnAccount]:
+async def list_overdrawn(context: ConsoleContext, parameters: _OverdrawnQuery) -> Page[OverdrawnAccount]:
     """List the credit-checked participants that are blocked because they are beyond a line."""
     return await read_ledger(context.monitor.config, lambda ledger: ledger.list_overdrawn(parameters.cursor))
 
@@ -158,22 +153,16 @@ async def _read_account(ledger: LedgerClient, account: str, assets: Search) -> A
     return AccountRow(account, dict(page), found.frozen, total, found.overdrawn)
 
 
+PIPELINE_ROUTE = Route("GET", "/api/v1/pipeline", get_pipeline, ANYONE)
 CONSOLE_ROUTES = (
-    Route("GET", "/api/v1/pipeline", get_pipeline),
-    Route("GET", "/api/v1/operator/sessions", list_sessions),
-    Route("GET", "/api/v1/operator/orders", list_orders),
-    Route("GET", "/api/v1/operator/trace", trace_order),
-    Route("GET", "/api/v1/operator/book", replay_book),
-    Route("GET", "/api/v1/operator/balances", list_balances),
-    Route("GET", "/api/v1/operator/account", list_account_balances),
-    Route("GET", "/api/v1/operator/overdrawn", list_overdrawn),
-    Route("GET", "/api/v1/operator/messages", list_messages),
-    Route("GET", "/api/v1/operator/instruments", list_phases),
-    Route("GET", "/api/v1/operator/kill-switches", list_kill_switches),
+    Route("GET", "/api/v1/operator/sessions", list_sessions, "viewer"),
+    Route("GET", "/api/v1/operator/orders", list_orders, "viewer"),
+    Route("GET", "/api/v1/operator/trace", trace_order, "viewer"),
+    Route("GET", "/api/v1/operator/book", replay_book, "viewer"),
+    Route("GET", "/api/v1/operator/balances", list_balances, "viewer"),
+    Route("GET", "/api/v1/operator/account", list_account_balances, "viewer"),
+    Route("GET", "/api/v1/operator/overdrawn", list_overdrawn, "viewer"),
+    Route("GET", "/api/v1/operator/messages", list_messages, "viewer"),
+    Route("GET", "/api/v1/operator/instruments", list_phases, "viewer"),
+    Route("GET", "/api/v1/operator/kill-switches", list_kill_switches, "viewer"),
 )
-
-
-def add_console_routes(application: web.Application, monitor: Monitor) -> None:
-    """Add the console's routes to an application."""
-    timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
-    add_open_routes(application, CONSOLE_ROUTES, _Context(monitor), timeout_ms)

@@ -23,7 +23,7 @@ from ordinal.client.member_messages import (
     SymbolText,
 )
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token
 from ordinal.gateway.ledger_api.responses import Balances
@@ -155,7 +155,7 @@ MEMBER_ROUTES = (
     Route("GET", "/api/v1/balances", get_own_balances, "viewer", scoped=True),
     Route("GET", "/api/v1/positions", get_own_positions, "viewer", scoped=True),
 )
-DEMO_TOKENS_ROUTE = Route("GET", "/api/v1/demo-tokens", list_demo_tokens)
+DEMO_TOKENS_ROUTE = Route("GET", "/api/v1/demo-tokens", list_demo_tokens, ANYONE)
 
 COSTS = dict.fromkeys((list_own_orders, list_fills, get_own_balances, get_own_positions), _READ_COST)
 """By handler, for those that count as more than one request."""

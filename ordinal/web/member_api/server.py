@@ -9,7 +9,7 @@ from aiohttp import web
 from ordinal.client.member_messages import STREAM_PATH
 from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.application import TokenGuard, add_routes, list_parameters, send_result
+from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.tokens import authenticate, read_secret
@@ -42,8 +42,8 @@ class MemberApi:
 
     def add_to(self, application: web.Application) -> None:
         """Add the API's routes to an application."""
-        add_routes(application, MEMBER_ROUTES, partial(self._guard.serve, identify=self._identify))
-        add_routes(application, [DEMO_TOKENS_ROUTE], self._serve_demo_tokens)
+        self._guard.add_routes(application, MEMBER_ROUTES, self._identify)
+        add_open_routes(application, [DEMO_TOKENS_ROUTE], self._serve_demo_tokens)
         application.router.add_get(STREAM_PATH, self._serve_stream, allow_head=False)
 
     def _identify(self, request: web.Request) -> Token:

@@ -7,8 +7,8 @@ import pytest
 from ordinal.exchange.hosting.process_config import MonitorEntry
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.http.tokens import hash_token
-from ordinal.web.access import check_access, may_read_session_metrics
+from ordinal.gateway.http.tokens import check_account, hash_token
+from ordinal.web.access import check_site, identify_viewer, may_read_session_metrics
 
 TOKENS = {
     hash_token("demo"): Token(name="demo", role="administrator"),
@@ -22,7 +22,10 @@ BOOK, PRIVATE = "/api/v1/book", "/api/v1/operator/sessions"
 
 def decide(entry: MonitorEntry, path: str, headers: dict[str, str], peer: str = "127.0.0.1") -> str:
     try:
-        check_access(entry, TOKENS, path, {"Host": "127.0.0.1:9080"} | headers, peer)
+        headers = {"Host": "127.0.0.1:9080"} | headers
+        check_site(entry, headers)
+        if path == PRIVATE:
+            check_account(identify_viewer(entry, TOKENS, headers, peer), None)
     except ApiError as error:
         return error.code
     return "served"
@@ -36,9 +39,8 @@ def test_addresses_and_listed_names_are_served(host: str) -> None:
 @pytest.mark.parametrize(
     "host", ["", "evil.test", "127.0.0.1.evil.test", "localhost.evil.test:9080", "evil.test@127.0.0.1", "[::1", "[abc]"]
 )
-def test_other_names_reach_only_metrics_and_health(host: str) -> None:
-    paths = ("/", BOOK, PRIVATE, "/metrics", "/health/ready")
-    assert [decide(PUBLIC, path, {"Host": host}) for path in paths] == ["forbidden_host"] * 3 + ["served"] * 2
+def test_other_names_are_refused(host: str) -> None:
+    assert decide(PUBLIC, BOOK, {"Host": host}) == "forbidden_host"
 
 
 @pytest.mark.parametrize(
@@ -105,7 +107,7 @@ def test_without_the_demo_token_loopback_gets_no_private_data() -> None:
     """Through an SSH tunnel, or a proxy that adds no header, every member is a loopback client."""
     tokens, headers = {hash_token("V"): TOKENS[hash_token("V")]}, {"Host": "127.0.0.1:9080"}
     with pytest.raises(ApiError) as caught:
-        check_access(LOOPBACK, tokens, PRIVATE, headers, "127.0.0.1")
+        identify_viewer(LOOPBACK, tokens, headers, "127.0.0.1")
     assert caught.value.code == "unauthorized"
     assert not may_read_session_metrics(LOOPBACK, tokens, headers, "127.0.0.1")
     assert may_read_session_metrics(LOOPBACK, tokens, headers | {"Authorization": "Bearer V"}, "127.0.0.1")

@@ -157,13 +157,11 @@ def test_bad_request_is_explained(traded: TradedVenue, path: str, status: int, m
     assert (found, json.loads(text)["message"][: len(message)]) == (status, message)
 
 
-async def test_only_the_pipeline_is_served_without_a_token(traded: TradedVenue) -> None:
-    served = []
+async def test_no_query_of_the_console_is_served_without_a_token(traded: TradedVenue) -> None:
     async with aiohttp.ClientSession(traded.url, headers={"X-Forwarded-For": "192.0.2.1"}) as session:
         for route in CONSOLE_ROUTES:
             async with session.get(route.path) as response:
-                served += [] if response.status == 401 else [(route.path, response.status)]
-    assert served == [("/api/v1/pipeline", 200)]
+                assert response.status == 401
 
 
 def limited(traded: TradedVenue, **limits: int) -> ProcessConfig:
