@@ -33,6 +33,7 @@ from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
+from ordinal.files import make_directory, sync_directory
 from ordinal.history.audit.replay import AuditReport, audit_venue
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log
@@ -148,11 +149,12 @@ def create_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress
 
 def _create_directory(backup: Path) -> None:
     try:
-        backup.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_directory(backup)
         if any(backup.iterdir()):
             raise UsageError(f"{backup}: not empty; allowed: a new or empty directory")
         with create_file(backup / BACKUP_MARKER):
             pass
+        sync_directory(backup)  # no log may be there without the marker
     except OSError as error:
         raise UsageError(f"{backup}: {system_reason_of(error)}; allowed: a new or empty directory") from error
 
@@ -260,7 +262,8 @@ def _copy_logs(backup: Path, manifest: Manifest, data_dir: Path) -> None:
     for name, digest in manifest.files.items():
         if name == BACKUP_MARKER or Path(name).parent == Path(CONFIG_DIR):
             continue
-        (data_dir / name).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        if not (data_dir / name).parent.is_dir():
+            make_directory((data_dir / name).parent)
         copy_file(backup / name, data_dir / name)
         if hash_file(data_dir / name) != digest:
             raise CheckFailedError(f"{data_dir / name}: differs from the backup; check the disks and repeat")

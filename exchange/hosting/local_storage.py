@@ -148,7 +148,7 @@ def copy_logs(data_dir: Path, target: Path, wall_clock: Callable[[], UtcNs]) -> 
     for directory, destination in targets.items():
         if (directory / RESTORING_MARKER).exists():
             raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
-        destination.mkdir(parents=True, exist_ok=True, mode=0o700)
+        DISK.make_directory(destination)
         sealed = list_segments(DISK, directory)[:-1]
         for segment in sealed:
             _copy_sealed(segment, destination)
@@ -249,10 +249,9 @@ def copy_file(source: Path, target: Path) -> None:
 
 
 def sync_directories(root: Path) -> None:
-    """Make a directory, its subdirectories and the names of their files durable. Raises OSError."""
+    """Make the names of all files and directories below `root` durable. Raises OSError."""
     for directory, _, _ in os.walk(root, topdown=False):
         DISK.sync_directory(Path(directory))
-    DISK.sync_directory(root.resolve().parent)
 
 
 def verify_logs(data_dir: Path) -> tuple[LogTimeNs, bool]:

@@ -45,6 +45,7 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
+from ordinal.files import make_output_private
 
 Symbol = Annotated[str, typer.Argument(metavar="SYMBOL", help="Such as ALFA.", autocompletion=completion.symbols)]
 CompId = Annotated[
@@ -472,6 +473,7 @@ async def add_token(
     why: Why = "",
 ) -> Result:
     """Create a token, and print its secret, which is shown only once."""
+    make_output_private()
     keys = {"name": name, "role": role, "accounts": account, "participant": participant}
     token = _read_table(Token, f"token[{name}]", keys | {"shared_references": shared_references})
     result = await admin.set_token(token, why, only_new=True)
@@ -483,6 +485,7 @@ async def add_token(
 @api_command(_token, "add-members", "CRUX")
 async def add_member_tokens(admin: AdminClient, participants: _Members = None, why: Why = "") -> MemberTokens:
     """Create a trader's token for each participant that has none, and print the secrets as CSV, only once."""
+    make_output_private()
     return await admin.add_member_tokens(participants or (), why)
 
 

@@ -45,7 +45,7 @@ from ordinal.cli.parameters import (
 from ordinal.cli.reporting_commands import export, messages, surveillance
 from ordinal.cli.sandbox_commands import sandbox_app
 from ordinal.cli.venue_command import describe_data, run
-from ordinal.config.demo_credentials import check_demo_credentials
+from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes, run_dir
 from ordinal.config.venue import BOTS, Venue
@@ -56,6 +56,7 @@ from ordinal.exchange.record_text import record_to_json, record_to_line, record_
 from ordinal.exchange.records.positions import End, Record
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.telemetry.log import set_up_logging
+from ordinal.files import make_output_private
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, plan_bots, write_plan
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.history.audit.continuous_audit import follow_audit
@@ -120,6 +121,7 @@ def process(
         venue = replace(venue, refuses_demo_credentials=True)
     data_dir = prepare_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
     if name == OPERATOR:
+        warn_of_readable_secrets(venue)
         set_up_logging(OPERATOR)
         is_new = uvloop.run(publish_reference_data(venue, data_dir))
         uvloop.run(activate_installed(venue, data_dir))
@@ -191,6 +193,8 @@ def tail(
         to_json = record_to_raw_json if raw else record_to_json
         print(json.dumps(to_json(record)) if raw or as_json else record_to_line(record), flush=follow)
 
+    if raw:
+        make_output_private()
     set_up_logging("tail", "error")
     try:
         uvloop.run(tail_partition(venue, data or default_data_dir(config), wanted, show))
@@ -367,6 +371,7 @@ def hash_password() -> None:
 
     Example: ordinal hash-password
     """
+    make_output_private()
     print(hashed_password(read_password("hash-password", "Password")))
 
 

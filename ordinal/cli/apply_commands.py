@@ -30,6 +30,7 @@ from ordinal.errors import ConfigError, ConfigErrors, UsageError
 from ordinal.exchange.records.tables import InvalidKeysError, Table, list_keys, read_row
 from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.files import make_output_private, warn_if_readable
 
 _ENTITY_TABLES = ("asset", "instrument", "participant", "account", "session")
 _CALENDAR_KEYS = ("day_end", "time_zone", "session_reset")
@@ -186,6 +187,8 @@ def _read_rows(file: Path) -> Iterator[tuple[int, type[Table], dict[str, str]]]:
             if model is None or len(set(columns)) < len(columns):
                 needed = "distinct column names separated by commas, with one of symbol, comp_id and name"
                 raise ConfigError(f"{file}: line 1: needs {needed}")
+            if "password" in columns:
+                warn_if_readable(file, "passwords")
             for row in filter(None, rows):
                 if len(row) != len(columns):
                     raise ConfigError(f"{file}: line {rows.line_num}: {len(row)} cells; allowed: {len(columns)}")
@@ -196,9 +199,9 @@ def _read_rows(file: Path) -> Iterator[tuple[int, type[Table], dict[str, str]]]:
 
 @config_app.command()
 def dump(config: Config, data: Data = None, port_base: PortBase = None, url: Url = None, as_json: Json = False) -> None:
-    """Print CONFIG with the running venue's entities in place of its own. It has no comments, passwords or hashes.
+    """Print CONFIG with the running venue's entities in place of its own. It has no comments or hashes.
 
-    With --url, --json or an unreadable CONFIG, print only the entities.
+    Its only password is `bots.password`. With --url, --json or an unreadable CONFIG, print only the entities.
 
     Example: ordinal config dump config/demo.toml
     """
@@ -223,6 +226,8 @@ def dump(config: Config, data: Data = None, port_base: PortBase = None, url: Url
     deployment = {name: it for name, it in text.items() if name not in (*_ENTITY_TABLES, "venue", "schedule")}
     tables = {"venue": settings | calendar, **({"schedule": schedule} if schedule else {}), **deployment}
     tables |= {name: list(held[name]) for name in _ENTITY_TABLES if held[name]}
+    if "bots" in tables:
+        make_output_private()
     print("\n".join(_format_table("", tables)).strip())
 
 

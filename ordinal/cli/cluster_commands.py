@@ -35,7 +35,7 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
     program = find_server()
     data_dir = prepare_data_dir(venue, data)
     bot_plan = plan_bots(venue, data_dir) if bots else None
-    is_new = not any(nats_store_dir(data_dir / node).exists() for node in venue.server_nodes)
+    is_new = not any(any(nats_store_dir(data_dir / node).glob("*")) for node in venue.server_nodes)
 
     def announce(pids: Mapping[str, int]) -> None:
         lines = list_endpoints(venue, None, bots)

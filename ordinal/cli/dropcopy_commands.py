@@ -3,6 +3,7 @@
 import getpass
 import json
 import logging
+import re
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -28,6 +29,7 @@ from ordinal.cli.parameters import Json, progress_bars
 from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, InvalidInputError
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
+from ordinal.files import warn_if_readable
 from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
     from ordinal.dropcopy.database.store import Database
     from ordinal.dropcopy.health import IngestionHealth
 
+_URL_PASSWORD = re.compile(r"://[^/@]*:[^/]*@|[?&]password=")
 _MAX_ID = 2**63 - 1
 _FILL_COLUMNS = ("time", "exec_id", "account", "symbol", "side", "quantity", "price", "fee")
 
@@ -392,7 +395,13 @@ def _load(file: Path, db: str | None, connect: str | None = None, http: str | No
     if http is not None:
         overrides["monitoring"] = {"http": http}
     with _translate_errors():
-        return load_config(file, overrides)
+        config = load_config(file, overrides)
+    # "demo" is the published password of the example config.
+    if config.source.password not in (None, "demo") or (db is None and _URL_PASSWORD.search(config.database)):
+        warn_if_readable(file, "a password")
+    if (tls := config.source.tls) is not None and (key := tls.key or tls.certificate) is not None:
+        warn_if_readable(Path(key), "a private key")
+    return config
 
 
 @contextmanager

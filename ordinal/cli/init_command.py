@@ -18,6 +18,7 @@ from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.files import make_directory, sync_directory
 from ordinal.gateway.http.tokens import generate_token, hash_token
 from ordinal.gateway.sessions.credentials import hashed_password
 
@@ -158,10 +159,13 @@ def create_files(directory: Path, files: Mapping[Path, tuple[str, int]]) -> None
     created: list[Path] = []
     try:
         for path, (text, mode) in files.items():
-            path.parent.mkdir(parents=True, exist_ok=True)
+            make_directory(path.parent, 0o777)
             with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
                 created.append(path)
                 file.write(text)
+                file.flush()
+                os.fsync(file.fileno())  # the log will have the hashes of passwords that exist only here
+            sync_directory(path.parent)
     except OSError as error:
         for path in created:
             path.unlink()

@@ -10,7 +10,7 @@ import uvloop
 
 from ordinal.cli.invocation import discard_stdout, invoke_alone
 from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase
-from ordinal.config.demo_credentials import check_demo_credentials
+from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import FIX_PORTS
 from ordinal.config.process_plan import join_address
@@ -47,6 +47,7 @@ def run(
             check_demo_credentials(venue)
             venue = replace(venue, refuses_demo_credentials=True)
         check_node(venue, node)
+        warn_of_readable_secrets(venue)
         data_dir = prepare_data_dir(venue, data, node)
         bot_plan = plan_bots(venue, data_dir, node) if bots else None
         name = venue.name if node is None else f"node {node} of {venue.name}"

@@ -1,7 +1,11 @@
-"""Keeps the published credentials of the example configs away from ports that other machines can reach."""
+"""Keeps the published credentials of the example configs away from ports that other machines can reach.
+
+They are no secret, so a file that has no others may be readable by all users.
+"""
 
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import argon2
 
@@ -10,6 +14,7 @@ from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.files import warn_if_readable
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, hash_token
 
 _CLUSTER_SECRET = "public-secret-of-the-local-trial-only"
@@ -62,6 +67,21 @@ def check_stored_credentials(venue: Venue, state: VenueState) -> None:
         problem = f"the log has the published demo password or token, which is not allowed on {host}"
         remedy = "start on a loopback address and change it, or pass --allow-demo-credentials"
         raise ConfigError(f"{venue.file}: {list_names(keys)}: {problem}; {remedy}")
+
+
+def warn_of_readable_secrets(venue: Venue) -> None:
+    """Warn on stderr about each file of the venue that has an unpublished secret and that every user can read."""
+    if venue.credentials_file is not None and (
+        any(_PUBLISHED_SALTS.isdisjoint(text.split("$")) for text in venue.password_hashes.values())
+        or set(venue.tokens) - _MEMBER_HASHES - {hash_token(DEMO)}
+        or set(venue.secrets.values()) - {_CLUSTER_SECRET}
+    ):
+        warn_if_readable(venue.credentials_file, "credentials")
+    if venue.bots is not None and venue.bots.password != DEMO:
+        warn_if_readable(venue.file, "bots.password")
+    for key in dict.fromkeys(table.key for table in (venue.tls, venue.jetstream) if table is not None):
+        if key is not None:
+            warn_if_readable(Path(key), "a private key")
 
 
 def find_guarded_host(venue: Venue) -> str | None:

@@ -17,12 +17,12 @@ from ordinal.client.admin_messages import PREFIX, AdminCall, Apply
 from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Instrument, Participant, Purpose, Session
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.files import write_private_file
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import DEMO
 from ordinal.sandbox.script import AUTHOR
 from ordinal.sandbox.wire import Field
-from ordinal.supervisor.data_directory import write_private_file
 
 MAX_SESSIONS = 500
 MAX_INSTRUMENTS = 5_000

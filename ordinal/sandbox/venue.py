@@ -23,6 +23,7 @@ from ordinal.exchange.hosting.process_config import DECODER_SERVICE, ProcessConf
 from ordinal.exchange.records.trading import scripts
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Participant
 from ordinal.exchange.telemetry.log import last_error
+from ordinal.files import write_private_file
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.tokens import DEMO, hash_token
@@ -33,7 +34,7 @@ from ordinal.sandbox.driver import RuleDriver
 from ordinal.sandbox.first_use import PASSWORD_HASH, FirstUse
 from ordinal.sandbox.proxy import LOGON_TIMEOUT_S, Proxy
 from ordinal.sandbox.rules import Rules
-from ordinal.supervisor.data_directory import write_deployment, write_private_file
+from ordinal.supervisor.data_directory import write_deployment
 from ordinal.supervisor.host import Host, import_bodies
 from ordinal.supervisor.node import write_process_config
 from ordinal.web.access import ANY_HOST

@@ -4,7 +4,6 @@ import os
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 from ordinal.config.deployment import deployment_path, encode_deployment, resolve_deployment, sign_in_path
 from ordinal.config.process_plan import default_data_dir, run_dir
@@ -14,6 +13,7 @@ from ordinal.exchange.hosting.local_storage import find_log_directories
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.api import LogNotFoundError
+from ordinal.files import make_directory, sync_directory, write_private_file
 from ordinal.gateway.http.tokens import hash_token
 
 _MARKER = "jetstream-engine"
@@ -66,25 +66,18 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
         with suppress(LogNotFoundError):
             find_log_directories(data)
             raise UsageError(f"--data {data}: belongs to the local engine, but {venue.file} uses {JETSTREAM}; {remedy}")
-        data.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_directory(data)
         (data / _MARKER).touch()
+        sync_directory(data)
     except OSError as error:
         raise UsageError(f"--data {data}: {error.strerror}; choose a writable directory") from error
     return data
 
 
-def write_private_file(path: Path, text: str) -> None:
-    """Replace a file atomically, with mode 0600. A concurrent reader never sees a partial file."""
-    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    # Containers that share a data directory may write the same file at the same time.
-    with NamedTemporaryFile("w", encoding="utf-8", dir=path.parent, prefix=f"{path.name}.", delete=False) as file:
-        file.write(text)
-    Path(file.name).replace(path)
-
-
 def write_deployment(venue: Venue, data_dir: Path) -> None:
     """Store the deployment that is being started. The file is private, because it has a cluster's passwords."""
     deployment = resolve_deployment(replace(venue, file=Path(printable(str(venue.file.absolute())))), data_dir)
+    make_directory(data_dir)
     write_private_file(deployment_path(data_dir), encode_deployment(deployment))
 
 

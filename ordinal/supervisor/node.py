@@ -37,9 +37,10 @@ from ordinal.exchange.telemetry.log import hide_routine_events, logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.exchange.telemetry.status import NodeStatus, ProcessState
 from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.files import make_directory, write_private_file
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
-from ordinal.supervisor.data_directory import write_deployment, write_private_file
+from ordinal.supervisor.data_directory import write_deployment
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.start_lock import take_start_lock
 from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
@@ -91,7 +92,8 @@ def lock_data_dir(data_dir: Path) -> Iterator[None]:
     """Lock the data directory, creating it if needed. Raise UsageError if another venue holds the lock."""
     directory = run_dir(data_dir)
     try:
-        directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_directory(data_dir)
+        directory.mkdir(mode=0o700, exist_ok=True)
         lock = os.open(directory / "node.lock", os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
         raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error

@@ -53,6 +53,7 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
         run(set_up)
         tokens, url = read_tokens(), f"http://127.0.0.1:{venue.http_port}"
         assert list(tokens) == ["ada", "bob", "cy", *OTHERS]
+        assert (tmp_path / "tokens.csv").stat().st_mode & 0o777 == 0o600
 
         assert run(f"python trade.py {tokens['bob']} sell 20 700") == "new\n"
         assert run(f"python trade.py {tokens['ada']} buy 20 700") == "filled\n"

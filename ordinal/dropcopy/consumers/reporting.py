@@ -22,6 +22,7 @@ from ordinal.dropcopy.database.log import LogRow, read_log, read_watermark
 from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+from ordinal.files import make_directory, sync_directory
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.times import UtcNs
 
@@ -145,16 +146,12 @@ def _replace_file(file: Path, table: Any) -> None:
     # Parquet readers ignore a leading dot. The next attempt overwrites what a crash leaves behind.
     temporary = file.with_name(f".{file.stem}.tmp")
     try:
-        file.parent.mkdir(parents=True, exist_ok=True)
+        make_directory(file.parent, 0o777)
         with temporary.open("wb") as stream:
             parquet.write_table(table, stream, compression="zstd", use_dictionary=False)
             stream.flush()
             os.fsync(stream.fileno())
         temporary.replace(file)
-        descriptor = os.open(file.parent, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_directory(file.parent)
     except OSError as error:
         raise IngestionError(f"cannot write {file}: {reason_of(error)}; repair reporting.directory") from error

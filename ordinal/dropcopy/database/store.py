@@ -27,6 +27,7 @@ from sqlalchemy.exc import ArgumentError
 
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
+from ordinal.files import make_directory
 
 LOCK_TIMEOUT_S = 30
 _ALLOWED = "allowed: sqlite:///PATH or postgresql://USER@HOST/NAME"
@@ -175,7 +176,7 @@ class Database:
     def _open_lock_file(self, stack: ExitStack, role: str) -> int:
         path = Path(f"{self.file}.{role}.lock")
         try:
-            path.parent.mkdir(parents=True, exist_ok=True)
+            make_directory(path.parent, 0o777)  # SQLite syncs only the entries inside it
             return stack.enter_context(path.open("a")).fileno()
         except OSError as error:
             raise self._unavailable(reason_of(error)) from error

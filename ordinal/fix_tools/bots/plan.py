@@ -13,6 +13,7 @@ from ordinal.config.venue import BOTS, Process, Venue
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.trading.entities import Instrument
+from ordinal.files import write_private_file
 from ordinal.fix_tools.bots.market_model import BotInstrument
 
 BOTS_MODULE = "ordinal.fix_tools.bots.run_bots"
@@ -88,7 +89,5 @@ def _build_instrument(table: BotInstrumentTable, instrument: Instrument) -> BotI
 def write_plan(plan: BotPlan) -> Path:
     """Write the plan next to the status socket, with mode 0600 because it has a password. Return its path."""
     path = plan.status_path.with_suffix(".plan")
-    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    path.touch(0o600)
-    path.write_bytes(msgspec.json.encode(plan))
+    write_private_file(path, msgspec.json.encode(plan).decode())
     return path

@@ -18,6 +18,7 @@ from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.record_text import escape_cell, time_text
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.files import make_directory, sync_directory
 from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import (
     DecimalText,
@@ -105,7 +106,7 @@ def _explain_failure(directory: Path) -> Iterator[None]:
 @contextmanager
 def _replace_files(paths: Sequence[Path]) -> Iterator[list[BinaryIO]]:
     """Open temporary files. On success, sync them all and rename them to `paths`, which share a directory."""
-    paths[0].parent.mkdir(parents=True, exist_ok=True)
+    make_directory(paths[0].parent, 0o777)
     temporaries = [path.with_name(f".{path.name}.{os.getpid()}.tmp") for path in paths]
     with ExitStack() as stack:
         streams: list[BinaryIO] = []
@@ -118,9 +119,7 @@ def _replace_files(paths: Sequence[Path]) -> Iterator[list[BinaryIO]]:
             os.fsync(stream.fileno())
         for temporary, path in zip(temporaries, paths, strict=True):
             temporary.replace(path)
-        descriptor = os.open(paths[0].parent, os.O_RDONLY)
-        stack.callback(os.close, descriptor)
-        os.fsync(descriptor)
+        sync_directory(paths[0].parent)
 
 
 class _Table:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ordinal.exchange.operating_system import sync_data
+from ordinal.files import make_directory, sync_directory
 from ordinal.times import MonotonicNs
 
 
@@ -49,8 +50,8 @@ class Disk:
         return time.perf_counter_ns()  # type: ignore[return-value]  # a conversion would slow each sync
 
     def make_directory(self, path: Path) -> None:
-        """Create a directory and its parents if they do not exist."""
-        path.mkdir(parents=True, exist_ok=True)
+        """Create a directory and its parents if they do not exist, and make the whole path durable."""
+        make_directory(path)
 
     def lock(self, path: Path) -> int:
         """Lock a file until `close` or process exit. Raises BlockingIOError if another process holds the lock."""
@@ -116,11 +117,7 @@ class Disk:
 
     def sync_directory(self, path: Path) -> None:
         """Block until a directory's entries are durable."""
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_directory(path)
 
     def files(self, directory: Path, pattern: str) -> list[Path]:
         """List the files that match `pattern`, sorted by name."""

@@ -273,6 +273,7 @@ def truncate_stale_tail(disk: Disk, directory: Path, offset: int) -> None:
 def _truncate_segment(disk: Disk, segment: Segment, offset: int, suffix: str) -> None:
     cut = SEGMENT_HEADER_SIZE + offset - segment.base
     write_file(disk, segment.path.with_suffix(f".{suffix}-{offset}"), disk.read(segment.path, cut))
+    disk.sync_directory(segment.path.parent)  # or a power failure could keep the truncation and lose the copy
     disk.truncate(segment.path, cut)
 
 

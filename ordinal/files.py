@@ -1,0 +1,83 @@
+"""Creates directories and files that survive a power failure, and keeps files with secrets private (decision 178).
+
+Every layer may import this module. Syncing a file makes only its contents durable. Its name is an entry of its
+directory, which must be synced too, and so must the name of each directory above it.
+"""
+
+import os
+import stat
+import sys
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+_GROUP_AND_OTHERS = stat.S_IRWXG | stat.S_IRWXO
+
+
+def sync_directory(path: Path) -> None:
+    """Block until a directory's entries are durable. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def make_directory(path: Path, mode: int = 0o700) -> None:
+    """Create a directory and its parents unless they exist, and make the whole path durable. Raises OSError.
+
+    `mode` applies only to a new `path`, not to its parents. Existing directories are synced too, because the user or
+    another process may have created them just now.
+    """
+    path.mkdir(mode, parents=True, exist_ok=True)
+    path = path.resolve()
+    device = path.stat().st_dev
+    for parent in path.parents:
+        if parent.stat().st_dev != device:  # the entry of a mount point belongs to another file system
+            break
+        with suppress(PermissionError):  # a directory that we may only pass through cannot be opened
+            sync_directory(parent)
+
+
+def write_private_file(path: Path, text: str) -> None:
+    """Replace a file atomically and durably, with mode 0600. Create its directory if needed. Raises OSError."""
+    if not path.parent.is_dir():
+        make_directory(path.parent)
+    # The name is random, because containers that share a data directory may write the same file at the same time.
+    descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
+    try:
+        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(descriptor)
+        Path(name).replace(path)
+    finally:
+        Path(name).unlink(missing_ok=True)
+    sync_directory(path.parent)
+
+
+def make_output_private() -> None:
+    """If stdout is redirected to a file, let only its owner access it. Call this before printing a secret."""
+    try:
+        descriptor = sys.stdout.fileno()
+        mode = os.fstat(descriptor).st_mode
+    except OSError:  # stdout is an object in memory
+        return
+    if not (stat.S_ISREG(mode) and mode & _GROUP_AND_OTHERS):
+        return
+    with suppress(OSError):
+        os.fchmod(descriptor, stat.S_IMODE(mode) & ~_GROUP_AND_OTHERS)
+    if os.fstat(descriptor).st_mode & _GROUP_AND_OTHERS:  # it is another user's, or its file system has no modes
+        print("warning: the output has a secret, and its file cannot be made private; move it", file=sys.stderr)
+
+
+def warn_if_readable(path: Path, contents: str) -> None:
+    """Warn on stderr if every user can read a file that has `contents`, such as "a private key".
+
+    Access for the file's group is taken to be deliberate.
+    """
+    with suppress(OSError):  # whoever reads the file reports this
+        mode = stat.S_IMODE(path.stat().st_mode)
+        if mode & stat.S_IROTH and all(parent.stat().st_mode & stat.S_IXOTH for parent in path.resolve().parents):
+            problem = f"has {contents}, and every user can read it (mode {mode:04o})"
+            print(f"warning: {path}: {problem}; run chmod 600 {path}", file=sys.stderr)
