@@ -210,6 +210,23 @@ tests:
               summary: "PRICE_OFF_TICK rejects exceed one per second and 20% of the accepted orders."
               runbook: docs/operators/monitoring.md#ordinalmanyrejects
 
+  - name: only many wrong tokens alert
+    interval: 1m
+    input_series:
+      - series: 'ordinal_http_wrong_tokens_total{job="ordinal",instance="m",process="services"}'
+        values: '0+600x20'
+      - series: 'ordinal_http_wrong_tokens_total{job="ordinal",instance="m",process="ledger"}'
+        values: '0+10x20'
+    alert_rule_test:
+      - {alertname: OrdinalManyWrongTokens, eval_time: 5m, exp_alerts: []}
+      - alertname: OrdinalManyWrongTokens
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {job: ordinal, process: services, severity: warning}
+            exp_annotations:
+              summary: "services receives more than 30 wrong tokens a minute."
+              runbook: docs/operators/monitoring.md#ordinalmanywrongtokens
+
   - name: only a long halt alerts
     interval: 1m
     input_series:

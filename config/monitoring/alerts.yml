@@ -95,6 +95,14 @@ groups:
           summary: "{{ $labels.code }} rejects exceed one per second and 20% of the accepted orders."
           runbook: docs/operators/monitoring.md#ordinalmanyrejects
 
+      - alert: OrdinalManyWrongTokens
+        expr: max by (job, process) (rate(ordinal_http_wrong_tokens_total[5m])) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.process }} receives more than 30 wrong tokens a minute."
+          runbook: docs/operators/monitoring.md#ordinalmanywrongtokens
+
       - alert: OrdinalInstrumentHalted
         expr: max by (job, symbol) (ordinal_instrument_status{status="halted"}) == 1
         for: 15m

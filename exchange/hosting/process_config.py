@@ -149,6 +149,8 @@ class LedgerServiceEntry:
     port: int
     tls: TlsEntry | None = None
     cors_origins: tuple[str, ...] = ()
+    http_hosts: tuple[str, ...] = ()
+    """The host names, other than `host`, under which clients may reach the port."""
 
 
 @dataclass(frozen=True, slots=True)

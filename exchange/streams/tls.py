@@ -2,10 +2,15 @@
 
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from ordinal.exchange.telemetry.reasons import reason_of
+
+_EXTENSIONS_TAG, _DNS_NAME_TAG = 0xA3, 0x82
+_SUBJECT_ALT_NAME = b"\x55\x1d\x11"
+"""The object identifier 2.5.29.17."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,10 +83,43 @@ def streams_context(entry: TlsEntry, server_side: bool) -> ssl.SSLContext:
 def trust_own_certificate(context: ssl.SSLContext, entry: TlsEntry) -> ssl.SSLContext:
     """Make a context accept a peer that presents the venue's certificate, and return it. Raises OSError."""
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.load_verify_locations(cadata=_read_own_certificate(entry))
+    return context
+
+
+def _read_own_certificate(entry: TlsEntry) -> str:
+    """Return the first certificate of the file. The rest are CAs."""
     before, end, _ = Path(entry.certificate).read_text("latin-1").partition("-----END CERTIFICATE-----")
     _, begin, own = before.rpartition("-----BEGIN CERTIFICATE-----")
-    context.load_verify_locations(cadata=begin + own + end)  # only the first certificate; the rest are CAs
-    return context
+    return begin + own + end
+
+
+def list_certificate_names(entry: TlsEntry) -> list[str]:
+    """Return the DNS names of the venue's certificate (RFC 5280, 4.2.1.6). Raises OSError.
+
+    The ssl module decodes only the certificate of a peer. One that cannot be decoded here has no names.
+    """
+    with suppress(ValueError, IndexError, KeyError):
+        certificate = _split_der(ssl.PEM_cert_to_DER_cert(_read_own_certificate(entry)))[0][1]
+        fields = dict(_split_der(_split_der(certificate)[0][1]))
+        for _, extension in _split_der(_split_der(fields[_EXTENSIONS_TAG])[0][1]):
+            (_, identifier), *_, (_, value) = _split_der(extension)
+            if identifier == _SUBJECT_ALT_NAME:
+                return [name.decode() for tag, name in _split_der(_split_der(value)[0][1]) if tag == _DNS_NAME_TAG]
+    return []
+
+
+def _split_der(data: bytes) -> list[tuple[int, bytes]]:
+    """Return the tag and the content of each of consecutive DER values."""
+    values = []
+    while data:
+        tag, length, start = data[0], data[1], 2
+        if length & 0x80:  # the other bits count the bytes of the length
+            start += length & 0x7F
+            length = int.from_bytes(data[2:start])
+        values.append((tag, data[start : start + length]))
+        data = data[start + length :]
+    return values
 
 
 def check_streams_certificate(entry: TlsEntry) -> None:

@@ -369,6 +369,8 @@ class HttpServerStatus(ProcessStatus, kw_only=True):
     """The end that it has read in the plan log, which has the tokens."""
     http_disconnects: dict[str, int] = {}
     """Connections that its ports have closed to protect themselves, by reason."""
+    wrong_tokens: int = 0
+    """The wrong tokens and sign-in codes that its clients have presented."""
 
 
 class LedgerStatus(HttpServerStatus, tag="ledger"):

@@ -3,9 +3,9 @@
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from functools import cache, partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from aiohttp import HttpVersion11, web
@@ -19,7 +19,9 @@ from ordinal.gateway.http.connections import error_response, renew_connection
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import ANYONE, CsvFile, Route
-from ordinal.gateway.http.tokens import check_account, check_role
+from ordinal.gateway.http.sites import Site, check_fetch_site, protect_site
+from ordinal.gateway.http.tokens import check_account, check_role, read_secret
+from ordinal.gateway.http.wrong_tokens import WrongTokens
 
 log = logger()
 
@@ -31,10 +33,23 @@ Identify = Callable[[web.Request], Token]
 """Returns the token of a request, or raises ApiError."""
 
 _CHUNK_BYTES = 64 * 1024
+_WRONG_TOKENS = web.AppKey("wrong_tokens", WrongTokens)
 
 
-def create_application(openapi_path: str, build_document: Callable[[], object], timeout_ms: int) -> web.Application:
-    """Return an application with only its document. `timeout_ms` is the time that a client has to read an error."""
+class Defences(NamedTuple):
+    """What protects a TCP port against other web sites, and against the guessing of tokens."""
+
+    site: Site
+    wrong_tokens: WrongTokens
+
+
+def create_application(
+    openapi_path: str, build_document: Callable[[], object], timeout_ms: int, defences: Defences | None
+) -> web.Application:
+    """Return an application with only its document.
+
+    `timeout_ms` is the time that a client has to read an error. `defences` is None only for a Unix socket.
+    """
 
     @web.middleware
     async def send_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -59,6 +74,9 @@ def create_application(openapi_path: str, build_document: Callable[[], object], 
         return await send_result(request, encode_document(), timeout_ms)
 
     application = web.Application(middlewares=[send_errors])
+    if defences is not None:
+        protect_site(application, defences.site)
+        application[_WRONG_TOKENS] = defences.wrong_tokens
     application.router.add_get(openapi_path, serve_document)
     return application
 
@@ -141,6 +159,16 @@ async def send_response(
     return response
 
 
+def attempt_secret(request: web.Request, secret: str) -> AbstractAsyncContextManager[None]:
+    """Return the context in which a client's secret must be checked, so that a wrong one is counted and limited."""
+    wrong_tokens, resource = request.app.get(_WRONG_TOKENS), request.match_info.route.resource
+    if wrong_tokens is None or not secret:  # a Unix socket, or a request that guesses nothing
+        return nullcontext()
+    assert resource is not None
+    # The log gets the route's pattern, which has nothing that the client has chosen.
+    return wrong_tokens.attempt(secret, request.remote or "", resource.canonical, lambda: request.transport is not None)
+
+
 def authorize(route: Route, request: web.Request, identify: Identify) -> Token:
     """Return a request's token. Raise ApiError unless it is valid now, and may use the route."""
     assert route.role != ANYONE
@@ -173,7 +201,9 @@ class TokenGuard:
 
     async def _serve(self, route: Route, request: web.Request, identify: Identify) -> web.StreamResponse:
         """Answer a request whose token may use the route. Raises ApiError."""
-        token = authorize(route, request, identify)
+        check_fetch_site(request.headers)
+        async with attempt_secret(request, read_secret(request.headers.get("Authorization", ""))):
+            token = authorize(route, request, identify)
         renew_connection(request, is_protected=True)
         if self._buffered_bytes[token.name] >= self._limits.token_bytes:
             raise ApiError("overloaded", f"token {token.name} has too many unfinished requests; retry later")

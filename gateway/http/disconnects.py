@@ -22,17 +22,29 @@ class Disconnect(Enum):
     TLS_FAILED = "TLS handshake failed"
 
 
+class LimitedLog:
+    """A warning that any peer can cause. The log has the first few, and then one every 10 s."""
+
+    def __init__(self, event: str) -> None:
+        self._event = event
+        self._lines = Allowance(1, _LINE_NS, (_BURST_LINES - 1) * _LINE_NS)
+
+    def warn(self, **values: object) -> None:
+        """Log the event with these values, unless it has been logged too often."""
+        now = MonotonicNs(time.monotonic_ns())
+        if not self._lines.wait_ns(now):
+            self._lines.charge(1, now)
+            log.warning(self._event, **values)
+
+
 class Disconnects:
     """`counts` has every disconnect, by label. The log has the first few of each kind, and then one every 10 s."""
 
     def __init__(self) -> None:
         self.counts = {kind.name.lower(): 0 for kind in Disconnect}
-        self._lines = {kind: Allowance(1, _LINE_NS, (_BURST_LINES - 1) * _LINE_NS) for kind in Disconnect}
+        self._logs = {kind: LimitedLog(kind.value) for kind in Disconnect}
 
     def add(self, kind: Disconnect, **values: object) -> None:
         """Record a disconnect. `values` are for the log."""
         self.counts[kind.name.lower()] += 1
-        now = MonotonicNs(time.monotonic_ns())
-        if not self._lines[kind].wait_ns(now):
-            self._lines[kind].charge(1, now)
-            log.warning(kind.value, **values, total=self.counts[kind.name.lower()])
+        self._logs[kind].warn(**values, total=self.counts[kind.name.lower()])

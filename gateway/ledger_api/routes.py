@@ -260,6 +260,8 @@ ERROR_CODES = (
     "invalid_function",
     "unauthorized",
     "forbidden",
+    "forbidden_host",
+    "forbidden_origin",
     "not_found",
     "unknown_account",
     "unknown_asset",

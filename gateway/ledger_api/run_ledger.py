@@ -5,7 +5,7 @@ It serves the ledger API over TCP, on the operator's Unix socket and, in a clust
 
 import asyncio
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -15,33 +15,36 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from ordinal.exchange.hosting.engine import Relay, select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig, SupervisionLimits
+from ordinal.exchange.hosting.process_config import LedgerServiceEntry, ProcessConfig, SupervisionLimits
 from ordinal.exchange.hosting.service import Service, sequencer_status
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, STATE
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.streams.tls import TlsEntry, server_context
+from ordinal.exchange.streams.tls import server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LedgerStatus
 from ordinal.gateway.http.application import (
+    Defences,
     Identify,
     TokenGuard,
     create_application,
     identify_unix_user,
     to_api_error,
 )
-from ordinal.gateway.http.cors import allow_origins
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.gateway.http.routes import CsvFile, Route
+from ordinal.gateway.http.sites import Site, list_hosts
 from ordinal.gateway.http.tokens import Tokens, authenticate
+from ordinal.gateway.http.wrong_tokens import WrongTokens
 from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
 from ordinal.gateway.ledger_api.responses import Error
 from ordinal.gateway.ledger_api.routes import ROUTES, Context, answer_call, build_document, convert_ledger_errors
 from ordinal.gateway.ledger_api.statement_job import StatementBuilder
+from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.plan_log_reader import PlanLogReader
 
 _HEADER_BYTES = 2048
@@ -53,7 +56,9 @@ log = logger()
 class ApiServer:
     """Serves the API of one ledger service. `config_path` is its process config, which locates the log."""
 
-    def __init__(self, service: LedgerService, config_path: Path, limits: LedgerApiLimits) -> None:
+    def __init__(
+        self, service: LedgerService, config_path: Path, limits: LedgerApiLimits, wrong_tokens: WrongTokens
+    ) -> None:
         self._service = service
         self._statements = StatementBuilder(config_path)
         timeout_ms = limits.ledger_client_timeout_ms
@@ -63,24 +68,25 @@ class ApiServer:
         self._tokens: Tokens | None = None
         self._listeners: list[HttpListener] = []
         self.disconnects = Disconnects()
+        self.wrong_tokens = wrong_tokens
 
     def set_tokens(self, tokens: Tokens) -> None:
         """Replace the valid tokens. The change applies to the next request, also on open connections."""
         self._tokens = tokens
 
-    def listen_tcp(self, host: str, port: int, tls: TlsEntry | None = None, cors_origins: Collection[str] = ()) -> int:
+    def listen_tcp(self, entry: LedgerServiceEntry) -> int:
         """Serve clients that have a token, and return the port. Raise OSError if it cannot be bound."""
-        listening = bind_tcp(host, port, self._limits)
-        application = self._create_application(self._authenticate)
-        allow_origins(application, cors_origins)
+        site = Site(list_hosts((entry.host, *entry.http_hosts), entry.tls), entry.cors_origins)
+        listening = bind_tcp(entry.host, entry.port, self._limits)
+        application = self._create_application(self._authenticate, Defences(site, self.wrong_tokens))
         application.on_response_prepare.append(_close_if_anonymous)
-        context = None if tls is None else server_context(tls)
+        context = None if entry.tls is None else server_context(entry.tls)
         self._listeners.append(HttpListener(listening, application, self._limits, context, self.disconnects))
         return int(listening.getsockname()[1])
 
     def listen_unix(self, path: Path) -> None:
         """Serve the operator, without a token, on a socket with mode 0600."""
-        application = self._create_application(identify_unix_user)
+        application = self._create_application(identify_unix_user, None)
         self._listeners.append(HttpListener(bind_unix(path), application, self._limits, None, self.disconnects))
 
     def listen_relay(self, relay: Relay, name: str) -> None:
@@ -96,8 +102,8 @@ class ApiServer:
         token = request[_TOKEN] = authenticate(self._tokens, request.headers.get("Authorization", ""))
         return token
 
-    def _create_application(self, identify: Identify) -> web.Application:
-        application = create_application("/openapi.json", build_document, self._limits.timeout_ms)
+    def _create_application(self, identify: Identify, defences: Defences | None) -> web.Application:
+        application = create_application("/openapi.json", build_document, self._limits.timeout_ms, defences)
         self._guard.add_routes(application, ROUTES, identify, allow_head=False)
         return application
 
@@ -141,7 +147,8 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
     connections = dict.fromkeys(clients[partition] for partition in (CLEARING, COMMAND, STATE))
     # uvloop's clock counts milliseconds, which is too coarse to pace reads.
     ledger = LedgerService(clients, config.name, config.limits.select(LedgerServiceLimits), time.monotonic)
-    api = ApiServer(ledger, config.path, config.limits.select(LedgerApiLimits))
+    wrong_tokens = WrongTokens(config.limits.select(GatewayLimits).failed_logons)
+    api = ApiServer(ledger, config.path, config.limits.select(LedgerApiLimits), wrong_tokens)
     plan_log = PlanLogReader(clients[COMMAND], lambda state: api.set_tokens(state.index_tokens()))
     home = next(partition.sequencer for partition in config.partitions if partition.name == CLEARING)
 
@@ -150,7 +157,8 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
         own = ledger.status()
         if own.ready and not plan_log.caught_up.is_set():
             own = replace(own, ready=False, reason="reading the tokens")
-        return replace(own, sequencers=sequencers, plan_log=plan_log.end, http_disconnects=api.disconnects.counts)
+        own = replace(own, http_disconnects=api.disconnects.counts, wrong_tokens=wrong_tokens.count)
+        return replace(own, sequencers=sequencers, plan_log=plan_log.end)
 
     async with AsyncExitStack() as stack:
         for client in connections:
@@ -158,7 +166,7 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
             stack.push_async_callback(client.close)
         stack.push_async_callback(api.close)
         try:
-            api.listen_tcp(config.ledger.host, config.ledger.port, config.ledger.tls, config.ledger.cors_origins)
+            api.listen_tcp(config.ledger)
         except OSError as error:
             log.error("cannot listen on port", port=config.ledger.port, reason=error.strerror)
             return 1

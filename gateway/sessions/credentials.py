@@ -4,7 +4,6 @@ import asyncio
 import hmac
 import re
 import secrets
-from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
@@ -22,8 +21,7 @@ from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.journal_reader import read_records
-from ordinal.gateway.transport.eviction import site_of
-from ordinal.times import MonotonicSeconds
+from ordinal.gateway.transport.failed_logons import FailedLogons
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""
@@ -40,8 +38,6 @@ _NICE = 10
 _Outcome = TypeVar("_Outcome")
 CREDENTIAL_CHECKS = 2
 """Maximum concurrent password checks, at most one per session. Further Logons are queued."""
-FAILED_LOGONS_S = 60
-"""The window for `failed_logons`, in seconds."""
 _CLAIM_RETRY_S = 0.02
 TOKEN_HASH_PREFIX = "$sha256$"
 """Precedes a token's hash in the password hash of its session, whose password is the token's secret."""
@@ -84,30 +80,6 @@ def is_address_allowed(address: str, networks: Sequence[str]) -> bool:
     if isinstance(peer, IPv6Address) and peer.ipv4_mapped is not None:  # an IPv4 client on a dual-stack port
         peer = peer.ipv4_mapped
     return any(peer in ip_network(network) for network in networks)
-
-
-class FailedLogons:
-    """Counts wrong passwords by source address and session.
-
-    Counting by both prevents an attacker from locking out a member that connects from another address.
-    """
-
-    def __init__(self, max_failures: int) -> None:
-        self._max_failures = max_failures
-        self._window = 0
-        self._failed: Counter[tuple[str | int, str]] = Counter()
-
-    def is_too_many(self, address: str, session: str, now_s: MonotonicSeconds) -> bool:
-        """Return whether the address has reached `failed_logons` for the session. `now_s` is monotonic."""
-        window = int(now_s // FAILED_LOGONS_S)
-        if window > self._window:
-            self._window = window
-            self._failed.clear()
-        return self._failed[site_of(address), session] >= self._max_failures
-
-    def count(self, address: str, session: str) -> None:
-        """Count one wrong password."""
-        self._failed[site_of(address), session] += 1
 
 
 class Authenticator:

@@ -93,7 +93,7 @@ def list_endpoints(venue: Venue, node: str | None, bots: bool) -> list[str]:
 def offer_sign_in(venue: Venue, node: str | None, data_dir: Path) -> list[str]:
     """Return the banner's line with a new sign-in link. Only a terminal gets one, because others may read a log."""
     monitors = [process for process in venue.processes_running("monitor") if node in (None, process.node)]
-    code = secrets.token_urlsafe(16) if monitors and sys.stdout.isatty() else None
+    code = secrets.token_urlsafe(24) if monitors and sys.stdout.isatty() else None
     replace_sign_in_code(data_dir, code)
     if code is None:
         return []

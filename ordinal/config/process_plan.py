@@ -224,9 +224,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         limits=venue.limits,
         gateway=_gateway_entry(venue, process) if "gateway" in services else None,
         monitor=_monitor_entry(venue, process) if "monitor" in services else None,
-        ledger=LedgerServiceEntry(venue.listen_host(process), process.ports["ledger"], venue.tls, venue.cors_origins)
-        if "ledger" in services
-        else None,
+        ledger=_ledger_entry(venue, process) if "ledger" in services else None,
         committers={
             committer.name: CommitterEntry(
                 str(data_dir / str(committer.directory)),
@@ -286,6 +284,12 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
         tls=venue.tls,
         message_log=venue.message_log,
     )
+
+
+def _ledger_entry(venue: Venue, process: Process) -> LedgerServiceEntry:
+    names = (*venue.http_hosts, venue.public_host, *(node.host for node in venue.nodes.values()))
+    host, port = venue.listen_host(process), process.ports["ledger"]
+    return LedgerServiceEntry(host, port, venue.tls, venue.cors_origins, tuple(filter(None, names)))
 
 
 def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:

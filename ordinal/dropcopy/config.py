@@ -368,6 +368,7 @@ class Monitoring(StrictTable):
     """`[monitoring]`: the health endpoints, and the age at which the books are stale."""
 
     http: HostPort = Address("127.0.0.1", 9180)
+    http_hosts: tuple[Annotated[str, Field(pattern=r"^[a-z0-9_-]+(\.[a-z0-9_-]+)*$")], ...] = ()
     staleness_limit_s: Seconds = 30
 
 

@@ -8,16 +8,25 @@ import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import asdict
+from ipaddress import ip_address
 
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
 
-from ordinal.dropcopy.config import Address, DropCopyConfig
+from ordinal.dropcopy.config import Address, DropCopyConfig, Monitoring
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
 from ordinal.dropcopy.health import Facts, IngestionHealth, assess_health, read_facts, report_outage
+from ordinal.gateway.http.connections import error_response
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.limits import ListenerLimits
+from ordinal.gateway.http.listener import HttpListener, bind_tcp
+from ordinal.gateway.http.sites import ANY_HOST, Site, check_fetch_site, list_hosts, protect_site
 
 READ_TIMEOUT_S = 2
+_LIMITS = ListenerLimits(
+    connections=256, timeout_ms=10_000, header_bytes=8_190, connections_key="ingestion_connections"
+)
 
 
 class HealthProbe:
@@ -45,7 +54,7 @@ class HealthProbe:
 
 
 @asynccontextmanager
-async def serve_http(probe: HealthProbe, address: Address) -> AsyncIterator[Address]:
+async def serve_http(probe: HealthProbe, monitoring: Monitoring) -> AsyncIterator[Address]:
     """Serve the endpoints and yield the bound address. Raise InvalidInputError if it cannot be bound."""
 
     async def live(_: web.Request) -> web.Response:
@@ -55,7 +64,11 @@ async def serve_http(probe: HealthProbe, address: Address) -> AsyncIterator[Addr
         health = await probe.read_health()
         return _respond(asdict(health), health.is_ready)
 
-    async def order_gate(_: web.Request) -> web.Response:
+    async def order_gate(request: web.Request) -> web.Response:
+        try:
+            check_fetch_site(request.headers)
+        except ApiError as error:
+            return error_response(error)
         health = await probe.read_health()
         return _respond(
             {"open": health.is_ready, "reasons": [] if health.is_ready else health.problems}, health.is_ready
@@ -69,23 +82,40 @@ async def serve_http(probe: HealthProbe, address: Address) -> AsyncIterator[Addr
     app = web.Application()
     routes = {"/health/live": live, "/health/ready": ready, "/order-gate": order_gate, "/metrics": metrics}
     app.add_routes(web.get(path, handler) for path, handler in routes.items())
-    runner = web.AppRunner(app, access_log=None, shutdown_timeout=READ_TIMEOUT_S)
-    await runner.setup()
+    protect_site(app, _describe_site(monitoring))
+    address = monitoring.http
     try:
-        try:
-            await web.TCPSite(runner, *address).start()
-        except OSError as error:
-            reason = str(error.strerror).rpartition(": ")[2]
-            raise InvalidInputError(
-                f"monitoring.http: cannot listen on {address}: {reason}; choose another address with --http"
-            ) from error
-        yield Address(*runner.addresses[0][:2])
+        listening = bind_tcp(*address, _LIMITS)
+    except OSError as error:
+        reason = str(error.strerror).partition(" (while")[0].lower()
+        raise InvalidInputError(
+            f"monitoring.http: cannot listen on {address}: {reason}; choose another address with --http"
+        ) from error
+    listener = HttpListener(listening, app, _LIMITS)
+    try:
+        yield Address(*listening.getsockname()[:2])
     finally:
-        await runner.cleanup()
+        await listener.close()
+
+
+def _describe_site(monitoring: Monitoring) -> Site:
+    host, names = monitoring.http.host, monitoring.http_hosts
+    # An order management system on another machine may use any name, and would treat a 403 as a closed gate.
+    if not names and not _is_loopback(host):
+        names = (ANY_HOST,)
+    remedies = "add the name to monitoring.http_hosts", "web pages cannot use this port"
+    return Site(list_hosts((host, *names)), (), *remedies)
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 def _respond(document: object, healthy: bool) -> web.Response:
-    return web.json_response(document, status=200 if healthy else 503, headers={"Cache-Control": "no-store"})
+    return web.json_response(document, status=200 if healthy else 503)
 
 
 def render_metrics(health: IngestionHealth) -> bytes:

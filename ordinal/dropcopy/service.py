@@ -82,7 +82,7 @@ async def run_service(config: DropCopyConfig, roles: Mapping[str, Role], http: b
         database = stack.enter_context(closing(Database(config.database)))
         probe = HealthProbe(database, config)
         if http:
-            address = await stack.enter_async_context(serve_http(probe, config.monitoring.http))
+            address = await stack.enter_async_context(serve_http(probe, config.monitoring))
             _log.info("serving http://%s/health/ready, /order-gate and /metrics", address)
         work = [_supervise(database, config.source.identity, name, role, stop) for name, role in roles.items()]
         tasks = [asyncio.create_task(item) for item in (*work, _log_health(probe, stop))]

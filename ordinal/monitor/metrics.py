@@ -113,7 +113,7 @@ class VenueCollector(Collector):
         yield from _delivery_metrics(gateways)
         if ledgers := select_statuses(self._polled, LedgerStatus):
             yield from _ledger_metrics(ledgers)
-        yield _http_metric(list_statuses(self._polled, HttpServerStatus))
+        yield from _http_metrics(list_statuses(self._polled, HttpServerStatus))
 
 
 def _gauge(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
@@ -463,13 +463,16 @@ def _gateway_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
     )  # fmt: skip
 
 
-def _http_metric(servers: Iterable[HttpServerStatus]) -> Metric:
+def _http_metrics(servers: Iterable[HttpServerStatus]) -> Iterator[Metric]:
     """A ledger service and a monitor in one process share their series."""
     counts: Counter[tuple[str, ...]] = Counter()
+    wrong_tokens: Counter[tuple[str, ...]] = Counter()
     for server in servers:
+        wrong_tokens[(server.name,)] += server.wrong_tokens
         counts.update({(server.name, reason): count for reason, count in server.http_disconnects.items()})
     text = "HTTP and WebSocket connections closed to protect a port."
-    return _counter("http_disconnects", text, ("process", "reason"), counts.items())
+    yield _counter("http_disconnects", text, ("process", "reason"), counts.items())
+    yield _counter("http_wrong_tokens", "Wrong tokens and sign-in codes.", ("process",), wrong_tokens.items())
 
 
 def _ledger_metrics(ledgers: Mapping[str, LedgerStatus]) -> Iterator[Metric]:

@@ -21,6 +21,8 @@ from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.exchange.telemetry.status import DEGRADED, FAILED, OK, Check, Health, MonitorStatus, NodeStatus
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.tokens import Tokens
+from ordinal.gateway.http.wrong_tokens import WrongTokens
+from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.plan_log_reader import PlanLogReader
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
@@ -93,6 +95,7 @@ class Monitor:
         self._health_log = HealthLog(time.monotonic())
         self._metrics: dict[bool, bytes] = {}
         self.disconnects = Disconnects()
+        self.wrong_tokens = WrongTokens(config.limits.select(GatewayLimits).failed_logons)
         self._observer = PipelineObserver()
         self.pipeline = Pipeline(config.venue, datetime.now(UTC), self.health.status, {}, [], [], [])
 
@@ -170,7 +173,13 @@ class Monitor:
     def status(self) -> MonitorStatus:
         """Return the monitor's own status, which includes the health result for `ordinal status`."""
         end = 0 if self._plan_log is None else self._plan_log.end
-        return MonitorStatus(ready=True, health=self.health, plan_log=end, http_disconnects=self.disconnects.counts)
+        return MonitorStatus(
+            ready=True,
+            health=self.health,
+            plan_log=end,
+            http_disconnects=self.disconnects.counts,
+            wrong_tokens=self.wrong_tokens.count,
+        )
 
     def render_metrics(self, has_sessions: bool) -> bytes:
         """Return the metrics in the Prometheus text format, with or without the series that name sessions.

@@ -40,6 +40,7 @@ from ordinal.sandbox.wire_log import WireLog
 LOOPBACK = "127.0.0.1"
 LOGON_TIMEOUT_S = 120
 MAX_CONNECTIONS = 1_000
+_BEGIN = b"8=FIX"
 _COMP_ID_BYTES = 256
 _READ_BYTES = 65_536
 _QUEUED_MESSAGES = 1_000
@@ -191,11 +192,14 @@ class _Relay:
         self._proxy.add_event(self._session, f"disconnected: {next(rejections, 'the connection has closed')}")
 
     async def _read_frames(self, source: socket.socket) -> AsyncIterator[bytes]:
-        buffer = bytearray()
+        buffer, has_begun = bytearray(), False
         with suppress(OSError):
             while data := await self._loop.sock_recv(source, _READ_BYTES):
                 for frame in take_frames(buffer, data):
+                    has_begun = True
                     yield frame
+                if not has_begun and not _BEGIN.startswith(buffer[: len(_BEGIN)]):
+                    break  # another protocol, which never sends a CheckSum; the gateway rejects it, and logs why
                 await asyncio.sleep(0)  # a socket that always has data would otherwise keep the event loop
         if buffer:
             yield bytes(buffer)

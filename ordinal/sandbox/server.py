@@ -25,6 +25,7 @@ from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.sites import check_fetch_site
 from ordinal.sandbox.routes import ROUTES, Context
 from ordinal.sandbox.rules import Rules
 from ordinal.sandbox.venue import SandboxVenue, declare_entities, write_config
@@ -156,6 +157,7 @@ class Sandbox:
             return await handler(request)
 
         async def serve(route: Route, request: web.Request) -> web.StreamResponse:
+            check_fetch_site(request.headers)
             try:
                 body = await request.read()
             except web.HTTPRequestEntityTooLarge as error:

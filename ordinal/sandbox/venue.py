@@ -26,6 +26,7 @@ from ordinal.exchange.telemetry.log import last_error
 from ordinal.files import write_private_file
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.sites import ANY_HOST
 from ordinal.gateway.http.tokens import DEMO, hash_token
 from ordinal.gateway.run_gateway import Gateway, run_gateway
 from ordinal.gateway.sessions.ports.registry import Application
@@ -37,7 +38,6 @@ from ordinal.sandbox.rules import Rules
 from ordinal.supervisor.data_directory import write_deployment
 from ordinal.supervisor.host import Host, import_bodies
 from ordinal.supervisor.node import write_process_config
-from ordinal.web.access import ANY_HOST
 from ordinal.web.run_monitor import run_monitor
 
 CONFIG_NAME = "sandbox.toml"

@@ -6,40 +6,25 @@ from pathlib import Path
 
 import msgspec
 from aiohttp import web
-from aiohttp.typedefs import Handler
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from ordinal.exchange.telemetry.status import FAILED
-from ordinal.gateway.http.application import create_application
-from ordinal.gateway.http.cors import allow_origins
+from ordinal.gateway.http.application import Defences, attempt_secret, create_application
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.sites import Site, list_hosts
+from ordinal.gateway.http.tokens import authenticate, check_account, read_secret
 from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.monitor.monitor import Monitor
-from ordinal.web.access import check_site, may_read_session_metrics
+from ordinal.web.access import is_local_demo
 from ordinal.web.openapi import build_document, build_public_document
 
 _STATIC = Path(__file__).with_name("console") / "static"
-_HEADERS = {
-    "Content-Security-Policy": "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
-    "X-Content-Type-Options": "nosniff",
-    "Referrer-Policy": "no-referrer",
-}
 
 
 def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route, ...] = ()) -> web.Application:
     """Build the application. Its OpenAPI document also has the routes `documented`, which the caller adds."""
-
-    @web.middleware
-    async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
-        assert monitor.config.monitor is not None
-        # Scrapers and probes use names that the operator cannot list in advance.
-        if request.path != "/metrics" and not request.path.startswith("/health/"):
-            check_site(monitor.config.monitor, request.headers)
-        return await handler(request)
-
     application = _create_application(monitor, partial(build_document, documented))
-    application.middlewares.append(guard)
     application.add_routes(
         [
             web.get("/metrics", partial(_serve_metrics, monitor)),
@@ -55,32 +40,18 @@ def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route,
 
 def build_public_application(monitor: Monitor, api: PublicApi) -> web.Application:
     """Build the application of the public port, which has only the public API and the member API."""
-
-    @web.middleware
-    async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
-        assert monitor.config.monitor is not None
-        check_site(monitor.config.monitor, request.headers)
-        return await handler(request)
-
     application = _create_application(monitor, build_public_document)
-    application.middlewares.append(guard)
     api.add_to(application)
     return application
 
 
 def _create_application(monitor: Monitor, build_openapi: Callable[[], object]) -> web.Application:
-    assert monitor.config.monitor is not None
+    entry = monitor.config.monitor
+    assert entry is not None
+    hosts = list_hosts((entry.host, entry.public_host or entry.host, *entry.http_hosts), entry.tls)
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
-    application = create_application(OPENAPI_PATH, build_openapi, timeout_ms)
-    allow_origins(application, monitor.config.monitor.cors_origins)
-    application.on_response_prepare.append(_add_headers)
-    return application
-
-
-async def _add_headers(_request: web.Request, response: web.StreamResponse) -> None:
-    response.headers.update(_HEADERS)
-    # A browser revalidates the console's files, so that it never mixes those of two releases.
-    response.headers["Cache-Control"] = "no-cache" if isinstance(response, web.FileResponse) else "no-store"
+    defences = Defences(Site(hosts, entry.cors_origins), monitor.wrong_tokens)
+    return create_application(OPENAPI_PATH, build_openapi, timeout_ms, defences)
 
 
 def _list_static_routes() -> list[web.RouteDef]:
@@ -95,9 +66,12 @@ async def _serve_file(file: Path, _request: web.Request) -> web.FileResponse:
 
 async def _serve_metrics(monitor: Monitor, request: web.Request) -> web.Response:
     assert monitor.config.monitor is not None
-    has_sessions = may_read_session_metrics(
-        monitor.config.monitor, monitor.tokens, request.headers, request.remote or ""
-    )
+    has_sessions = is_local_demo(monitor.config.monitor, monitor.tokens, request.headers, request.remote or "")
+    if not has_sessions and (authorization := request.headers.get("Authorization")) is not None:
+        async with attempt_secret(request, read_secret(authorization)):
+            token = authenticate(monitor.tokens, authorization)
+        check_account(token, None)  # a token for some accounts belongs to a member
+        has_sessions = True
     return web.Response(body=monitor.render_metrics(has_sessions), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 

@@ -14,8 +14,11 @@ from ordinal.gateway.http.application import (
     Identify,
     TokenGuard,
     add_open_routes,
+    attempt_secret,
     authorize,
     identify_unix_user,
+    list_parameters,
+    send_result,
     serve_with_context,
 )
 from ordinal.gateway.http.errors import ApiError
@@ -51,11 +54,16 @@ class OperatorApi:
     def add_to_port(self, application: web.Application) -> None:
         """Add the routes for clients with a bearer token, and the one that redeems a sign-in link."""
         self._add_routes(application, self._identify, self._identify_viewer, "token:")
-        add_open_routes(application, [SIGN_IN_ROUTE], serve_with_context(self._service, self._timeout_ms))
+        add_open_routes(application, [SIGN_IN_ROUTE], self._serve_sign_in)
 
     def add_to_socket(self, application: web.Application) -> None:
         """Add the routes for the clients of a Unix socket."""
         self._add_routes(application, identify_unix_user, identify_unix_user, "")
+
+    async def _serve_sign_in(self, route: Route, request: web.Request) -> web.StreamResponse:
+        async with attempt_secret(request, request.query.get("code", "")):
+            result = await route.call(self._service, list_parameters(request))
+        return await send_result(request, result, self._timeout_ms)
 
     def _identify(self, request: web.Request) -> Token:
         return authenticate(self._monitor.tokens, request.headers.get("Authorization", ""))

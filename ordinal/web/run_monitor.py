@@ -68,7 +68,7 @@ def build_applications(
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
     documented = (*ADMIN_ROUTES, SIGN_IN_ROUTE, *(() if extension is None else extension.routes))
     main, public = build_application(monitor, api, documented), build_public_application(monitor, api)
-    local = create_application(OPENAPI_PATH, partial(build_document, ADMIN_ROUTES), timeout_ms)
+    local = create_application(OPENAPI_PATH, partial(build_document, ADMIN_ROUTES), timeout_ms, None)
     operator_api = OperatorApi(operator, monitor, valuer, timeout_ms)
     operator_api.add_to_port(main)
     operator_api.add_to_socket(local)

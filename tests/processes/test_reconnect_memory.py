@@ -86,7 +86,7 @@ def reconnect(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
         send(port, tls, logon(f"UNKNOWN-{unique}", ""))
         send(port, tls, logon(session, "554=demo|"), waits=False)
     for path in (b"/", b"/metrics", b"/health/ready", b"/missing"):
-        assert send(base + HTTP, tls, b"GET %b HTTP/1.1\r\nHost: venue\r\n\r\n" % path).startswith(b"HTTP/1.1 ")
+        assert send(base + HTTP, tls, b"GET %b HTTP/1.1\r\nHost: localhost\r\n\r\n" % path).startswith(b"HTTP/1.1 ")
     for offset in (ORDER_ENTRY, DROP_COPY, STREAMS, HTTP):
         send(base + offset, None, b"", waits=False)
         send(base + offset, None, b"8=FIX.4.4\x019=x\x01\r\n\r\n" * 20)

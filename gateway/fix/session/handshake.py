@@ -53,7 +53,10 @@ class UnidentifiedConnection:
             return None
         self.framing.receive(data)
         body = self.framing.next_frame()
-        if self.framing.failure:
+        if self.framing.garbled:
+            # Skipping it, as a session does, would accept a Logon in the body of a web page's HTTP request.
+            self.close_reason = SessionRejectReason.NO_LOGON.format(detail="garbled, or not FIX")
+        elif self.framing.failure:
             self.close_reason = self.framing.failure
         elif body is not None:
             logon = self._read_logon(self._adopt_version(body), now)

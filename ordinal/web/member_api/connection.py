@@ -18,7 +18,7 @@ from ordinal.client.member_messages import REMEDIES, Authenticate, Identifier, O
 from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.trading.user_feed import NotDelivered, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.gateway.http.application import to_api_error
+from ordinal.gateway.http.application import attempt_secret, to_api_error
 from ordinal.gateway.http.connections import renew_connection
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.http.schemas import decode_body
@@ -145,7 +145,8 @@ class MemberConnection:
         hello = _decode(first.data, Authenticate) if first.type is WSMsgType.TEXT else None
         if hello is None:
             raise ApiError("invalid_request", "the first message must be `authenticate`, with a token and any cursor")
-        access = self._access = self._authenticate(hello.token)
+        async with attempt_secret(self._request, hello.token.strip()):
+            access = self._access = self._authenticate(hello.token)
         if len(access.sockets) >= MEMBER_SOCKETS:
             raise ApiError("overloaded", f"token {access.token.name} has {MEMBER_SOCKETS} WebSockets; close one")
         access.sockets.add(self._end)

@@ -27,6 +27,7 @@ from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, HostStatus, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.gateway.http.wrong_tokens import WrongTokens
 from ordinal.gateway.ledger_api.run_ledger import ApiServer
 from ordinal.polling import StatusPoller
 from ordinal.supervisor.nats_server import write_server_config
@@ -163,7 +164,7 @@ async def test_operator_calls_the_ledger_over_nats(venue: Venue, tmp_path: Path)
 
     config = plan_processes(venue, tmp_path)["ledger-1"]
     async with funded_venue(tmp_path) as funded, open_relay(config.jetstream, "ledger-1") as relay:
-        ApiServer(funded.service, config.path, LedgerApiLimits()).listen_relay(relay, "ledger-1")
+        ApiServer(funded.service, config.path, LedgerApiLimits(), WrongTokens(30)).listen_relay(relay, "ledger-1")
         await call_ledger(peer_config(venue, tmp_path, OPERATOR), ["ledger-1"], check, 30)
 
 

@@ -12,10 +12,12 @@ import aiohttp
 import pytest
 
 from ordinal.client.ledger import LedgerClient, connect
+from ordinal.exchange.hosting.process_config import LedgerServiceEntry
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.gateway.http.tokens import hash_token
+from ordinal.gateway.http.wrong_tokens import WrongTokens
 from ordinal.gateway.ledger_api.run_ledger import ApiServer
 from ordinal.history.venue_log import observer_config
 from ordinal.supervisor.node import write_process_config
@@ -47,10 +49,10 @@ class Api:
 
     def start(self, port: int = 0, tls: TlsEntry | None = None, **limits: int) -> None:
         config_path = write_process_config(observer_config(demo_venue(), self.venue.directory))
-        self.server = ApiServer(self.venue.service, config_path, LedgerApiLimits(**limits))
+        self.server = ApiServer(self.venue.service, config_path, LedgerApiLimits(**limits), WrongTokens(30))
         self._stack.push_async_callback(self.server.close)
         self.server.set_tokens(TOKENS)
-        self.port = self.server.listen_tcp("127.0.0.1", port, tls)
+        self.port = self.server.listen_tcp(LedgerServiceEntry("127.0.0.1", port, tls))
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.port}"
 
     async def connect(self, token: str = "admin", **options: Any) -> LedgerClient:

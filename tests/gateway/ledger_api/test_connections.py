@@ -10,16 +10,18 @@ import pytest
 import trustme
 
 from ordinal.client.ledger import connect
+from ordinal.exchange.hosting.process_config import LedgerServiceEntry
 from ordinal.exchange.records.ledger.operations import Chain, Transfer
 from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.operations import Deposit
 from ordinal.gateway.ledger_api.responses import Outcome
 from tests.gateway.ledger_api.conftest import Api
+from tests.kit.site_checks import assert_site_is_protected
 from tests.kit.waiting import DEADLINE_S, until
 from tests.tidy.sources import CLI_AND_CONFIG_LIBRARIES, packages_loaded_by
 
-HEADERS = b" HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer write\r\n"
+HEADERS = b" HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer write\r\n"
 POST = b"POST /v1/operations" + HEADERS
 STATUS = b"GET /v1/status" + HEADERS + b"\r\n"
 DEPOSIT = Deposit("bob", "1", "USD")
@@ -51,14 +53,14 @@ async def test_client_without_a_token_is_disconnected_and_not_asked_for_its_body
         (b"GET /nothing", b"", b"404"),
         (b"GET /nothing", b"more", b"417"),
     ):
-        reader, _ = await api.send(request + b" HTTP/1.1\r\nHost: x\r\nExpect: " + expect + b"\r\n\r\n")
+        reader, _ = await api.send(request + b" HTTP/1.1\r\nHost: localhost\r\nExpect: " + expect + b"\r\n\r\n")
         response = await reader.read()
         assert (response[9:12], b"Connection: close" in response) == (status, True)
 
 
 async def test_invalid_host_in_the_target_does_not_leak_a_connection(api: Api) -> None:
     api.start(ledger_connections=1)
-    _, writer = await api.send(b"GET http://xn--a/ HTTP/1.1\r\nHost: x\r\n\r\n" * 40)
+    _, writer = await api.send(b"GET http://xn--a/ HTTP/1.1\r\nHost: localhost\r\n\r\n" * 40)
     writer.close()
     assert (await asyncio.wait_for(api.request("/v1/status"), 15))[0] == 200
 
@@ -82,7 +84,9 @@ async def test_client_that_does_not_read_loses_its_connection(api: Api, tmp_path
             assert (await ledger.get_status()).commit_index == 44
 
 
-@pytest.mark.parametrize("data", [b"", POST[:30], b"POST /nothing HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n{"])
+@pytest.mark.parametrize(
+    "data", [b"", POST[:30], b"POST /nothing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{"]
+)
 async def test_flood_evicts_only_its_own_connections(api: Api, data: bytes) -> None:
     api.start(ledger_connections=8, ledger_client_timeout_ms=600_000)
     known, known_writer = await api.send(STATUS)
@@ -110,19 +114,37 @@ async def test_connections_with_a_token_cannot_fill_the_port(api: Api) -> None:
 
 
 async def test_listed_origin_may_use_a_token(api: Api) -> None:
-    api.port = api.server.listen_tcp("127.0.0.1", 0, cors_origins=("https://app.test",))
+    api.port = api.server.listen_tcp(LedgerServiceEntry("127.0.0.1", 0, cors_origins=("https://app.test",)))
     allowed = b"Access-Control-Allow-Origin: https://app.test\r\n"
-    preflight = b"OPTIONS /v1/operations HTTP/1.1\r\nHost: x\r\nAccess-Control-Request-Method: POST\r\n"
+    preflight = b"OPTIONS /v1/operations HTTP/1.1\r\nHost: localhost\r\nAccess-Control-Request-Method: POST\r\n"
     for request, origin, status, is_allowed in (
         (preflight, b"app.test", b"204", True),
         (preflight, b"app.test.evil.test", b"403", False),
         (STATUS[:-2], b"app.test", b"200", True),
         (STATUS[:-2].replace(b"write", b"wrong"), b"app.test", b"401", True),
-        (STATUS[:-2], b"evil.test", b"200", False),
+        (STATUS[:-2], b"evil.test", b"403", False),
     ):
         reader, _ = await api.send(request + b"Origin: https://" + origin + b"\r\n\r\n")
         head = await reader.readuntil(b"\r\n\r\n")
         assert (head[9:12], allowed in head, b"Authorization" in head) == (status, is_allowed, status == b"204")
+
+
+async def test_other_sites_cannot_use_the_port(api: Api) -> None:
+    await assert_site_is_protected(f"{api.url}/v1/status", "admin")
+
+
+async def test_operation_is_executed_only_under_a_listed_name(api: Api) -> None:
+    api.port = api.server.listen_tcp(LedgerServiceEntry("127.0.0.1", 0, http_hosts=("ledger.test",)))
+    body = b'{"operation":{"type":"withdrawal","account":"alice","amount":"1","asset":"USD"}}'
+    for host, status, balance in ((b"evil.test", b"403", "100.00"), (b"ledger.test:9070", b"200", "99.00")):
+        reader, _ = await api.send(POST.replace(b"localhost", host) + b"Content-Length: %d\r\n\r\n" % len(body) + body)
+        assert (await reader.readuntil(b"}"))[9:12] == status
+        assert (await (await api.connect()).get_balances("alice")).balances["USD"].total == balance
+
+
+async def test_wrong_token_is_counted(api: Api) -> None:
+    assert await api.fail("/v1/status", token="wrong") == (401, "unauthorized")
+    assert api.server.wrong_tokens.count == 1
 
 
 async def test_token_cannot_take_the_memory_of_another(api: Api) -> None:

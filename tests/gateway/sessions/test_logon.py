@@ -56,6 +56,18 @@ async def test_password_that_a_wrong_delimiter_joins_to_a_comp_id_is_not_recorde
     ]
 
 
+@pytest.mark.parametrize("prefix", [b"POST / HTTP/1.1\r\nHost: localhost:9001\r\nContent-Length: 300\r\n\r\n", b" "])
+async def test_a_logon_behind_other_bytes_is_not_accepted(running: Venue, prefix: bytes) -> None:
+    client = await running.connect()
+    logon = client.frame("A", "98=0|108=30|141=Y|554=demo|")
+    await client.send(prefix + logon + client.order_frame("A1", "buy 10 ALFA 9.90"))
+    assert await client.until_closed() == []
+    assert rejected_logons(running) == [
+        (None, "NO_LOGON: the first message is not a valid Logon (garbled, or not FIX)")
+    ]
+    assert running.session().numbers == (None, None)
+
+
 async def test_unknown_sender_and_wrong_target_are_closed_without_a_reply(running: Venue) -> None:
     client = await running.logging_on("NOBODY-1", body="98=0|108=30|141=Y|554=demo|")
     assert await client.until_closed() == []

@@ -3,7 +3,8 @@
 import pytest
 
 from ordinal.exchange.records.platform.passwords import decode_password
-from ordinal.gateway.sessions.credentials import FailedLogons, Passwords, hashed_password
+from ordinal.gateway.sessions.credentials import Passwords, hashed_password
+from ordinal.gateway.transport.failed_logons import FailedLogons
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import PASSWORD_HASH, Venue, venue
 from tests.kit.waiting import until

@@ -9,10 +9,14 @@ import pytest
 from sqlalchemy import text, update
 
 from ordinal.dropcopy import service
+from ordinal.dropcopy.config import Monitoring
 from ordinal.dropcopy.database.schema import source
 from ordinal.dropcopy.database.store import Database
+from ordinal.dropcopy.endpoints import serve_http
 from ordinal.dropcopy.errors import InvalidInputError, RoleLockError
+from ordinal.dropcopy.health import IngestionHealth
 from tests.kit.ports import free_port
+from tests.kit.site_checks import assert_site_is_protected
 from tests.ordinal.dropcopy.rig import make_config
 
 
@@ -79,6 +83,33 @@ async def test_the_gate_is_closed_while_the_database_hangs(postgres):
         with closing(Database(url)) as database, database.write() as connection:
             connection.execute(text("LOCK TABLE source"))
             assert await expect("/order-gate", "did not answer") == 503
+
+
+class HealthyProbe:
+    async def read_health(self):
+        return IngestionHealth("ok", ())
+
+
+async def test_other_sites_cannot_use_the_port():
+    async with serve_http(HealthyProbe(), Monitoring(http=f"127.0.0.1:{free_port()}")) as address:
+        await assert_site_is_protected(f"http://{address}/order-gate")
+
+
+@pytest.mark.parametrize(
+    ("host", "names", "statuses"),
+    [
+        ("127.0.0.1", [], [403, 403, 200]),
+        ("0.0.0.0", [], [200, 200, 200]),
+        ("0.0.0.0", ["dropcopy"], [200, 403, 200]),
+    ],
+)
+async def test_the_gate_is_served_under_the_allowed_names(host, names, statuses):
+    async with serve_http(HealthyProbe(), Monitoring(http=f"{host}:{free_port()}", http_hosts=names)) as address:
+        found = []
+        for path, name in (("order-gate", "dropcopy:9180"), ("order-gate", "other"), ("metrics", "other")):
+            async with aiohttp.request("GET", f"http://127.0.0.1:{address.port}/{path}", headers={"Host": name}) as it:
+                found.append(it.status)
+    assert found == statuses
 
 
 async def test_a_failing_role_is_restarted_alone_and_logged_once(tmp_path, caplog):

@@ -9,6 +9,7 @@ import quickfix
 from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from tests.kit.dictionaries import SPECS, stock_dictionaries, validate_frame
 from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.site_checks import assert_site_is_protected
 from tests.kit.waiting import until
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule
 
@@ -32,6 +33,21 @@ async def test_any_comp_ids_and_credentials_log_on_in_every_version(sandbox: Run
     names = {entry["session"] for entry in sandbox.call("GET", "/messages")["messages"]}
     assert {name for name in names if name.startswith("OMS")} == {"OMS", "OMS.2", "OMS.3", "OMS.4", "OMS.5"}
     assert "wrong" not in json.dumps(sandbox.call("GET", "/messages"))
+
+
+@pytest.mark.parametrize("purpose", ["order_entry", "drop_copy", "market_data"])
+async def test_a_web_page_cannot_use_a_fix_port(sandbox: RunningSandbox, purpose: str) -> None:
+    for has_logon in (True, False):
+        client = await FixClient.connect(getattr(sandbox.venue, f"{purpose}_port"), "PAGE")
+        client.target = "ORDINAL"
+        body = client.frame("A", "98=0|108=30|") + client.order_frame("A1", "buy 10 XYZ 9.90") if has_logon else b""
+        await client.send(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\n" + body)
+        assert await client.until_closed() == []
+    assert "PAGE" not in {entry["session"] for entry in sandbox.call("GET", "/messages")["messages"]}
+
+
+async def test_other_sites_cannot_use_the_http_port(sandbox: RunningSandbox) -> None:
+    await assert_site_is_protected(f"{sandbox.venue.url}/api/v1/sandbox/rules")
 
 
 async def test_any_symbol_and_precision_is_filled(sandbox: RunningSandbox) -> None:

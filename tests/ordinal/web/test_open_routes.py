@@ -9,7 +9,9 @@ from aiohttp.test_utils import TestClient, TestServer
 from ordinal.admin.service import OperatorService
 from ordinal.config.deployment import Deployment
 from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.public_api.server import PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
@@ -41,9 +43,17 @@ ONLY_ON_THE_MONITORS_PORT = {
 }
 
 
-def build(directory: Path) -> tuple[web.Application, ...]:
+def create_monitor(directory: Path) -> Monitor:
     monitor = Monitor(monitor_config(), StatusClient(directory), dict)
-    monitor.tokens = {}
+    monitor.tokens = {
+        hash_token("V"): Token(name="clerk", role="viewer"),
+        hash_token("M"): Token(name="acme", role="viewer", accounts=("ACME",)),
+    }
+    return monitor
+
+
+def build(directory: Path, monitor: Monitor | None = None) -> tuple[web.Application, ...]:
+    monitor = monitor or create_monitor(directory)
     source = MarketDataSource(monitor.config, dict, lambda: monitor.entities)
     api, operator = (
         PublicApi(source, HttpLimits(), monitor.disconnects),
@@ -79,3 +89,36 @@ async def test_the_socket_has_the_operator_routes_of_the_port(tmp_path: Path) ->
     )
     assert {"/api/v1/admin/venue/kill", "/api/v1/operator/sessions", "/api/v1/operator/ranking"} <= local
     assert (main, public) == (local, set())
+
+
+async def test_a_foreign_host_reaches_only_metrics_and_health(tmp_path: Path) -> None:
+    main, public, _ = build(tmp_path)
+    for application, expected in ((main, {"/metrics", "/health/live", "/health/ready"}), (public, set())):
+        served = set()
+        async with TestClient(TestServer(application), headers={"Host": "evil.test"}) as client:
+            for method, path in list_routes(application):
+                async with client.request(method, re.sub(r"\{\w+\}", "x", path)) as response:
+                    served |= set() if response.status == 403 else {path}
+        assert served == expected
+
+
+async def test_a_token_for_some_accounts_gets_no_operator_data(tmp_path: Path) -> None:
+    async with TestClient(TestServer(build(tmp_path)[0])) as client:
+        for path in ("/metrics", "/api/v1/operator/kill-switches"):
+            responses = [await client.get(path, headers={"Authorization": f"Bearer {secret}"}) for secret in "MV"]
+            assert [response.status for response in responses] == [403, 200]
+
+
+async def test_every_place_that_takes_a_secret_counts_a_wrong_one(tmp_path: Path) -> None:
+    monitor = create_monitor(tmp_path)
+    main, public, _ = build(tmp_path, monitor)
+    wrong = {"Authorization": "Bearer wrong"}
+    async with TestClient(TestServer(main)) as own, TestClient(TestServer(public)) as anyone:
+        for path in ("/metrics", "/api/v1/operator/sessions", "/api/v1/admin/tokens", "/api/v1/orders"):
+            assert (await own.get(path, headers=wrong)).status == 401
+        assert (await own.post("/api/v1/sign-in?code=wrong")).status == 401
+        assert (await anyone.get("/api/v1/orders", headers=wrong)).status == 401
+        async with anyone.ws_connect("/api/v1/member/stream") as stream:
+            await stream.send_json({"type": "authenticate", "token": "wrong"})
+            assert (await stream.receive_json())["code"] == "unauthorized"
+    assert monitor.status().wrong_tokens == 7

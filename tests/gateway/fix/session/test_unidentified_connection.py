@@ -23,6 +23,7 @@ def read(data: bytes, piece: int, limits: Limits = DEFAULT_LIMITS) -> tuple[Logo
 
 
 NO_LOGON = "NO_LOGON: the first message is not a valid Logon "
+GARBLED = NO_LOGON + "(garbled, or not FIX)"
 BAD_TIME = "(SendingTime(52) is missing, malformed or over a day off)"
 
 
@@ -62,7 +63,13 @@ def test_logon_identifies_session(piece: int) -> None:
          NO_LOGON + BAD_TIME),
         (framed("35=A|49=CL1|56=XCHG|34=1|52=20260104-08:59:59|"), NO_LOGON + BAD_TIME),
         (soh("8=FIX.4.4|9=99999|"), "MESSAGE_TOO_LONG: a message is longer than 65536 bytes"),
-        (soh("8=FIX.4.4|9=x|") * 11 + LOGON, "TOO_MANY_GARBLED: more than 10 messages were garbled"),
+        (soh("8=FIX.4.4|9=x|") * 11 + LOGON, GARBLED),
+        (soh("8=FIX.4.4|9=x|"), GARBLED),
+        (LOGON[:-4] + b"999\x01", GARBLED),
+        (b"POST / HTTP/1.1\r\nHost: localhost:9001\r\n\r\n", GARBLED),
+        (b"\x16\x03\x01", GARBLED),
+        (b"\n", GARBLED),
+        (b"8=FIT", GARBLED),
     ],
 )  # fmt: skip
 def test_invalid_first_message_closes_silently(data: bytes, reason: str, piece: int) -> None:
@@ -70,9 +77,9 @@ def test_invalid_first_message_closes_silently(data: bytes, reason: str, piece: 
     assert read(data + LOGON, piece) == (None, reason)
 
 
-def test_garbage_before_a_logon_is_skipped(piece: int) -> None:
-    logon, _ = read(b"GET / HTTP/1.1\r\n\r\n" + LOGON, piece)
-    assert logon is not None
+def test_garbage_after_a_logon_is_left_to_the_session(piece: int) -> None:
+    logon, reason = read(LOGON + b"GET / HTTP/1.1\r\n\r\n", piece)
+    assert (logon is not None, reason) == (True, "")
 
 
 def test_connection_without_logon_times_out() -> None:

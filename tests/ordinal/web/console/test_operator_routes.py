@@ -24,6 +24,7 @@ from tests.kit.operations import add_credentials
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL
 from tests.kit.running_venue import http
+from tests.kit.site_checks import assert_site_is_protected
 from tests.kit.waiting import wait_until
 from tests.ordinal.web.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 from tests.tidy.sources import ROOT
@@ -162,6 +163,20 @@ async def test_no_query_of_the_console_is_served_without_a_token(traded: TradedV
         for route in CONSOLE_ROUTES:
             async with session.get(route.path) as response:
                 assert response.status == 401
+
+
+async def test_other_sites_cannot_use_the_port(traded: TradedVenue) -> None:
+    await assert_site_is_protected(f"{traded.url}/api/v1/operator/sessions")
+    await assert_site_is_protected(f"{traded.url}/api/v1/admin/tokens", "demo")
+    await assert_site_is_protected(f"{traded.url}/api/v1/member", "acme")
+
+
+async def test_wrong_token_appears_in_the_metrics_and_the_log(traded: TradedVenue) -> None:
+    async with aiohttp.request("GET", f"{traded.url}/metrics", headers={"Authorization": "Bearer guess", "Host": "x"}):
+        pass
+    series = 'ordinal_http_wrong_tokens_total{process="monitor"} 1.0'
+    wait_until(lambda: traded.venue.http("/metrics")[1], lambda text: series in text)
+    assert [(it["peer"], it["path"]) for it in traded.venue.events("wrong token")] == [("127.0.0.1", "/metrics")]
 
 
 def limited(traded: TradedVenue, **limits: int) -> ProcessConfig:

@@ -1,0 +1,97 @@
+"""Logs, counts and limits wrong tokens, without letting them lock out a valid one (decision 171)."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from weakref import WeakValueDictionary
+
+from ordinal.gateway.http.disconnects import LimitedLog
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, hash_token
+from ordinal.gateway.transport.eviction import site_of
+from ordinal.gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
+
+WRONG_TOKEN_DELAY_MS = 1_000
+"""How long an address that has exceeded `failed_logons` waits for the response to a wrong token."""
+SHORT_TOKEN_CHARACTERS = 32
+"""A token with fewer characters may be guessable. A generated one has 51."""
+SHORT_TOKEN_CHECKS_PER_S = 10
+"""Short tokens that are checked in a second for an address that has exceeded `failed_logons`."""
+SHORT_TOKEN_QUEUE = 2_048
+"""Requests of all addresses that wait for such a check. A further one is rejected unchecked."""
+_REMEMBERED = 4_096
+_NO_SESSION = ""
+"""A wrong token names no session, so all those of an address count together."""
+
+
+class WrongTokens:
+    """Watches the secrets that one server's clients present. `count` is the number of wrong ones."""
+
+    def __init__(self, max_failures: int) -> None:
+        self.count = 0
+        self._max_failures = max_failures
+        self._failed = FailedLogons(max_failures)
+        self._turns: WeakValueDictionary[str | int, asyncio.Lock] = WeakValueDictionary()
+        self._waiting = 0
+        self._verified: dict[tuple[str | int, str], None] = {}
+        """The addresses that have presented a valid short token, each with its hash, least recent first."""
+        self._wrong_log = LimitedLog("wrong token")
+        self._limit_log = LimitedLog("too many wrong tokens")
+
+    @asynccontextmanager
+    async def attempt(
+        self, secret: str, address: str, path: str, is_connected: Callable[[], bool]
+    ) -> AsyncIterator[None]:
+        """Admit a block that checks `secret` before it awaits anything, and raises `unauthorized` if it is wrong."""
+        key = None
+        if len(secret) < SHORT_TOKEN_CHARACTERS and secret not in (DEMO, *DEMO_MEMBERS):
+            key = site_of(address), hash_token(secret)
+            if key not in self._verified and self._is_limited(address):
+                await self._wait_for_check(address, is_connected)
+        try:
+            yield
+        except ApiError as error:
+            if error.code != "unauthorized":
+                raise
+            was_limited = self._is_limited(address)
+            self._record(address, path, was_limited)
+            if not was_limited:
+                raise
+            await asyncio.sleep(WRONG_TOKEN_DELAY_MS / 1000)
+            raise ApiError("overloaded", f"the token is unknown, and {self._describe_limit()}; correct it") from None
+        if key is not None:
+            self._remember(key)
+
+    def _is_limited(self, address: str) -> bool:
+        return self._failed.is_too_many(address, _NO_SESSION, time.monotonic())
+
+    def _describe_limit(self) -> str:
+        return f"this address has sent {self._max_failures} wrong tokens within {FAILED_LOGONS_S} s (failed_logons)"
+
+    async def _wait_for_check(self, address: str, is_connected: Callable[[], bool]) -> None:
+        """Wait for a turn. If only wrong tokens were delayed, a guesser would learn the result without waiting."""
+        if self._waiting < SHORT_TOKEN_QUEUE:
+            self._waiting += 1
+            try:
+                async with self._turns.setdefault(site_of(address), asyncio.Lock()):
+                    if is_connected():  # a client that has left delays nobody
+                        await asyncio.sleep(1 / SHORT_TOKEN_CHECKS_PER_S)
+                        return
+            finally:
+                self._waiting -= 1
+        remedy = "retry later, or use a token from `ordinal admin token add`"
+        raise ApiError("overloaded", f"the token was not checked, because {self._describe_limit()}; {remedy}")
+
+    def _record(self, address: str, path: str, was_limited: bool) -> None:
+        self.count += 1
+        self._failed.count(address, _NO_SESSION)
+        self._wrong_log.warn(peer=address, path=path, total=self.count)
+        if not was_limited and self._is_limited(address):
+            self._limit_log.warn(peer=address, limit=self._max_failures, total=self.count)
+
+    def _remember(self, key: tuple[str | int, str]) -> None:
+        self._verified.pop(key, None)
+        self._verified[key] = None
+        if len(self._verified) > _REMEMBERED:
+            del self._verified[next(iter(self._verified))]
