@@ -133,7 +133,7 @@ def test_the_number_of_config_keys_does_not_grow_unnoticed() -> None:
     tables = {*find_tables(venue_tables, Table), *find_tables(entities, Table)} - {entities.Calendar, entities.Token}
     assert sum(len(list_keys(it)) - len(it.__mro__[1].__struct_fields__) for it in tables) <= 129
     models = find_tables(drop_copy_tables, drop_copy_tables.StrictTable)
-    assert sum(len(it.model_fields.keys() - it.__mro__[1].model_fields.keys()) for it in models) <= 67
+    assert sum(len(it.model_fields.keys() - it.__mro__[1].model_fields.keys()) for it in models) <= 68
 
 
 def test_every_key_of_the_config_is_documented() -> None:
