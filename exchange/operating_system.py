@@ -178,10 +178,14 @@ def open_pidfd(pid: int) -> int:
 
 
 class ProcessActivity(NamedTuple):
-    """Whether a signal or debugger has suspended a process, and the CPU time that it has used, in seconds."""
+    """Whether a signal or debugger has suspended a process, and the CPU time that it has used, in seconds.
+
+    A process is asleep if its main thread waits for something other than a CPU or a disk.
+    """
 
     is_suspended: bool = False
     cpu_s: float = 0.0
+    is_asleep: bool = False
 
 
 def read_activity(pid: int) -> ProcessActivity:
@@ -192,16 +196,17 @@ def read_activity(pid: int) -> ProcessActivity:
         except OSError:
             return ProcessActivity()
         state, user_ticks, system_ticks = fields[0], int(fields[11]), int(fields[12])
-        return ProcessActivity(state in (b"T", b"t"), (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK"))
+        cpu_s = (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+        return ProcessActivity(state in (b"T", b"t"), cpu_s, state == b"S")
     import psutil
 
     try:
         process = psutil.Process(pid)
-        times = process.cpu_times()
-        is_suspended = process.status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+        times, status = process.cpu_times(), process.status()
     except psutil.Error:
         return ProcessActivity()
-    return ProcessActivity(is_suspended, times.user + times.system)
+    is_suspended = status in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+    return ProcessActivity(is_suspended, times.user + times.system, status == psutil.STATUS_SLEEPING)
 
 
 def read_resident_bytes() -> int:

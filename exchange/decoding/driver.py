@@ -4,7 +4,8 @@ import gc
 import time
 from collections.abc import Callable, Mapping
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint, encode_in_child
+from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint
+from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts
 from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
 from ordinal.exchange.decoding.decoder import Decoder

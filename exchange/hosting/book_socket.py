@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from msgspec import Struct
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import ChildFailedError, encode_in_child
+from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver

@@ -7,7 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeGuard, cast
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_child, encode_in_process
+from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
+from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
 from ordinal.exchange.decoding.decisions import DecisionsReader, decisions_about
 from ordinal.exchange.decoding.decoder import ReadLevel, SnapshotMode
 from ordinal.exchange.decoding.driver import DecoderDriver

@@ -187,6 +187,8 @@ class CheckpointStatus(Struct):
     digests: dict[int, str]
     """Recent state digests, by input end."""
     longest_pause_ns: int
+    child_failures: int = 0
+    """Checkpoints that failed because their child process could not start, died or was stuck."""
 
 
 class TradingStatus(Struct):

@@ -347,6 +347,14 @@ def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> I
             if decoder.checkpoint is not None  # clocks have no checkpoints
         ),
     )  # fmt: skip
+    yield _counter(
+        "checkpoint_child_failures", "Checkpoints whose child process could not start, died or was stuck.", labels,
+        (
+            (key, decoder.checkpoint.child_failures)
+            for key, decoder in zip(keys, decoders, strict=True)
+            if decoder.checkpoint is not None
+        ),
+    )  # fmt: skip
 
 
 def _trading_metrics(totals: Mapping[str, PartitionTotals], named: Container[str]) -> Iterator[Metric]:

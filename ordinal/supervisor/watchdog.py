@@ -26,7 +26,7 @@ async def wait_until_hung(pid: int, status_path: Path, timeout_s: float, is_star
                 request = asyncio.ensure_future(_request_fails(status_path))
             await asyncio.sleep(timeout_s / _CHECKS)
             unanswered = not request.done() or request.result()
-            suspended, cpu_s = read_activity(pid)
+            suspended, cpu_s, _ = read_activity(pid)
             idle = cpu_s == previous_cpu_s
             restoring = is_starting() and not idle  # restoring a snapshot blocks the event loop
             mark = read_progress_mark(status_path)

@@ -27,7 +27,7 @@ from ordinal.admin import operator_peer
 from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Process, Venue
 from ordinal.exchange.decoding import driver
-from ordinal.exchange.decoding.checkpoints.checkpointer import ChildFailedError, encode_in_child
+from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver

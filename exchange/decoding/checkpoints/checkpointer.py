@@ -4,22 +4,16 @@ A candidate cut is taken at an input boundary. A child process encodes the snaps
 partition. The checkpoint record goes to the command partition only when everything it references is settled
 (architecture, rule 6), so it never references data that a failure could lose. Only one checkpoint is in progress at a
 time; a cut that falls due meanwhile is skipped.
-
-The child sees the parent's memory as of the fork, so encoding a large state does not stall the decoder.
 """
 
 import asyncio
-import gc
-import os
-import signal
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
-import msgpack
-
 from ordinal import exchange
+from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError
 from ordinal.exchange.decoding.checkpoints.restore import SnapshotReader, read_recent_checkpoints
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     EncodedPart,
@@ -54,26 +48,6 @@ _MAX_REUSE = 64
 _DIGESTS_KEPT = 16
 
 Encode = Callable[[Iterable[Part], Container[str]], Awaitable[Sequence[EncodedPart]]]
-_READ_BYTES = 256 * 1024
-_NICENESS = 3
-"""Gives the child half the CPU share of a trading process. With much less it would starve on a saturated machine."""
-
-
-class ChildFailedError(Exception):
-    """The child process exited before writing the whole snapshot."""
-
-
-def encode_in_child(parts: Iterable[Part], known: Container[str]) -> "asyncio.Future[list[EncodedPart]]":
-    """Fork now and return a future for the parts, in order. Immutable parts in `known` are not encoded.
-
-    The future raises ChildFailedError if the child does not finish.
-    """
-    read_fd, write_fd = os.pipe()
-    child = os.fork()
-    if child == 0:
-        _encode_and_exit(parts, known, write_fd)
-    os.close(write_fd)
-    return _PipeReader(child, read_fd).complete
 
 
 def encode_in_process(parts: Iterable[Part], known: Container[str]) -> "asyncio.Future[list[EncodedPart]]":
@@ -81,74 +55,6 @@ def encode_in_process(parts: Iterable[Part], known: Container[str]) -> "asyncio.
     encoded: asyncio.Future[list[EncodedPart]] = asyncio.get_running_loop().create_future()
     encoded.set_result([encode_part(part, known) for part in parts])
     return encoded
-
-
-def _encode_and_exit(parts: Iterable[Part], known: Container[str], write_fd: int) -> None:
-    """Run the child process. It must never return to the parent's event loop."""
-    code = 1
-    try:
-        _close_all_but(write_fd)
-        gc.disable()  # a collection would run the finalizers of other roles' garbage
-        signal.set_wakeup_fd(-1)  # or a signal to the child would wake the parent
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
-        os.nice(_NICENESS)
-        packer = msgpack.Packer()
-        with os.fdopen(write_fd, "wb", _READ_BYTES) as pipe:
-            for part in parts:
-                pipe.write(packer.pack(encode_part(part, known)))
-            pipe.write(packer.pack(None))
-        code = 0
-    finally:
-        os._exit(code)
-
-
-def _close_all_but(write_fd: int) -> None:
-    """Close the inherited sockets and the read end of the pipe.
-
-    Otherwise a killed parent would still look connected to the sequencer, and the child would block on the pipe
-    forever.
-    """
-    os.closerange(3, write_fd)
-    os.closerange(write_fd + 1, os.sysconf("SC_OPEN_MAX"))
-
-
-class _PipeReader:
-    """Reads the encoded parts from the child's pipe."""
-
-    def __init__(self, child: int, read_fd: int) -> None:
-        self._child = child
-        self._read_fd = read_fd
-        self._loop = asyncio.get_running_loop()
-        self._unpacker = msgpack.Unpacker(use_list=False, max_buffer_size=0)
-        self._parts: list[EncodedPart] = []
-        self._saw_terminator = False
-        self.complete: asyncio.Future[list[EncodedPart]] = self._loop.create_future()
-        os.set_blocking(read_fd, False)
-        self._loop.add_reader(read_fd, self._on_readable)
-
-    def _on_readable(self) -> None:
-        data = os.read(self._read_fd, _READ_BYTES)
-        if not data:
-            self._on_eof()
-            return
-        self._unpacker.feed(data)
-        for fields in self._unpacker:
-            if fields is None:
-                self._saw_terminator = True
-            else:
-                self._parts.append(EncodedPart(*fields))
-
-    def _on_eof(self) -> None:
-        self._loop.remove_reader(self._read_fd)
-        os.close(self._read_fd)
-        os.waitpid(self._child, 0)  # the child has closed the pipe, so it is about to exit
-        if self.complete.done():
-            return  # the caller cancelled
-        if self._saw_terminator:
-            self.complete.set_result(self._parts)
-        else:
-            self.complete.set_exception(ChildFailedError("the snapshot process exited before finishing"))
 
 
 def digest_sources(root: Path) -> str:
@@ -206,6 +112,7 @@ class Checkpointer:
         self._resumed_outputs: Sequence[OutputEnd] = ()
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
+        self._child_failures = 0
         self._full_snapshot_every = max(1, min(max_reuse, _MAX_REUSE))
         self._digests: dict[int, str] = {}
         self._log = logger(decoder=kind, partition=partition, tag=tag)
@@ -281,9 +188,10 @@ class Checkpointer:
         if self._task is not None:
             return
         is_full = self._checkpoints.next % self._full_snapshot_every == 0
-        encoding = self._encode(decoder.snapshot(), {} if is_full else self._stored)
+        encoding = asyncio.ensure_future(self._encode(decoder.snapshot(), {} if is_full else self._stored))
         self._task = asyncio.get_running_loop().create_task(self._publish(cut, decoder.version, encoding))
         self._task.add_done_callback(self._on_task_done)
+        self._task.add_done_callback(lambda _: encoding.cancel())  # the task may be cancelled before it starts
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         """Fail the replica on an unexpected error: without new checkpoints, restarts would keep getting slower."""
@@ -292,12 +200,19 @@ class Checkpointer:
             self._on_failure(error)
 
     async def finish(self, cut: Cut, decoder: Decoder) -> None:
-        """Take a final checkpoint at `cut`, after any in progress. Return once it is published or has failed."""
+        """Take a final checkpoint at `cut`, after any in progress. Return once it is published or has failed.
+
+        If its child process fails, one more is started, because no later checkpoint will make up for it.
+        """
         abandoned = self._abandoned
         await self._wait_until_idle()
-        if abandoned == self._abandoned and cut.end > self.latest.cut.end:
-            self.take(cut, decoder)
-            await self._wait_until_idle()
+        for _ in range(2):
+            failures = self._child_failures
+            if abandoned == self._abandoned and cut.end > self.latest.cut.end:
+                self.take(cut, decoder)
+                await self._wait_until_idle()
+            if failures == self._child_failures:
+                return
 
     async def _wait_until_idle(self) -> None:
         while self._task is not None and not self._task.done():
@@ -320,6 +235,7 @@ class Checkpointer:
             await self._snapshots.wait_settled()
             outputs = await self._settled_outputs(cut)
         except (ChildFailedError, ConnectionError) as error:
+            self._child_failures += isinstance(error, ChildFailedError)
             self._log.warning("checkpoint failed", position=cut.end, reason=reason_of(error))
         else:
             digest = digest_of(stored)
@@ -389,4 +305,4 @@ class Checkpointer:
 
     def status(self, longest_pause_ns: int) -> CheckpointStatus:
         """Return the checkpoint status, with the longest pause that the driver has measured."""
-        return CheckpointStatus(self.latest.cut.end, dict(self._digests), longest_pause_ns)
+        return CheckpointStatus(self.latest.cut.end, dict(self._digests), longest_pause_ns, self._child_failures)

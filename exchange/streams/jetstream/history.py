@@ -4,7 +4,6 @@ Its callers block, so the logs are read on a thread with its own event loop and 
 """
 
 import asyncio
-import os
 import threading
 import weakref
 from collections import deque
@@ -247,14 +246,11 @@ class _Worker:
 class PendingRead(Generic[_Result]):
     """A read that has been submitted."""
 
-    def __init__(self, start: Callable[[], Future[_Result]]) -> None:
-        self._start = start
-        self._future = start()
+    def __init__(self, future: Future[_Result]) -> None:
+        self._future = future
 
     def result(self) -> _Result:
         """Wait for the result. Raises LogError, which is `retryable` if the cluster is unavailable."""
-        if self._future.cancelled():  # by a fork
-            self._future = self._start()
         return self._future.result()
 
     def cancel(self) -> None:
@@ -264,7 +260,7 @@ class PendingRead(Generic[_Result]):
 
 
 class ReaderThread:
-    """Starts its thread on demand, and stops it when this object is freed and before the process forks."""
+    """Starts its thread on demand, and stops it when this object is freed."""
 
     def __init__(self, address: JetStreamAddress, process: str) -> None:
         self._address = address
@@ -272,18 +268,17 @@ class ReaderThread:
         self._workers: list[_Worker] = []
         """The running worker, if any. The finalizer shares this list."""
         weakref.finalize(self, _stop_workers, self._workers)
-        _readers.add(self)
+
+    def __reduce__(self) -> tuple[type["ReaderThread"], tuple[JetStreamAddress, str]]:
+        """Let a history be pickled for another process, where it starts a thread of its own."""
+        return ReaderThread, (self._address, self._process)
 
     def submit(self, partition: str, read: Callable[[NatsLogReader], Awaitable[_Result]]) -> PendingRead[_Result]:
         """Start a read of a partition's log. It is repeated after a ConnectionError, for a limited time."""
-
-        def start() -> Future[_Result]:
-            if not self._workers:
-                self._workers.append(_Worker(self._address, self._process))
-            (worker,) = self._workers
-            return asyncio.run_coroutine_threadsafe(worker.read(partition, read), worker.loop)
-
-        return PendingRead(start)
+        if not self._workers:
+            self._workers.append(_Worker(self._address, self._process))
+        (worker,) = self._workers
+        return PendingRead(asyncio.run_coroutine_threadsafe(worker.read(partition, read), worker.loop))
 
     def stop(self) -> None:
         """Disconnect and end the thread, until the next read."""
@@ -293,13 +288,3 @@ class ReaderThread:
 def _stop_workers(workers: list[_Worker]) -> None:
     while workers:
         workers.pop().stop()
-
-
-def _stop_readers() -> None:
-    for reader in list(_readers):
-        reader.stop()
-
-
-_readers: weakref.WeakSet[ReaderThread] = weakref.WeakSet()
-# A child would inherit the socket and any lock that the thread holds, but not the thread.
-os.register_at_fork(before=_stop_readers)

@@ -5,7 +5,8 @@ A replay shows that a log is consistent. A digest that was published earlier sho
 
 import re
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
@@ -106,22 +107,9 @@ def digest_venue(
     partitions = [name for name in dict.fromkeys([*log.partitions, *named]) if only in (None, name)]
     if request.published and not any(digest.partition in partitions for digest in request.published):
         raise UsageError(f"--verify: has no digest of {only}; choose another file or partition")
-
-    def digest_partition(partition: str, progress: Progress) -> DigestReport:
-        if partition not in log.partitions:
-            raise CheckFailedError(f"{partition}: has a digest, but the log has no such partition")
-        end = log.partitions[partition].end if settled is None else settled.get(partition)
-        try:
-            return _follow_chain(log, partition, end, request, progress)
-        except LogError as error:
-            if error.retryable:
-                raise
-            reason = f"{partition}: {error}; use a backup that has these records, or --continue-from a later digest"
-            if named:
-                raise CheckFailedError(reason) from error
-            return DigestReport([], [], [], [reason])
-
-    for part in map_partitions(digest_partition, partitions, progress, jobs):
+    task = partial(_digest_partition, log, settled, request)
+    records = sum(log.partitions[name].end for name in partitions if name in log.partitions)
+    for part in map_partitions(task, partitions, progress, jobs, records):
         report.digests.extend(part.digests)
         report.verified.extend(part.verified)
         report.trusted.extend(part.trusted)
@@ -129,6 +117,23 @@ def digest_venue(
     if request.published and report.trusted and not any(digest.end for digest in report.verified):
         raise UsageError("--verify: no digest ends after that of --continue-from; continue from an earlier digest")
     return report
+
+
+def _digest_partition(
+    log: History, settled: Mapping[str, End] | None, request: DigestRequest, partition: str, progress: Progress
+) -> DigestReport:
+    if partition not in log.partitions:
+        raise CheckFailedError(f"{partition}: has a digest, but the log has no such partition")
+    end = log.partitions[partition].end if settled is None else settled.get(partition)
+    try:
+        return _follow_chain(log, partition, end, request, progress)
+    except LogError as error:
+        if error.retryable:
+            raise
+        reason = f"{partition}: {error}; use a backup that has these records, or --continue-from a later digest"
+        if request.published or request.trusted:
+            raise CheckFailedError(reason) from error
+        return DigestReport([], [], [], [reason])
 
 
 def _follow_chain(

@@ -149,24 +149,28 @@ def audit_venue(
     check_symbol_partitions(venue, log)
     ends = log_ends(log)
     log.refresh()  # the causes of the records below `ends` may be in another sequencer's log (decision 22)
-
-    def audit_partition(partition: str, progress: Progress) -> AuditReport | CheckFailedError | LogError:
-        audit = PartitionAudit(log, partition, venue.decoders.values(), venue.partitions, from_checkpoint)
-        audit.advance(log, ends[partition], log_ends(log), progress)
-        try:
-            return AuditReport(audit.results(), audit.unproved)
-        except (CheckFailedError, LogError) as error:
-            return error  # raised last, because a difference in any partition's published output takes precedence
-
     # Other partitions are empty, or hold no decoder output.
     audited = [name for name in venue.partitions if name in ends and name in venue.audited_partitions]
     streams, unproved = [], []
-    for report in map_partitions(audit_partition, [name for name in audited if only in (None, name)], progress, jobs):
+    selected = [name for name in audited if only in (None, name)]
+    task = partial(_audit_partition, venue, log, ends, from_checkpoint)
+    for report in map_partitions(task, selected, progress, jobs, sum(ends[name] for name in selected)):
         if isinstance(report, Exception):
             raise report
         streams += report.streams
         unproved += report.unproved
     return AuditReport(unique_results(streams), list(dict.fromkeys(unproved)))
+
+
+def _audit_partition(
+    venue: Venue, log: History, ends: Mapping[str, End], from_checkpoint: bool, partition: str, progress: Progress
+) -> AuditReport | CheckFailedError | LogError:
+    audit = PartitionAudit(log, partition, venue.decoders.values(), venue.partitions, from_checkpoint)
+    audit.advance(log, ends[partition], log_ends(log), progress)
+    try:
+        return AuditReport(audit.results(), audit.unproved)
+    except (CheckFailedError, LogError) as error:
+        return error  # raised last, because a difference in any partition's published output takes precedence
 
 
 def unique_results(audited: Iterable[AuditedStream]) -> list[AuditedStream]:

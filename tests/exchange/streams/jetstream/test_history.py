@@ -1,7 +1,7 @@
 """Reads that start from index entries equal a fold from the first message, in any thread or process."""
 
 import json
-import multiprocessing
+import pickle
 import threading
 from itertools import islice
 from pathlib import Path
@@ -71,20 +71,12 @@ async def test_stream_records_skip_the_parts_of_the_log_without_the_stream(
     assert len(fetched) <= 6, "the whole log has about 40 batches"
 
 
-async def test_read_continues_in_both_processes_after_a_fork(admin: Connection) -> None:
+async def test_pickled_history_keeps_its_ends(admin: Connection) -> None:
     writer = await write_log(admin, 10)
-    records = JetStreamHistory(admin.address, ADMIN, PARTITIONS).records("sym-1")
-    assert list(islice(records, 40)) == writer.records[:40]
-
-    def read_rest() -> None:
-        assert list(records) == writer.records[40:]
-
-    child = multiprocessing.get_context("fork").Process(target=read_rest)
-    child.start()
-    child.join(30)
-    child.kill()
-    assert child.exitcode == 0
-    read_rest()
+    history, expected = JetStreamHistory(admin.address, ADMIN, PARTITIONS), list(writer.records)
+    assert list(islice(history.records("sym-1"), 40)) == expected[:40]
+    await writer.append("later", [b"x"])
+    assert list(pickle.loads(pickle.dumps(history)).records("sym-1")) == expected
 
 
 async def test_thread_ends_when_the_history_is_freed(admin: Connection) -> None:

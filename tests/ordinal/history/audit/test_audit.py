@@ -28,6 +28,7 @@ from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeIn
 from ordinal.exchange.records.trading.trade_tape import decode_tape
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.retention import REMOVE
+from ordinal.history.audit import workers
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, PartitionAudit, audit_venue, log_ends
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.exchange.streams.local.storage.sealed_log import SEALED, retain, write
@@ -79,12 +80,9 @@ def audit(directory: Path, only: str | None = None, jobs: int = 1) -> list[Audit
 
 
 def difference(directory: Path) -> list[str]:
-    """Return the first difference, which must not depend on the number of jobs."""
+    """Return the first difference."""
     with pytest.raises(DifferenceError) as caught:
         audit(directory)
-    with pytest.raises(DifferenceError) as parallel:
-        audit(directory, jobs=2)
-    assert (parallel.value.lines, parallel.value.difference) == (caught.value.lines, caught.value.difference)
     assert caught.value.exit_code == 1
     return list(caught.value.lines)
 
@@ -97,7 +95,19 @@ TAPES = [
 ]
 
 
-async def test_correct_log_has_no_difference(tmp_path: Path) -> None:
+async def test_workers_report_the_same_difference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workers, "MIN_RECORDS", 0)
+    *writes, (partition, stream, tag, _) = await sequence_trade(tmp_path)
+    await write_log(tmp_path, [*writes, (partition, stream, tag, [b"invented"])])
+    with pytest.raises(DifferenceError) as alone:
+        audit(tmp_path)
+    with pytest.raises(DifferenceError) as parallel:
+        audit(tmp_path, jobs=2)
+    assert (parallel.value.lines, parallel.value.difference) == (alone.value.lines, alone.value.difference)
+
+
+async def test_correct_log_has_no_difference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workers, "MIN_RECORDS", 0)
     await write_log(tmp_path, await sequence_trade(tmp_path))
     assert (
         audit(tmp_path, jobs=2)

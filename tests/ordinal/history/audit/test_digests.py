@@ -128,6 +128,12 @@ def test_truncated_log_and_missing_partition_are_evident(ordinal: Command) -> No
     assert ordinal("audit --verify other") == (1, "sym-3: has a digest, but the log has no such partition\n")
 
 
+def test_workers_compute_the_same_digests(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    _, alone = ordinal("audit")
+    monkeypatch.setattr("ordinal.history.audit.workers.MIN_RECORDS", 0)
+    assert ordinal("audit --jobs 2") == (0, alone)
+
+
 def test_digests_end_at_the_settled_end(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
     async def fetch_ends(*_: object) -> dict[str, int]:
         return {"sym-1": 7}

@@ -1,80 +1,100 @@
 """Worker processes give the outcome of a sequential loop."""
 
-import multiprocessing
 import os
-import signal
-import socket
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
 
 import pytest
 
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.streams.api import RecordsLostError
-from ordinal.history.audit.workers import Progress, map_partitions
+from ordinal.history.audit import workers
+from ordinal.history.audit.workers import MIN_RECORDS, Progress, map_partitions
 from tests.kit.waiting import DEADLINE_S
+from tests.ordinal.history.audit.worker_tasks import act
+from tests.tidy.sources import ROOT
+
+Run = Callable[..., list[tuple[str, int]]]
+ORPHANING_PARENT = """
+import functools, pathlib
+from ordinal.history.audit.workers import MIN_RECORDS, map_partitions
+from tests.ordinal.history.audit.worker_tasks import act
+map_partitions(functools.partial(act, pathlib.Path()), ["a", "orphan"], lambda *_: None, 2, MIN_RECORDS)
+"""
 
 
-def test_results_are_in_order_and_progress_reaches_the_parent() -> None:
-    def task(partition: str, progress: Progress) -> tuple[str, int]:
-        progress(partition, 1, 2)
-        return partition, os.getppid()
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+    """Return a function that has two workers `act` on its arguments."""
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.delattr(os, "fork")
 
+    def run(*names: str, progress: Progress = lambda *_: None) -> list[tuple[str, int]]:
+        return map_partitions(partial(act, tmp_path), names, progress, 2, MIN_RECORDS)
+
+    return run
+
+
+def test_results_are_in_order_and_progress_reaches_the_parent(run: Run) -> None:
     reports: list[tuple[str, int, int]] = []
-    results = map_partitions(task, ["c", "a", "b"], lambda *report: reports.append(report), jobs=2)
-    assert results == [("c", os.getpid()), ("a", os.getpid()), ("b", os.getpid())]
-    assert sorted(reports) == [("a", 1, 2), ("b", 1, 2), ("c", 1, 2)]
+    results = run("c", "disconnect", "b", progress=lambda *report: reports.append(report))
+    assert results == [("c", os.getpid()), ("disconnect", os.getpid()), ("b", os.getpid())]
+    assert sorted(reports) == [("b", 1, 2), ("c", 1, 2), ("disconnect", 1, 2)]
 
 
-def test_error_of_the_first_partition_is_raised_and_other_workers_are_stopped() -> None:
-    second_failed = multiprocessing.Event()
+@pytest.mark.parametrize(("jobs", "records"), [(1, MIN_RECORDS), (2, MIN_RECORDS - 1)])
+def test_one_job_or_a_small_log_needs_no_worker(tmp_path: Path, jobs: int, records: int) -> None:
+    results = map_partitions(partial(act, tmp_path), ["a", "b"], lambda *_: None, jobs, records)
+    assert results == [("a", os.getppid()), ("b", os.getppid())]
 
-    def task(partition: str, progress: Progress) -> None:
-        if partition == "first":
-            second_failed.wait()
-        elif partition == "third":  # it starts once the second worker has ended
-            second_failed.set()
-            signal.pause()
-        raise RecordsLostError(f"{partition} is lost", 7)
 
+def test_error_of_the_first_partition_is_raised_and_other_workers_are_stopped(run: Run, tmp_path: Path) -> None:
     with pytest.raises(RecordsLostError) as caught:
-        map_partitions(task, ["first", "second", "third"], lambda *_: None, jobs=2)
-    assert (str(caught.value), caught.value.end) == ("first is lost", 7)
-    assert multiprocessing.active_children() == []
+        run("lose late", "lose", "sleep")  # the first fails once the third has begun
+    assert (str(caught.value), caught.value.end) == ("lost late", 7)
+    assert not Path("/proc", (tmp_path / "marker").read_text()).exists()
 
 
 @pytest.mark.parametrize(
-    ("number", "reason"),
-    [(signal.SIGKILL, "-9; if it ran out of memory, reduce --jobs"), (signal.SIGTERM, "-15; repeat the audit")],
+    ("name", "reason"),
+    [("SIGKILL", "-9; if it ran out of memory, reduce --jobs"), ("SIGTERM", "-15; repeat the audit")],
 )
-def test_killed_worker_fails_the_audit(number: int, reason: str) -> None:
-    def task(partition: str, progress: Progress) -> None:
-        if partition == "b":
-            os.kill(os.getpid(), number)
-
+def test_killed_worker_fails_the_audit(run: Run, name: str, reason: str) -> None:
     with pytest.raises(CheckFailedError) as caught:
-        map_partitions(task, ["a", "b"], lambda *_: None, jobs=2)
-    assert caught.value.lines == (f"b: the audit's worker process exited with code {reason}",)
+        run(f"signal {name}", "b")
+    assert caught.value.lines == (f"signal {name}: the audit's worker process exited with code {reason}",)
 
 
-def test_worker_survives_a_write_to_a_closed_connection() -> None:
-    def task(partition: str, progress: Progress) -> None:
-        own, server = socket.socketpair()
-        server.close()
-        with own, pytest.raises(BrokenPipeError):
-            own.send(b"PING")
+def test_stopped_worker_is_replaced(
+    run: Run, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(workers, "_IDLE_S", 0.5)
+    assert run("stop once", "b") == [("stop once", os.getpid()), ("b", os.getpid())]
+    notice = "stop once: the audit's worker process was stopped for 0.5 s; killed it, starting another\n"
+    assert capsys.readouterr().err == notice
 
-    assert map_partitions(task, ["a"], lambda *_: None, jobs=1) == [None]
+
+@pytest.mark.parametrize(
+    ("partition", "limit", "problem"),
+    [("sleep", "_IDLE_S", "did no work for 0.5 s"), ("spin", "_OVERDUE_S", "was still busy after 1 s")],
+)
+def test_second_stuck_worker_fails_the_audit(
+    run: Run, monkeypatch: pytest.MonkeyPatch, partition: str, limit: str, problem: str
+) -> None:
+    monkeypatch.setattr(workers, limit, 0.5)
+    with pytest.raises(CheckFailedError) as caught:
+        run(partition, "b")
+    remedy = "and was the second to be killed; --jobs 1 audits without workers"
+    assert caught.value.lines == (f"{partition}: the audit's worker process {problem}, {remedy}",)
 
 
+@pytest.mark.usefixtures("run")
 def test_worker_ends_with_its_parent() -> None:
-    def task(partition: str, progress: Progress) -> None:
-        os.kill(os.getppid(), signal.SIGKILL)
-        signal.pause()
-
-    context = multiprocessing.get_context("fork")
-    receiver, sender = context.Pipe(duplex=False)
-    parent = context.Process(target=map_partitions, args=(task, ["a"], lambda *_: None, 1))
-    with receiver:
-        with sender:
-            parent.start()
-        assert receiver.poll(DEADLINE_S)  # the end of the pipe, which the worker has inherited
-    parent.join()
+    # This returns at the end of the output, which the workers have inherited.
+    done = subprocess.run(
+        [sys.executable, "-c", ORPHANING_PARENT], capture_output=True, timeout=DEADLINE_S, check=False
+    )
+    assert done.returncode == -9
