@@ -8,7 +8,8 @@ BIN := $(VENV)/bin
 CONFIG ?= config/demo.toml
 # Start the bots if the config has any. `make run BOTS=` leaves the books empty.
 BOTS ?= $(shell grep -qs '^\[bots\]' $(CONFIG) && echo --bots)
-# One stamp file per dependency set: packages are reinstalled only when pyproject.toml or constraints.txt changes.
+# One stamp file per dependency set: packages are reinstalled only when one of these files changes.
+INSTALL_INPUTS := pyproject.toml setup.py constraints.txt
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_CLUSTER := $(VENV)/.installed-cluster
@@ -16,7 +17,7 @@ INSTALLED_BENCH := $(VENV)/.installed-bench
 INSTALLED_MUTATION := $(VENV)/.installed-mutation
 JSPUREFIX := build/jspurefix/.installed
 BASE_IMAGE := build/base-image
-NEWEST := python3.14
+NEWEST := python3.15
 # Followed by the number of workers. tests/conftest.py groups the tests.
 PARALLEL := --dist loadgroup --no-loadscope-reorder --numprocesses
 SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis"
@@ -70,12 +71,13 @@ test-newest:
 	@if $(NEWEST) -c 'import ensurepip' 2>/dev/null; then $(MAKE) test-subset PYTHON=$(NEWEST) VENV=build/venv-$(NEWEST); \
 		else echo 'SKIPPED: the tests on $(NEWEST), which need it with its venv module, or micromamba or conda'; fi
 
-# What depends most on the version of Python: sockets, tasks, subprocesses and the freeing of memory.
+# What depends most on the version of Python: sockets, tasks, subprocesses, forks and the freeing of memory.
 test-subset: $(INSTALLED_TEST) bytecode
 	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 2 \
 		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
 		tests/gateway/ledger_api/test_connections.py tests/ordinal/web/console/test_operator_routes.py \
-		tests/ordinal/fix_tools/test_certify.py tests/ordinal/dropcopy/test_service.py
+		tests/ordinal/fix_tools/test_certify.py tests/ordinal/dropcopy/test_service.py \
+		tests/exchange/decoding/test_forked_encoding.py tests/laws/test_fork_safety.py tests/ordinal/history/audit/test_workers.py
 
 # Faults on a venue of three nodes in network namespaces, which need root. Part of test-long. FAULTS=9 sets the number.
 test-jetstream: $(INSTALLED_TEST) network-tools bytecode
@@ -166,6 +168,11 @@ vendor:
 bytecode: | $(BIN)/pip
 	@$(BIN)/python -m compileall -q exchange gateway ordinal
 
+# mypy, import-linter and the tests find two packages through symbolic links, which a ZIP archive turns into text files.
+.PHONY: links
+links:
+	@for name in exchange gateway; do test -d ordinal/$$name || ln -sf ../$$name ordinal/$$name || exit; done
+
 clean:
 	rm -rf $(VENV) build ./*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
@@ -179,19 +186,19 @@ define install
 	@touch $@ $(INSTALLED)
 endef
 
-$(INSTALLED): pyproject.toml constraints.txt | $(BIN)/pip
+$(INSTALLED): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.)
 
-$(INSTALLED_TEST): pyproject.toml constraints.txt | $(BIN)/pip
+$(INSTALLED_TEST): $(INSTALL_INPUTS) | $(BIN)/pip links
 	$(call install,.[test])
 
-$(INSTALLED_CLUSTER): pyproject.toml constraints.txt | $(BIN)/pip
+$(INSTALLED_CLUSTER): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[nats-server])
 
-$(INSTALLED_BENCH): pyproject.toml constraints.txt | $(BIN)/pip
+$(INSTALLED_BENCH): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[bench])
 
-$(INSTALLED_MUTATION): pyproject.toml constraints.txt | $(BIN)/pip
+$(INSTALLED_MUTATION): $(INSTALL_INPUTS) | $(BIN)/pip links
 	$(call install,.[mutation])
 
 $(BIN)/pip:

@@ -15,6 +15,7 @@ import uvloop
 from ordinal.exchange.telemetry.log import structlog
 from tests.kit.fix_client import close_all
 from tests.kit.program import forked_commands
+from tests.kit.quickfix_binding import skip_users_of_absent_binding
 from tests.tidy.sources import imports, within
 
 _LOADS = (
@@ -25,6 +26,8 @@ _LOADS = (
     "tests.kit.configs.write_cluster",
 )
 """A file that imports one of these may keep a venue busy, or start three nodes."""
+
+skip_users_of_absent_binding()  # before any other conftest.py imports it
 
 
 @pytest.hookimpl(wrapper=True)

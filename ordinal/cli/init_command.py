@@ -117,9 +117,10 @@ Start the venue:
 Trade from another terminal:
   ordinal client 127.0.0.1:9001 --session ACME-1"""
 
-_INSTALLED = Path(__file__).parents[1] / "demo"
-"""The demo's files, which are installed with the package."""
-_PATTERNS = ("*.toml", "functions/*")
+_INSTALLED, _CHECKED_OUT = Path(__file__).parents[1] / "demo", Path(__file__).parents[2] / "config"
+"""The directory of the demo's files in an installed wheel, and in a checkout."""
+_DEMO_CONFIG = Path("demo.toml")
+_PATTERNS = ("demo.toml", "demo.credentials.toml", "dropcopy.toml", "functions/*")
 _INGESTION_CONFIG = Path("dropcopy.toml")
 _LOOPBACK_PORT = re.compile(r"(?<=127\.0\.0\.1:)[0-9]+")
 _VENUE_NAME = "demo"
@@ -203,8 +204,10 @@ def _write_files(port_shift: int) -> None:
 
     `port_shift` is added to the ports of drop-copy ingestion, which would otherwise connect to another venue.
     """
-    sources = sorted(path for pattern in _PATTERNS for path in _INSTALLED.glob(pattern))
-    files = {source.relative_to(_INSTALLED): (source.read_text(), 0o600) for source in sources}
+    directory = _INSTALLED if (_INSTALLED / _DEMO_CONFIG).exists() else _CHECKED_OUT
+    sources = sorted(path for pattern in _PATTERNS for path in directory.glob(pattern))
+    files = {source.relative_to(directory): (source.read_text(), 0o600) for source in sources}
+    files[DEFAULT_CONFIG] = files.pop(_DEMO_CONFIG)
     text, mode = files[_INGESTION_CONFIG]
     files[_INGESTION_CONFIG] = _LOOPBACK_PORT.sub(lambda port: str(int(port[0]) + port_shift), text), mode
     create_files(Path(), files)

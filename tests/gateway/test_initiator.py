@@ -20,6 +20,7 @@ from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
 from tests.kit.dictionaries import SPECS
+from tests.kit.quickfix_binding import needs_quickfix
 from tests.kit.wire import ORDER, framed, frames, soh, text
 from tests.tidy.sources import ROOT
 
@@ -40,6 +41,7 @@ def quickfix_port(tmp_path: Path) -> Iterator[int]:
             process.kill()
 
 
+@needs_quickfix
 async def test_documented_example_trades_with_quickfix(quickfix_port: int, capsys: pytest.CaptureFixture[str]) -> None:
     example = {}
     exec((ROOT / "docs/internals/fix-engine.md").read_text().split("```")[1].removeprefix("python"), example)
@@ -47,6 +49,7 @@ async def test_documented_example_trades_with_quickfix(quickfix_port: int, capsy
     assert capsys.readouterr().out == "fees: ['1.5', '0.25']\nLogouts exchanged\n"
 
 
+@needs_quickfix
 async def test_report_lost_by_a_failed_commit_is_resent_by_quickfix(quickfix_port: int) -> None:
     rows, stored, is_down = [], SequenceState(), True
 

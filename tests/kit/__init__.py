@@ -16,6 +16,7 @@ FIX clients:
     fix_client                             Raw bytes. The test controls every field, sequence number and read.
     members                                A session that reconnects and resends by itself, for long runs with faults.
     load.client                            Thousands of prepared orders a second.
+    quickfix_binding                       Skips the tests that use QuickFIX where its binding has no wheel.
     stock_quickfix                         QuickFIX with the documented settings, as a member would run it.
     member_client                          Not FIX: the member API as plain JSON, checked against its OpenAPI document.
     engines                                Three third-party engines behind one interface.

@@ -6,6 +6,7 @@ import pytest
 
 from bench import latency, rounds
 from bench.options import Options
+from tests.kit.quickfix_binding import needs_quickfix
 
 MS = 1_000_000
 
@@ -26,6 +27,7 @@ def test_overload_is_a_growing_or_large_backlog(latencies_ms: list[int], overloa
 
 
 @pytest.mark.long
+@needs_quickfix
 def test_small_run_measures_the_venue_and_quickfix(tmp_path: Path) -> None:
     options = Options(targets=("standard", "quickfix"), rates=(200, 2_000), rounds=1, scale=0.02)
     tables = latency.measure(options, tmp_path)

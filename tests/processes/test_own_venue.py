@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.quickfix_binding import needs_quickfix
 from tests.processes.wheel import build_wheel
 from tests.tidy.sources import ROOT
 
@@ -80,6 +81,7 @@ def terminal(tmp_path: Path) -> Terminal:
     return terminal
 
 
+@needs_quickfix
 def test_guide_works_from_a_wheel(terminal: Terminal) -> None:
     start, status = blocks("Start the venue")
     backup, restore, reopen = blocks("Back up and restore")

@@ -13,6 +13,7 @@ from ordinal.supervisor.node import lock_data_dir
 from ordinal.testing.faults import DelayReports, Disconnect, RejectOrder, SkipReport
 from ordinal.testing.venue import TemporaryVenue
 from tests.kit.fix_client import FixClient, numbers, values
+from tests.kit.quickfix_binding import needs_quickfix
 from tests.ordinal.sandbox.sandboxes import Trader
 from tests.tidy.sources import ROOT
 
@@ -105,6 +106,7 @@ def test_plugin_loads_no_other_module_of_the_venue() -> None:
 
 
 @pytest.mark.long
+@needs_quickfix
 def test_quickfix_example_passes_in_another_project(tmp_path: Path) -> None:
     shutil.copy(ROOT / "examples" / "test_quickfix_member.py", tmp_path)
     command = [sys.executable, "-m", "pytest", "-q", "--strict-markers", f"--basetemp={tmp_path / 'runs'}"]

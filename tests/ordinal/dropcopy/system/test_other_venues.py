@@ -7,10 +7,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.kit.ports import free_port
+from tests.kit.quickfix_binding import needs_quickfix
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.ordinal.dropcopy.system.quickfix_feed import running_feed
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, needs_quickfix]
 
 CONFIG = """
 source = {{ connect = "unused:1", sender_comp_id = "MEMBER", target_comp_id = "XCHG", fix_version = "{}" }}

@@ -1,0 +1,127 @@
+"""Every way to get the source builds the same wheel, and a source tree without symbolic links runs."""
+
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+import venv
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from tests.processes.wheel import TIMEOUT_S
+from tests.tidy.sources import PACKAGES, ROOT
+
+pytestmark = pytest.mark.long
+
+DEMO_FILES = (
+    "demo.toml", "demo.credentials.toml", "dropcopy.toml", "functions/split_payment.wat", "functions/tiered_fee.wat",
+)  # fmt: skip
+NEW_MODULES = [f"{package}/added/{name}.py" for package in PACKAGES for name in ("__init__", "nested/__init__")]
+WRITE_DEMO = """
+from ordinal.cli import init_command
+init_command.run = lambda *arguments, **options: None
+init_command.demo()
+import ordinal.exchange.added.nested, ordinal.gateway.added.nested
+"""
+
+
+def run(directory: Path, *command: str | Path) -> str:
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def sources(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a new repository with the files of this one that a build may need, and with some new packages."""
+    root = tmp_path_factory.mktemp("sources")
+    for name in (*PACKAGES, "config"):
+        shutil.copytree(ROOT / name, root / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__", ".*"))
+    for file in filter(Path.is_file, ROOT.iterdir()):
+        if file.name != ".git":
+            shutil.copy(file, root)
+    for name in NEW_MODULES:
+        (root / name).parent.mkdir(exist_ok=True)
+        (root / name).touch()
+    run(root, "git", "init", "--quiet")
+    run(root, "git", "add", "--all")
+    return root
+
+
+@pytest.fixture(scope="module")
+def archive(sources: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return the source as a code host offers it."""
+    path, tree = tmp_path_factory.mktemp("archive") / "main.zip", run(sources, "git", "write-tree").strip()
+    run(sources, "git", "archive", "--format=zip", "--prefix=main/", f"--output={path}", tree)
+    return path
+
+
+@pytest.fixture(scope="module")
+def expected(sources: Path) -> dict[str, bytes]:
+    """Return every file of the three packages and of the demo, by its name in the wheel."""
+    names = [name for name in run(sources, "git", "ls-files", *PACKAGES).splitlines() if (sources / name).is_file()]
+    files = {f"ordinal/{name.removeprefix('ordinal/')}": sources / name for name in names}
+    files |= {f"ordinal/demo/{name}": sources / "config" / name for name in DEMO_FILES}
+    return {name: path.read_bytes() for name, path in files.items()}
+
+
+def unpack(archive: Path, directory: Path) -> Path:
+    """Unpack the source as pip does, or as git checks it out on a system without symbolic links."""
+    shutil.unpack_archive(archive, directory)
+    assert (directory / "main/ordinal/exchange").read_text() == "../exchange"
+    return directory / "main"
+
+
+def copy_build_context(sources: Path, directory: Path) -> Path:
+    """Copy what .dockerignore lets into the image."""
+    for line in (sources / ".dockerignore").read_text().splitlines():
+        if line.startswith("!"):
+            run(sources, "cp", "-RP", line[1:], directory)
+    return directory
+
+
+def build_sdist(source: Path) -> Path:
+    """Build a source distribution, with the requirements that pip would install for it."""
+    run(source, sys.executable, "-m", "pip", "install", "--quiet", "--target", "../tools", "setuptools>=77")
+    program = "import sys; sys.path.insert(0, '../tools'); import setuptools.build_meta as it; it.build_sdist('..')"
+    run(source, sys.executable, "-S", "-c", program)
+    return next(source.parent.glob("*.tar.gz"))
+
+
+@pytest.mark.parametrize("way", ["checkout", "zip", "sdist", "image"])
+def test_wheel_has_every_file(
+    sources: Path, archive: Path, expected: dict[str, bytes], tmp_path: Path, way: str
+) -> None:
+    if way == "checkout":
+        source = shutil.copytree(sources, tmp_path / "main", symlinks=True, ignore=shutil.ignore_patterns(".git"))
+        (source / "build/lib/ordinal").mkdir(parents=True)
+        (source / "build/lib/ordinal/deleted_since_the_last_build.py").touch()
+    elif way == "sdist":
+        source = build_sdist(unpack(archive, tmp_path))
+    else:
+        source = archive if way == "zip" else copy_build_context(sources, tmp_path)
+    run(tmp_path, sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-cache-dir", source)
+    with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+        files = {name: wheel.read(name) for name in wheel.namelist() if ".dist-info/" not in name}
+    assert sorted(files) == sorted(expected), "list new data files under package-data in pyproject.toml"
+    assert [name for name in files if files[name] != expected[name]] == []
+
+
+def test_editable_install_needs_no_links(archive: Path, tmp_path: Path) -> None:
+    source, python, empty = unpack(archive, tmp_path), tmp_path / "venv/bin/python", tmp_path / "empty"
+    venv.create(tmp_path / "venv", symlinks=True)
+    run(source, sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-deps", "--editable", ".")
+    (site,) = tmp_path.glob("venv/lib/*/site-packages")
+    (site / "dependencies.pth").write_text(sysconfig.get_path("purelib"))  # its own .pth files are not read
+    empty.mkdir()
+    run(empty, python, "-c", WRITE_DEMO)
+    assert (empty / "venue.toml").read_text() == (ROOT / "config/demo.toml").read_text()
+
+
+def test_make_restores_the_links_for_the_tools(archive: Path, tmp_path: Path) -> None:
+    source = unpack(archive, tmp_path)
+    run(source, "make", "links")
+    assert [os.fspath((source / "ordinal" / name).readlink()) for name in PACKAGES[:2]] == ["../exchange", "../gateway"]
