@@ -217,7 +217,7 @@ class TokenGuard:
             context = self._create_context(authorize(route, request, identify), request)
             result = await self._call(route, context, list_parameters(request), body)
             del body  # it is no longer counted
-        with self._count_bytes(token, len(result) if isinstance(result, bytes) else 0):
+        with self._count_bytes(token, len(result) if isinstance(result, bytes) else result.size):
             return await send_result(request, result, self._limits.timeout_ms)
 
     def check_size(self, size: int) -> None:

@@ -37,6 +37,6 @@ class HttpLimits:
     websocket_buffer_bytes: int = 1024 * 1024
     """Unsent messages of one connection, not counting one snapshot. More close the connection."""
     console_queries: int = 2
-    """Order traces and replays that the console runs at once, each in its own process. A further one is rejected."""
+    """Order traces and replays that the console runs at once, each in its own process. Further ones wait."""
     console_query_timeout_ms: int = 30_000
     """Time after which such a process is killed."""

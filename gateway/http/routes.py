@@ -9,9 +9,10 @@ A handler takes its API's context, `parameters` from the path and the query and,
 annotations define how the input is validated and, with its docstring, its entry in the OpenAPI document.
 """
 
+import os
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import IO, Any, Final, Literal, NamedTuple
+from typing import IO, Any, Final, Literal, NamedTuple, TypeVar, cast
 
 import msgspec
 
@@ -22,11 +23,26 @@ from ordinal.gateway.http.schemas import Remedies, Request, decode_body, decode_
 ANYONE: Final = "anyone"
 """The role of a route that needs no token."""
 
+_Item = TypeVar("_Item")
+
 
 class CsvFile(NamedTuple):
     """A response in a temporary file, which the receiver must close."""
 
     file: IO[bytes]
+
+    @property
+    def size(self) -> int:
+        """The size of the file in bytes."""
+        return os.fstat(self.file.fileno()).st_size
+
+
+def encode_slice(items: list[_Item]) -> list[_Item]:
+    """Return a stand-in for some items of a response's list, which has their JSON already.
+
+    A long list can so be encoded in slices, between which other tasks run.
+    """
+    return [cast(_Item, msgspec.Raw(msgspec.json.encode(items)[1:-1]))] if items else []
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,6 +46,12 @@ def authenticate(tokens: Tokens | None, authorization: str) -> Token:
     return token
 
 
+def name_holder(token: Token) -> str:
+    """Return whose share of a resource a token uses. All tokens of one member have the same (decision 177)."""
+    accounts = token.readable_accounts or ()
+    return f"member {accounts[0]}" if len(accounts) == 1 else f"token {token.name}"
+
+
 def check_role(token: Token, needed: TokenRole) -> None:
     """Raise ApiError unless the token has this role. Every role includes viewer, and administrator includes all."""
     if needed != "viewer" and token.role not in (needed, "administrator"):

@@ -19,7 +19,7 @@ from ordinal.gateway.http.openapi import Json, build_openapi, describe_codes
 from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import SearchText
-from ordinal.gateway.http.tokens import check_account
+from ordinal.gateway.http.tokens import check_account, name_holder
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.calls import LedgerCall
 from ordinal.gateway.ledger_api.converter import convert_batch
@@ -117,7 +117,8 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
     """
     assert context.service is not None
     records = await convert_batch(body, context.token, context.queries.scales, context.queries.rules)
-    transactions, provisional = await context.service.submit(records, WaitLevel(parameters.wait))
+    holder = name_holder(context.token)
+    transactions, provisional = await context.service.submit(records, WaitLevel(parameters.wait), holder)
     return [present_outcome(transaction, provisional) for transaction in transactions]
 
 
@@ -133,7 +134,7 @@ async def get_balances(context: Context, parameters: _Account) -> responses.Bala
 async def list_overdrawn(context: Context, parameters: _Paging) -> Page[responses.OverdrawnAccount]:
     """List the credit-checked participants that are blocked because they are beyond a line."""
     queries, presenter = context.queries, context.presenter
-    page = queries.overdrawn(parameters.decode_cursor(str) or "", parameters.limit)
+    page = await queries.overdrawn(parameters.decode_cursor(str) or "", parameters.limit)
     items = [
         responses.OverdrawnAccount(account, since, presenter.present_amounts(queries.overdrafts(account)))
         for account, since in page.items
@@ -194,13 +195,15 @@ async def list_assets(context: Context, parameters: Request) -> list[responses.A
 
 async def list_accounts(context: Context, parameters: _Accounts) -> Page[str]:
     """List the account names."""
-    page = context.queries.accounts(parameters.decode_cursor(str) or "", parameters.limit, parameters.search)
+    page = await context.queries.accounts(parameters.decode_cursor(str) or "", parameters.limit, parameters.search)
     return Page(page.items, _encode_cursor(page.next))
 
 
 async def list_holds(context: Context, parameters: _Holds) -> Page[responses.Hold]:
     """List the open holds, or those with `account` as source or target."""
-    page = context.queries.holds(parameters.account or None, parameters.decode_cursor(str) or "", parameters.limit)
+    page = await context.queries.holds(
+        parameters.account or None, parameters.decode_cursor(str) or "", parameters.limit
+    )
     return Page(list(map(context.presenter.present_hold, page.items)), _encode_cursor(page.next))
 
 
@@ -219,7 +222,7 @@ async def list_functions(context: Context, parameters: Request) -> list[response
 async def list_function_state(context: Context, parameters: _State) -> Page[responses.FunctionValue]:
     """List a function's key-value state."""
     after = parameters.decode_cursor(tuple[str, str, int])
-    page = context.queries.function_state(parameters.name, after, parameters.limit)
+    page = await context.queries.function_state(parameters.name, after, parameters.limit)
     return Page([present_value(*key, value) for key, value in page.items], _encode_cursor(page.next))
 
 
@@ -278,6 +281,7 @@ ERROR_CODES = (
     "internal_error",
     "not_ready",
     "outcome_unknown",
+    "query_timeout",
 )
 
 _JSON_ROUTES = {(route.method, route.path): route for route in ROUTES if route.response is not CsvFile}

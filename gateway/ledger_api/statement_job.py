@@ -1,6 +1,5 @@
 """Builds statements for the API in a child process, because reading a day of the log would stall submissions."""
 
-import asyncio
 import os
 import tempfile
 from contextlib import ExitStack
@@ -14,9 +13,10 @@ from ordinal.exchange.ledger.service.errors import LedgerError
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.streams.api import LogError
-from ordinal.gateway.http.child_query import answer_query, run_child_query
+from ordinal.gateway.http.child_query import ChildQueries, answer_query
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import CsvFile
+from ordinal.gateway.http.tokens import name_holder
 from ordinal.gateway.ledger_api.statements import write_statement
 
 
@@ -31,20 +31,16 @@ class StatementJob(NamedTuple):
 
 
 class StatementBuilder:
-    """Builds one statement at a time from the log that the process config in `config_path` names."""
+    """Builds statements from the log that the process config in `config_path` names."""
 
     def __init__(self, config_path: Path) -> None:
-        self._config_path = config_path
-        self._lock = asyncio.Lock()
+        self._children = ChildQueries(__name__, config_path)
 
     async def build(self, job: StatementJob) -> CsvFile:
-        """Return the statement. Raises ApiError."""
-        if self._lock.locked():
-            raise ApiError("overloaded", "another statement is being built; retry later")
+        """Return the statement, once it is the reader's turn. Raises ApiError."""
         with ExitStack() as stack:
             file = stack.enter_context(tempfile.TemporaryFile())
-            async with self._lock:
-                await run_child_query(__name__, self._config_path, job, file)
+            await self._children.run(name_holder(job.reader), job, file)
             stack.pop_all()
         file.seek(0)
         return CsvFile(file)

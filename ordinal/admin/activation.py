@@ -10,10 +10,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
+from ordinal.admin.replays import FindTakeover
 from ordinal.admin.replicas import RunningReplica, fetch_replica_status, poll_replica_status
 from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.writer import VenueWriter
+from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
@@ -33,7 +36,6 @@ from ordinal.exchange.records.trading.reference_data import CONFIG
 from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, level_name
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import PartitionStatus
-from ordinal.history.audit.replay import DifferenceError, published_input_end
 from ordinal.history.venue_log import fetch_partitions, level_end, observer_config, read_log
 
 log = logger()
@@ -67,7 +69,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
         decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
         if any(not decisions_about(*pair, decision_records).version_ranges for pair in _pairs(venue)):
             await asyncio.to_thread(check_input_retained, venue, data_dir)
-        activated = []
+        activated, queries = [], LogQueries(Deployment(venue, data_dir))
         for pair in _pairs(venue):
             active = decisions_about(*pair, decision_records).version
             if active != pair.installed_version(venue) and (active is None or not only_new):
@@ -87,7 +89,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
                         f"is not running the installed version; run: ordinal admin {venue.file} activate {arguments}"
                     )
                     raise CheckFailedError(f"{running[0]} {message}")
-                activated.append(await _build_activation(venue, data_dir, pair, CONFIG, "installed"))
+                activated.append(await _build_activation(queries, pair, CONFIG, "installed"))
         await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
         for activation in activated:
             log.info(
@@ -120,13 +122,14 @@ def _pairs(venue: Venue) -> list[ReplicaPair]:
     return [ReplicaPair(*pair) for pair in venue.decoder_pairs]
 
 
-async def _build_activation(venue: Venue, data_dir: Path, pair: ReplicaPair, who: str, why: str) -> DecoderActivated:
+async def _build_activation(queries: LogQueries, pair: ReplicaPair, who: str, why: str) -> DecoderActivated:
     """Build the activation record for the first input position whose output the installed version may publish.
 
     Raises CheckFailedError if that version does not reproduce the output published since the last checkpoint.
     """
-    await _wait_until_settled(venue, data_dir)
-    position = await asyncio.to_thread(_takeover_position, venue, data_dir, pair)
+    venue = queries.deployment.venue
+    await _wait_until_settled(venue, queries.deployment.data_dir)
+    position = await queries.run(FindTakeover(*pair, pair.installed_version(venue)))
     return DecoderActivated(*pair, position, pair.installed_version(venue), SOURCE_DIGEST, who, why)
 
 
@@ -149,21 +152,7 @@ def _ends(venue: Venue, status: Sequence[PartitionStatus], level: int) -> dict[s
     return {name: level_end(venue, status, name, level_name(level)) for name in venue.partitions}
 
 
-def _takeover_position(venue: Venue, data_dir: Path, pair: ReplicaPair) -> End:
-    try:
-        return published_input_end(
-            read_log(observer_config(venue, data_dir)), venue.decoders[pair.kind], pair.partition
-        )
-    except DifferenceError as difference:
-        first = (
-            f"{pair}: installed version {pair.installed_version(venue)} cannot take over: since the last checkpoint, "
-            "the previous version has published output that this one does not reproduce. "
-            "Run the previous version and stop it cleanly, which writes a checkpoint"
-        )
-        raise CheckFailedError((first, *difference.lines)) from difference
-
-
-async def activate(peer: OperatorPeer, pair: ReplicaPair, version: str, who: str, why: str) -> str:
+async def activate(peer: OperatorPeer, queries: LogQueries, pair: ReplicaPair, version: str, who: str, why: str) -> str:
     """Switch a running pair to the installed version at a single position, and return a summary.
 
     Each replica first writes a checkpoint and exits. The new version is activated once all have exited; if that fails,
@@ -185,7 +174,7 @@ async def activate(peer: OperatorPeer, pair: ReplicaPair, version: str, who: str
     await peer.publish(COMMAND, STREAM, [encode(DecoderSuspended(*affected, who, why)) for affected in replaced])
     try:
         await _wait_until_restarted(venue, peer.statuses, replaced, running)
-        activated = [await _build_activation(venue, data_dir, affected, who, why) for affected in replaced]
+        activated = [await _build_activation(queries, affected, who, why) for affected in replaced]
     except CheckFailedError:
         rollback = [
             encode(DecoderActivated(*affected, last.first, last.version, last.source_digest, who, "goes on"))

@@ -4,10 +4,8 @@ A command completes once it is settled and its recipient has confirmed it: a mat
 status. Docstrings appear in the OpenAPI document.
 """
 
-import asyncio
 import re
 from fractions import Fraction
-from pathlib import Path
 
 from ordinal.admin.activation import ReplicaPair, activate
 from ordinal.admin.attribution import Attribution, encode_checked
@@ -26,8 +24,9 @@ from ordinal.admin.context import (
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.loss import check_local_engine
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.overdrafts import check_amendment, guard_overdrafts, list_checked
+from ordinal.admin.overdrafts import check_amendment, guard_overdrafts
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
+from ordinal.admin.replays import FindDamage, FindTradePrice
 from ordinal.client.admin_messages import (
     PREFIX,
     AcceptDamage,
@@ -39,13 +38,11 @@ from ordinal.client.admin_messages import (
     Result,
     SetPhase,
 )
+from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CheckFailedError, RejectedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.local_storage import NotApplicableError, find_unaccepted_damage
-from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.records.trading import operator_commands, trade_tape
+from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.operator_commands import (
     DECIMAL_PATTERN,
     AmendTrade,
@@ -60,15 +57,15 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
-from ordinal.history.venue_log import parse_order_id, parse_trade_id, read_log
+from ordinal.history.venue_log import parse_order_id, parse_trade_id
 
 _FAR_PERCENT = 10
 """A corrected price that differs from the trade's by more than this needs confirmation."""
+_CANCEL_STREAM = operator_commands.emergency_stream(f"{OPERATOR}/cancel")
+"""Takes a cancel while the usual stream is in use. A move of an instrument holds that while it replays a book."""
 
 
 class _ByOrderId(Request, frozen=True):
@@ -79,11 +76,11 @@ class _ByTradeId(Request, frozen=True):
     trade_id: str
 
 
-async def _send_to_matcher(peer: OperatorPeer, partition: str, command: OperatorCommand) -> str:
+async def _send_to_matcher(peer: OperatorPeer, partition: str, command: OperatorCommand, *spares: str) -> str:
     """Publish a command, wait for the matcher and return the position as text. Raises RejectedError."""
     payload = encode_checked(command)
-    await peer.open(partition, operator_commands.STREAM)
-    confirmation = await peer.publish(partition, operator_commands.STREAM, [payload], await_matcher=True)
+    stream = await peer.open(partition, operator_commands.STREAM, spares)
+    confirmation = await peer.publish(partition, stream, [payload], await_matcher=True)
     if confirmation.rejection:
         raise RejectedError(confirmation.rejection)
     return confirmation.location
@@ -137,7 +134,8 @@ async def cancel_order(context: Context, parameters: _ByOrderId, body: Command) 
     """Cancel an order on behalf of its member."""
     partition, position = parse_order_id(context.venue, parameters.order_id)
     async with context.connect() as peer:
-        location = await _send_to_matcher(peer, partition, CancelOnBehalf(position, context.who, body.why))
+        command = CancelOnBehalf(position, context.who, body.why)
+        location = await _send_to_matcher(peer, partition, command, _CANCEL_STREAM)
     return Result(f"{parameters.order_id} canceled: {location}")
 
 
@@ -158,7 +156,7 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
             raise UsageError(f"{key}: {value!a} is not allowed; {remedy}")
     partition, cause, number = parse_trade_id(context.venue, parameters.trade_id)
     if body.price is not None and not body.confirm:
-        await asyncio.to_thread(_check_near_trade, context, partition, cause, number, body.price)
+        await _check_near_trade(context, FindTradePrice(partition, cause, number), body.price)
     command = AmendTrade(cause, number, body.price, body.quantity, context.who, body.why)
     return Result(f"{parameters.trade_id} corrected: {await _amend_trade(context, partition, command, body)}")
 
@@ -166,45 +164,20 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
 async def _amend_trade(context: Context, partition: str, command: AmendTrade, body: MoveFunds) -> str:
     encode_checked(command)  # so that the preview gets a valid record
     async with guard_overdrafts(context, body.allow_overdraft), context.connect() as peer:
-        checked = list_checked(context, await context.writer.log.update(peer))
-        needs_preview = bool(checked) and not body.allow_overdraft
-        if needs_preview and await asyncio.to_thread(_may_involve, context, partition, command, checked):
+        if not body.allow_overdraft:
             await check_amendment(context, peer, partition, command)
         return await _send_to_matcher(peer, partition, command)
 
 
-def _may_involve(context: Context, partition: str, command: AmendTrade, participants: list[str]) -> bool:
-    """Return whether one of the participants may be a party to a trade. This is much faster than a preview."""
-    try:
-        trade = _find_trade(context, partition, Position(command.trade_cause), command.trade_number)
-    except HistoryRemovedError:
-        return True
-    return trade is not None and (trade.maker.participant in participants or trade.taker.participant in participants)
-
-
-def _check_near_trade(context: Context, partition: str, cause: Position, number: int, price: str) -> None:
+async def _check_near_trade(context: Context, query: FindTradePrice, price: str) -> None:
     remedy = "if it is right, repeat the command with `confirm` (--confirm)"
-    try:
-        trade = _find_trade(context, partition, cause, number)
-    except HistoryRemovedError as error:
-        raise ApiError("confirmation_required", f"price: the log no longer has the trade; {remedy}") from error
-    if trade is not None:  # otherwise the matcher rejects the command
-        traded = price_text(trade.price, trade.units)
-        if abs(Fraction(price) - Fraction(traded)) * 100 > _FAR_PERCENT * Fraction(traded):
-            problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
-            raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
-
-
-def _find_trade(context: Context, partition: str, cause: Position, number: int) -> trade_tape.Trade | None:
-    log = read_log(context.deployment.observer)
-    end = log.partitions[partition].end
-    for run in log.runs(partition, cause, end, trade_tape.STREAM.__eq__) if cause < end else ():
-        for record in map(trade_tape.decode_tape, run.payloads):
-            if record.cause > cause:
-                return None
-            if isinstance(record, trade_tape.Trade) and (record.cause, record.number) == (cause, number):
-                return record
-    return None
+    traded, is_removed = await context.queries.run(query)
+    if is_removed:
+        raise ApiError("confirmation_required", f"price: the log no longer has the trade; {remedy}")
+    # If there is no such trade, the matcher rejects the command.
+    if traded is not None and abs(Fraction(price) - Fraction(traded)) * 100 > _FAR_PERCENT * Fraction(traded):
+        problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
+        raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
 
 
 async def _set_kill_switch(context: Context, scope: KillScope, name: str, active: bool, body: Command) -> Result:
@@ -261,7 +234,7 @@ async def quarantine_record(context: Context, parameters: Request, body: Quarant
     target = QuarantineTarget(body.decoder, body.partition, body.position)
     async with context.connect() as peer:
         state = await context.writer.log.update(peer)
-        return Result(await quarantine(peer, state, target, context.who, body.why))
+        return Result(await quarantine(peer, context.queries, state, target, context.who, body.why))
 
 
 async def reset_participant_budgets(context: Context, parameters: ByName, body: Command) -> Result:
@@ -282,7 +255,7 @@ async def activate_version(context: Context, parameters: Request, body: Activate
     """Switch both replicas of a decoder to the installed version. Restart the monitor after installing it."""
     pair = ReplicaPair(body.decoder, body.partition)
     async with context.connect() as peer:
-        return Result(await activate(peer, pair, body.version, context.who, body.why))
+        return Result(await activate(peer, context.queries, pair, body.version, context.who, body.why))
 
 
 async def accept_system_clock(context: Context, parameters: Request, body: Command) -> Result:
@@ -293,10 +266,7 @@ async def accept_system_clock(context: Context, parameters: Request, body: Comma
 async def accept_damage(context: Context, parameters: Request, body: AcceptDamage) -> Result:
     """Accept the loss of the damaged records in a log segment that cannot be restored."""
     check_local_engine(context.venue, "accept-damage")
-    try:
-        segment = await asyncio.to_thread(find_unaccepted_damage, context.data_dir, Path(body.file))
-    except (NotApplicableError, OSError) as error:
-        raise UsageError(reason_of(error)) from error
+    segment = await context.queries.run(FindDamage(body.file))
     name, ranges = segment.name, segment.ranges
     payloads = [encode_checked(epochs.DamageAccepted(name, it.offset, it.end, context.who, body.why)) for it in ranges]
     async with context.connect() as peer:
@@ -306,6 +276,9 @@ async def accept_damage(context: Context, parameters: Request, body: AcceptDamag
     size = sum(lost.end - lost.offset for lost in ranges)
     return Result(f"loss of {size} bytes in {name} accepted: {confirmation.location}")
 
+
+URGENT_HANDLERS = (halt_instrument, kill_session, kill_participant, kill_venue, cancel_order)
+"""Those that stop trading. They never read the log, and an author's other requests do not count against them."""
 
 COMMAND_ROUTES = (
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/halt", halt_instrument, "market_operator"),

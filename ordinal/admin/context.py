@@ -1,22 +1,27 @@
 """What the handlers of the operator API share: their context, parameters and waits."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
+from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
+from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
 from ordinal.gateway.http.schemas import Request
 from ordinal.polling import poll_statuses
+
+_Result = TypeVar("_Result")
 
 
 class BySymbol(Request, frozen=True):
@@ -39,17 +44,21 @@ class ByCompId(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """One request of `who`, which is `user:NAME` or `token:NAME`. The writer and the locks are the service's."""
+    """One request of `who`, which is `user:NAME` or `token:NAME`. The writer and the queues are the service's."""
 
     who: str
     deployment: Deployment
     writer: VenueWriter
-    changing: asyncio.Lock
-    """Held during a change of entities, so that this process's changes take turns in order of arrival."""
-    replaying: asyncio.Lock
-    """Held while a list reads the log, which takes memory and processor time."""
-    amending: asyncio.Lock
+    queries: LogQueries
+    """Reads the log in the name of `who`. No kill switch, halt or cancel may use it."""
+    hashing: FairQueue
+    """Held while a password is hashed, so that one author cannot occupy the process's threads."""
+    changing: FairQueue
+    """Held during a change of entities."""
+    amending: FairQueue
     """Held from the preview of a bust, a correction or a settlement until it has been published."""
+    read_state: Callable[[], Awaitable[VenueState]]
+    """Returns the venue's entities as the plan log has them now. Raises CommandError."""
     authorize: Callable[[], Token | None] = lambda: None
     """Returns the request's token, if it has one. Raises ApiError if that has been revoked or has lost its role.
 
@@ -67,6 +76,11 @@ class Context:
     def data_dir(self) -> Path:
         """The data directory."""
         return self.deployment.data_dir
+
+    async def run_hash(self, function: Callable[..., _Result], *arguments: object) -> _Result:
+        """Call a function that hashes passwords in a thread, once it is the author's turn."""
+        async with self.hashing.take_turn(self.who):
+            return await asyncio.to_thread(function, *arguments)
 
     def connect(self, *partitions: str) -> AbstractAsyncContextManager[OperatorPeer]:
         """Connect as the operator. Closing the peer frees its streams and ends its subscriptions."""

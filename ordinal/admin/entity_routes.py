@@ -1,6 +1,5 @@
 """The routes of the operator API that change entities. Docstrings appear in the OpenAPI document."""
 
-import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -22,10 +21,11 @@ from ordinal.admin.context import (
     wait_for_gateways,
     wait_for_tokens,
 )
-from ordinal.admin.halts import lock_halts, replay_sequenced
+from ordinal.admin.halts import lock_halts
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import check_settlement, find_lines_in_use, guard_overdrafts
 from ordinal.admin.plan import Plan, Wanted, list_absent
+from ordinal.admin.replays import CountOrders
 from ordinal.admin.taken_names import (
     find_alterations,
     find_doubtful_names,
@@ -116,7 +116,7 @@ class _PatchSession(ByCompId, frozen=True):
 @asynccontextmanager
 async def _claim(context: Context) -> AsyncIterator[OperatorPeer]:
     """Become the venue's writer, and complete the plan of any earlier one."""
-    async with context.changing, context.connect() as peer:
+    async with context.changing.take_turn(context.who), context.connect() as peer:
         await _claim_log(context, peer)
         await context.writer.reconcile(peer)
         yield peer
@@ -369,11 +369,11 @@ async def _is_current(context: Context, comp_id: str, password: str | None) -> b
     record = context.writer.log.state.sessions.get(comp_id)
     if record is None or password is None:
         return False
-    return await asyncio.to_thread(verify_password, record.password_hash, password.encode())
+    return await context.run_hash(verify_password, record.password_hash, password.encode())
 
 
 async def _hash_password(context: Context, password: object) -> str:
-    return await asyncio.to_thread(hashed_password, _check_password(context, password, "password"))
+    return await context.run_hash(hashed_password, _check_password(context, password, "password"))
 
 
 def _check_password(context: Context, password: object, key: str) -> str:
@@ -522,7 +522,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
     if problems := [Problem(f"passwords.{name}", it) for name, text in given_hashes if (it := find_hash_problem(text))]:
         raise InvalidKeysError(problems)
     if find_guarded_host(context.venue) is not None:
-        await asyncio.to_thread(check_demo_credentials, replace(context.venue, password_hashes=body.password_hashes))
+        await context.run_hash(check_demo_credentials, replace(context.venue, password_hashes=body.password_hashes))
     async with _claim(context) as peer:
         state = context.writer.log.state
         given, reader = _read_entities(context, body)
@@ -534,17 +534,19 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
         if body.prune:
             wanted = await _prune(context, peer, wanted)
         plan = await _plan_apply(context, peer, body, wanted, reader)
-        counts = await _count_resting(peer, plan) if body.dry_run else {}
-        notes += (
-            f"instrument[{symbol}]: cancels {counts.get(symbol, 'its resting orders')}"
-            for symbol, _, _ in plan.interruptions
-        )
-        if body.prune:
-            notes += _explain_unpruned(list_absent(state, given), plan)
-        if body.dry_run:
-            notes.append("dry run: nothing was changed")
-        elif location := await _publish(context, peer, plan.records):
-            notes.append(f"published: {location}")
+        unpruned = _explain_unpruned(list_absent(state, given), plan) if body.prune else []
+        location = "" if body.dry_run else await _publish(context, peer, plan.records)
+    # The peer is closed first, because other changes and an operator's cancel wait for its streams.
+    counts = await _count_resting(context, plan) if body.dry_run else {}
+    notes += (
+        f"instrument[{symbol}]: cancels {counts.get(symbol, 'its resting orders')}"
+        for symbol, _, _ in plan.interruptions
+    )
+    notes += unpruned
+    if body.dry_run:
+        notes.append("dry run: nothing was changed")
+    elif location:
+        notes.append(f"published: {location}")
     changes = [*map(str, plan.changes)]
     return Result("\n".join([*(changes or ["nothing to change: the venue already matches"]), *notes]), changes)
 
@@ -571,23 +573,22 @@ async def _find_hashes(context: Context, passwords: Mapping[str, object]) -> dic
     for comp_id, password in passwords.items():
         text = _check_password(context, password, f"session[{comp_id}].password")
         for earlier in reversed(state.password_hashes.get(comp_id, [])):
-            if await asyncio.to_thread(verify_password, earlier, text.encode()):
+            if await context.run_hash(verify_password, earlier, text.encode()):
                 hashes[comp_id] = earlier
                 break
         else:
-            hashes[comp_id] = await asyncio.to_thread(hashed_password, text)
+            hashes[comp_id] = await context.run_hash(hashed_password, text)
     return hashes
 
 
-async def _count_resting(peer: OperatorPeer, plan: Plan) -> dict[str, str]:
+async def _count_resting(context: Context, plan: Plan) -> dict[str, str]:
     """Return `1 resting order` or the like for each instrument that a plan interrupts. This replays their books."""
-    counts = {}
-    for partition in {interruption.partition for interruption in plan.interruptions}:
-        matcher = await replay_sequenced(peer, partition)
-        for symbol in (each.symbol for each in plan.interruptions if each.partition == partition):
-            count = sum(1 for _ in matcher.instruments[symbol].orders())
-            counts[symbol] = f"{count} resting order{'' if count == 1 else 's'}"
-    return counts
+    if not plan.interruptions:
+        return {}
+    async with context.connect() as peer:
+        ends = {name: await peer.partition_end(name) for name in {each.partition for each in plan.interruptions}}
+    counts = await context.queries.run(CountOrders(ends))
+    return {symbol: f"{count} resting order{'' if count == 1 else 's'}" for symbol, count in counts.items()}
 
 
 def _read_entities(context: Context, body: Apply) -> tuple[Entities, UpdateReader]:

@@ -1,6 +1,5 @@
 """Checks that an instrument is halted before a command cancels all of its orders."""
 
-import asyncio
 import shlex
 from collections.abc import Collection, Iterable
 from pathlib import Path
@@ -20,8 +19,6 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.telemetry.status import DecoderHostStatus
-from ordinal.history.audit.matcher_replay import replay_matcher
-from ordinal.history.venue_log import observer_config, read_log
 from ordinal.polling import poll_statuses
 
 
@@ -52,17 +49,6 @@ async def _fetch_phases(peer: OperatorPeer, partition: str) -> dict[str, str]:
                 if replica.partition == partition and replica.trading is not None and replica.position >= sequenced:
                     return replica.trading.phases
     raise UnreachableError(f"{partition}: no matcher is up to date after {TIMEOUT_S:g} s; nothing was published")
-
-
-async def replay_sequenced(peer: OperatorPeer, partition: str) -> Matcher:
-    """Return a matcher that has applied every sequenced record. Raise UnreachableError if they do not settle."""
-    # A resume whose command timed out may be sequenced but not settled yet.
-    sequenced = await peer.partition_end(partition)
-    async for _ in repeat_until_timeout():
-        log = await asyncio.to_thread(read_log, observer_config(peer.venue, peer.data_dir))
-        if log.partitions[partition].end >= sequenced:
-            return await asyncio.to_thread(replay_matcher, log, partition, sequenced, lambda *_: None)
-    raise UnreachableError(f"{partition}: not settled after {TIMEOUT_S:g} s; nothing was published")
 
 
 def explain_halt(venue: Venue, data_dir: Path, symbol: str) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import re
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
@@ -12,6 +13,7 @@ from ordinal.admin.context import Context
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer
 from ordinal.client.admin_messages import KEY_HEADER, AdminCall, Result
 from ordinal.errors import CommandError, UnreachableError
+from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.trading.plans import REQUESTS, RequestEnded, RequestStarted, decode_request
@@ -32,7 +34,7 @@ class RequestJournal:
         self._end = 0
         self._requests: dict[tuple[str, str], tuple[str, RequestEnded | None]] = {}
         """The digest and the outcome of each request, by author and key."""
-        self._lock = asyncio.Lock()
+        self._queue = FairQueue()
 
     async def run_once(self, context: Context, call: AdminCall, run: Callable[[], Awaitable[bytes]]) -> bytes:
         """Return the response of `run`, or that of the first request with the same key. Raises ApiError."""
@@ -41,9 +43,9 @@ class RequestJournal:
             raise ApiError(
                 "invalid_request", f"{KEY_HEADER}: not allowed; allowed: 1 to 128 ASCII characters, no spaces"
             )
-        digest = await asyncio.to_thread(_digest, who, call)
+        digest = await _digest(context, call)
         try:
-            async with self._lock, context.connect(COMMAND) as peer:
+            async with self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
                 await self._claim(peer)
                 if (who, key) in self._requests:
                     return _replay(digest, *self._requests[who, key])
@@ -73,17 +75,26 @@ class RequestJournal:
                 self._requests.pop(name, None)
             elif name in self._requests:
                 self._requests[name] = self._requests[name][0], record
-        while len(self._requests) > _REMEMBERED_REQUESTS:
-            del self._requests[next(iter(self._requests))]
+        self._forget_oldest()
+
+    def _forget_oldest(self) -> None:
+        """Make room at the expense of the author with the most keys, so that it cannot displace those of others."""
+        if (excess := len(self._requests) - _REMEMBERED_REQUESTS) > 0:
+            keys: dict[str, deque[str]] = defaultdict(deque)
+            for who, key in self._requests:
+                keys[who].append(key)
+            for _ in range(excess):
+                who = max(keys, key=lambda each: len(keys[each]))
+                del self._requests[who, keys[who].popleft()]
 
     async def _store(self, context: Context, outcome: RequestEnded) -> None:
         with suppress(CommandError, TimeoutError):  # the client still gets the outcome; only a retry will not
-            async with asyncio.timeout(TIMEOUT_S), self._lock, context.connect(COMMAND) as peer:
+            async with asyncio.timeout(TIMEOUT_S), self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
                 await peer.claim(COMMAND, REQUESTS)
                 await peer.publish(COMMAND, REQUESTS, [encode(outcome)])
 
 
-def _digest(who: str, call: AdminCall) -> str:
+async def _digest(context: Context, call: AdminCall) -> str:
     """Identify a request. One that may have a password gets a slow hash, because a fast one would allow guessing it."""
     try:
         body = msgspec.json.encode(msgspec.json.decode(call.body or b"{}"), order="sorted")
@@ -93,7 +104,8 @@ def _digest(who: str, call: AdminCall) -> str:
     if call.method == "PATCH" or call.creates_only:  # the digests of other requests are those that 1.0 has stored
         request = f"{call.method} {call.creates_only} ".encode() + request
     if b"password" in body:
-        request = hashed_password(request, hashlib.sha256(f"{who} {call.idempotency_key}".encode()).digest()).encode()
+        salt = hashlib.sha256(f"{context.who} {call.idempotency_key}".encode()).digest()
+        request = (await context.run_hash(hashed_password, request, salt)).encode()
     return hashlib.sha256(request).hexdigest()
 
 

@@ -1,32 +1,32 @@
-"""Reads the ledger accounts of participants, before a change of entities that would affect them."""
+"""Reads the ledger's accounts and assets, before a change of entities that would affect them."""
 
-import asyncio
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
+from typing import TypeVar
 
-from ordinal.admin.context import Context
+from ordinal.admin.log_queries import LogQueries
+from ordinal.admin.replays import Available, ReadAvailable, ReadScales
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.process_plan import OPERATOR, peer_config
-from ordinal.exchange.records.codec import decimal_text
 from ordinal.gateway.http.errors import ApiError
 
 _MAX_QUERIES = 200
 """For more names, one replay of the ledger from its checkpoint replaces the queries."""
 _TIMEOUT_S = 2
 
-_Available = dict[str, dict[str, str]]
+_Result = TypeVar("_Result")
 
 
-async def read_available(context: Context, names: Collection[str]) -> _Available:
+async def read_available(queries: LogQueries, names: Collection[str]) -> Available:
     """Return the available balances, by account and asset, of those names that the ledger has as accounts.
 
-    Raises CheckFailedError if it cannot be read.
+    Raises CommandError if it cannot be read.
     """
-    if not names or not context.venue.has_ledger:
+    if not names or not queries.deployment.venue.has_ledger:
         return {}
 
-    async def ask(ledger: LedgerClient) -> _Available:
+    async def ask(ledger: LedgerClient) -> Available:
         found = {}
         for name in names:
             try:
@@ -38,15 +38,21 @@ async def read_available(context: Context, names: Collection[str]) -> _Available
                 found[name] = {asset: it.available for asset, it in balances.items()}
         return found
 
-    services = [process.name for process in context.venue.processes_running("ledger")]
-    if services and len(names) <= _MAX_QUERIES:
+    if len(names) <= _MAX_QUERIES:
         with suppress(ApiError):  # the log has the answer too
-            return await call_ledger(peer_config(context.venue, context.data_dir, OPERATOR), services, ask, _TIMEOUT_S)
-    queries = await asyncio.to_thread(context.writer.read_ledger)
-    return {
-        name: {
-            asset: decimal_text(it.available, queries.scales[asset]).decode()
-            for asset, it in queries.balances(name).items()
-        }
-        for name in filter(queries.has_account, names)
-    }
+            return await _ask_service(queries, ask)
+    return await queries.run(ReadAvailable(list(names)))
+
+
+async def read_scales(queries: LogQueries) -> dict[str, int]:
+    """Return the scale of each asset that the ledger has. Raises CommandError if it cannot be read."""
+    if queries.children is not None:  # otherwise a replay is as quick, and needs no running service
+        with suppress(ApiError):
+            return {it.asset: it.scale for it in await _ask_service(queries, LedgerClient.list_assets)}
+    return await queries.run(ReadScales())
+
+
+async def _ask_service(queries: LogQueries, ask: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+    venue, data_dir = queries.deployment.venue, queries.deployment.data_dir
+    services = [process.name for process in venue.processes_running("ledger")]
+    return await call_ledger(peer_config(venue, data_dir, OPERATOR), services, ask, _TIMEOUT_S)

@@ -5,37 +5,32 @@ that the ledger would book, such as fees. It is only advice, because members go 
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from typing import TypeVar
 
 from ordinal.admin.context import Context
-from ordinal.admin.halts import replay_sequenced
 from ordinal.admin.ledger_accounts import read_available
 from ordinal.admin.operator_peer import OperatorPeer, repeat_until_timeout
+from ordinal.admin.replays import FindOverdrafts, TryAmendment
 from ordinal.errors import CommandError
-from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.records.codec import decimal_text, encode
+from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.names import trades_stream
 from ordinal.exchange.records.ledger.trades import SettleContract
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.tables import Problem
-from ordinal.exchange.records.trading import operator_commands, reference_data, trade_tape
 from ordinal.exchange.records.trading.entities import parse_decimal
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.reference_data import InstrumentSet
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import History, LogError
+from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import check_role
-from ordinal.history.audit.matcher_replay import replay_decoder
-from ordinal.history.venue_log import read_log
 from ordinal.polling import poll_statuses
 
 LEDGER_WAIT_S = 5.0
@@ -45,8 +40,6 @@ LISTED_OVERDRAFTS = 50
 _REMEDY = "nothing was changed; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
 
 _Status = TypeVar("_Status", bound=ProcessStatus)
-_Overdrafts = dict[tuple[str, str], str]
-"""The decimal amounts by which members are beyond their lines, by member and asset."""
 
 
 @asynccontextmanager
@@ -60,7 +53,7 @@ async def guard_overdrafts(context: Context, allow_overdraft: bool) -> AsyncIter
             check_role(token, "administrator")
         except ApiError as error:
             raise ApiError(error.code, f"allow_overdraft: {error.message}") from error
-    async with context.amending:
+    async with context.amending.take_turn(context.who):
         context.authorize()
         yield
 
@@ -74,25 +67,11 @@ def list_checked(context: Context, state: VenueState) -> list[str]:
 async def check_amendment(context: Context, peer: OperatorPeer, partition: str, command: AmendTrade) -> None:
     """Raise ApiError if a bust or a correction would overdraw a checked member, or if that cannot be known."""
     state = await context.writer.log.update(peer)
-    async with context.replaying:
+    if checked := list_checked(context, state):
         with _convert_failures():
-            matcher = await replay_sequenced(peer, partition)
-            log = await asyncio.to_thread(read_log, context.deployment.observer)
-            if booking := await asyncio.to_thread(_try_amendment, matcher, log, partition, state, command):
-                await _check_booking(context, peer, partition, booking, list_checked(context, state))
-
-
-def _try_amendment(
-    matcher: Matcher, log: History, partition: str, state: VenueState, command: AmendTrade
-) -> bytes | None:
-    """Return the record that the ledger would receive for a command, or None if the matcher would reject it."""
-    for payload in _apply(matcher, log, partition, operator_commands.STREAM, encode(command)):
-        if isinstance(amended := trade_tape.decode_tape(payload), trade_tape.TradeAmended):
-            clearer, listing = ClearingPartitioner(partition), InstrumentSet(state.last_settings[amended.symbol])
-            _apply(clearer, log, partition, reference_data.STREAM, encode(listing))
-            (booking,) = _apply(clearer, log, partition, trade_tape.STREAM, payload)
-            return booking
-    return None
+            end = await peer.partition_end(partition)
+            if booking := await context.queries.run(TryAmendment(partition, end, encode(command), checked)):
+                await _check_booking(context, peer, partition, booking, checked)
 
 
 async def check_settlement(context: Context, peer: OperatorPeer, symbol: str, price: str) -> None:
@@ -101,9 +80,8 @@ async def check_settlement(context: Context, peer: OperatorPeer, symbol: str, pr
     if checked := list_checked(context, state):
         instrument = state.last_settings[symbol]
         booking = encode(SettleContract(instrument.base_asset, *parse_decimal(price)))
-        async with context.replaying:
-            with _convert_failures():
-                await _check_booking(context, peer, instrument.partition, booking, checked)
+        with _convert_failures():
+            await _check_booking(context, peer, instrument.partition, booking, checked)
 
 
 async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mapping[str, list[str]]) -> list[Problem]:
@@ -116,7 +94,7 @@ async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mappi
     lines = [(name, asset) for name, assets in dropped.items() for asset in assets]
     try:
         await _wait_for_ledger(peer)
-        available = await read_available(context, dropped)
+        available = await read_available(context.queries, dropped)
     except (ApiError, CommandError, LogError):
         uses = dict.fromkeys(lines, "may be in use, because the ledger is not current")
     else:
@@ -145,44 +123,15 @@ def _explain_unknown(reason: str) -> ApiError:
 
 
 async def _check_booking(
-    context: Context, peer: OperatorPeer, partition: str, booking: bytes, checked: Collection[str]
+    context: Context, peer: OperatorPeer, partition: str, booking: bytes, checked: list[str]
 ) -> None:
     """Raise ApiError if a record of a partition's `trades` stream would take a member further beyond a line."""
     end = await _wait_for_ledger(peer)
-    async for _ in repeat_until_timeout():
-        log = await asyncio.to_thread(read_log, context.deployment.observer)
-        if log.partitions[CLEARING].end >= end:
-            break
-    else:
-        raise _explain_unknown(f"{CLEARING} is not settled")
-    if overdrafts := await asyncio.to_thread(_find_new_overdrafts, log, partition, booking, checked):
-        listed = [f"{member} by {amount} {asset}" for (member, asset), amount in overdrafts.items()]
+    if overdrafts := await context.queries.run(FindOverdrafts(partition, end, booking, checked)):
+        listed = [f"{member} by {amount} {asset}" for member, amount, asset in overdrafts]
         more = f" and {len(listed) - LISTED_OVERDRAFTS} more" if len(listed) > LISTED_OVERDRAFTS else ""
         problem = f"this would overdraw {', '.join(listed[:LISTED_OVERDRAFTS])}{more}"
         raise ApiError("overdraft_not_allowed", f"{problem}\n{_REMEDY}")
-
-
-def _find_new_overdrafts(log: History, partition: str, booking: bytes, checked: Collection[str]) -> _Overdrafts:
-    """Return the overdrafts that a record would cause or increase."""
-    transactor = replay_decoder(log, lambda: Transactor(CLEARING), CLEARING, log.partitions[CLEARING].end)
-    state = transactor.ledger.state
-    # Under the rules of release 1.0, the ledger does not know who is checked.
-    state.checked = dict.fromkeys(sorted(state.accounts.keys() & checked))
-    before = {member: state.find_overdrafts(member) for member in state.checked}
-    _apply(transactor, log, CLEARING, trades_stream(partition), booking)
-    return {
-        (member, asset): decimal_text(amount, state.assets[asset]).decode()
-        for member in state.checked
-        for asset, amount in state.find_overdrafts(member).items()
-        if amount > before[member].get(asset, 0)
-    }
-
-
-def _apply(decoder: Decoder, log: History, partition: str, stream: str, payload: bytes) -> list[bytes]:
-    """Return a decoder's output for a record, as if that were the next one of the partition."""
-    end = log.partitions[partition].end
-    now = next(log.records(partition, Position(end - 1), end)).sequencing_time
-    return [output for _, output in decoder.apply(end, stream, 0, now, now, payload)]
 
 
 async def _wait_for_ledger(peer: OperatorPeer) -> End:

@@ -4,27 +4,26 @@ A record can be quarantined only while no output of it, or of a later record, ha
 quarantine would change history.
 """
 
-import asyncio
 from pathlib import Path
 from typing import NamedTuple
 
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.budgets import list_affected, suspend_budgets
+from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
+from ordinal.admin.replays import FindPublishedEnd, ReadSettledRecord
 from ordinal.admin.replicas import fetch_replica_status, poll_replica_status
 from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.decisions import decisions_about
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.record_text import payload_text
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
-from ordinal.exchange.records.positions import End, Position, Record
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.history.audit.replay import published_input_end
-from ordinal.history.venue_log import observer_config, read_log, read_settled_log
+from ordinal.history.venue_log import fetch_settled_ends, name_venue
 
 
 class QuarantineTarget(NamedTuple):
@@ -38,24 +37,24 @@ class QuarantineTarget(NamedTuple):
         return f"{self.partition} position {self.position}"
 
 
-async def quarantine(peer: OperatorPeer, state: VenueState, target: QuarantineTarget, who: str, why: str) -> str:
+async def quarantine(
+    peer: OperatorPeer, queries: LogQueries, state: VenueState, target: QuarantineTarget, who: str, why: str
+) -> str:
     """Publish the quarantine, wait until every running replica has passed the position, and return a summary.
 
     The participants whose credit the record concerns are suspended first. Raises UsageError if the position cannot be
     quarantined, and CheckFailedError if a replica does not resume.
     """
     venue, data_dir = peer.venue, peer.data_dir
-    record = await _record_at(venue, data_dir, target)
+    record = await _record_at(venue, data_dir, queries, target)
     await peer.open(COMMAND, STREAM)  # locks out other operators
     decision_records = map(decode_decision, await peer.read(COMMAND, STREAM))
     if target.position in decisions_about(target.kind, target.partition, decision_records).quarantined:
         raise UsageError(f"{target}: is already quarantined")
     running = await _check_replicas_paused(venue, peer.statuses, target)
-    venue_log = read_log(observer_config(venue, data_dir))
-    applied = next(checkpoints_from(venue_log, target.kind, target.partition, End(target.position + 1)), None)
-    if applied is not None:
-        raise _usage_error(target, f"a replica has already applied it and has a checkpoint at {applied.end}")
-    end = await asyncio.to_thread(published_input_end, venue_log, venue.decoders[target.kind], target.partition)
+    checkpoint, end = await queries.run(FindPublishedEnd(target.kind, target.partition, target.position))
+    if checkpoint is not None:
+        raise _usage_error(target, f"a replica has already applied it and has a checkpoint at {checkpoint}")
     if end > target.position:
         raise _usage_error(target, f"the output of position {end - 1} is already published and cannot change")
     if affected := list_affected(state, target.kind, record):
@@ -69,7 +68,7 @@ async def quarantine(peer: OperatorPeer, state: VenueState, target: QuarantineTa
     return "\n".join(lines)
 
 
-async def _record_at(venue: Venue, data_dir: Path, target: QuarantineTarget) -> Record:
+async def _record_at(venue: Venue, data_dir: Path, queries: LogQueries, target: QuarantineTarget) -> Record:
     """Read the target record. It must be settled, or a new epoch could assign its position to another record."""
     read = dict.fromkeys(partition for _, partition in venue.decoder_pairs)
     if target.partition not in read:
@@ -77,11 +76,10 @@ async def _record_at(venue: Venue, data_dir: Path, target: QuarantineTarget) -> 
     kinds = [kind for kind, partition in venue.decoder_pairs if partition == target.partition]
     if target.kind not in kinds:
         raise UsageError(f"--decoder: {target.partition} has no {target.kind}; allowed: {', '.join(kinds)}")
-    log, settled = await read_settled_log(venue, data_dir)
-    end = settled[target.partition]
-    if target.position >= end:
-        raise UsageError(f"{target}: is not settled; allowed: below {end}")
-    record = next(log.records(target.partition, Position(target.position)))
+    settled = await fetch_settled_ends(venue, data_dir)
+    if settled is None:
+        raise UnreachableError(f"{name_venue(venue, data_dir)}: the venue is not running; nothing was published")
+    record = await queries.run(ReadSettledRecord(target.partition, target.position, settled))
     if not venue.decoders[target.kind].factory(target.partition).reads(record.stream):
         raise _usage_error(target, f"belongs to {record.stream}, which no {target.kind} reads")
     return record

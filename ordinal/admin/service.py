@@ -4,17 +4,21 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from pathlib import Path
 
 from ordinal.admin.command_routes import COMMAND_ROUTES
 from ordinal.admin.context import Context
 from ordinal.admin.entity_routes import ENTITY_ROUTES
 from ordinal.admin.idempotency import RequestJournal
 from ordinal.admin.list_routes import LIST_ROUTES
+from ordinal.admin.log_queries import create_queries
+from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.writer import VenueWriter
 from ordinal.client.admin_messages import AdminCall
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
+from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.records.trading.entities import Token
@@ -23,6 +27,7 @@ from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
+from ordinal.history.venue_log import name_venue
 from ordinal.monitor.monitor import Monitor
 
 log = logger()
@@ -36,18 +41,28 @@ _RULES_INTERVAL_S = 1.0
 
 
 class OperatorService:
-    """Serves one process's requests. Any number of processes may have one."""
+    """Serves one process's requests. Any number of processes may have one.
 
-    def __init__(self, deployment: Deployment) -> None:
+    A process that carries orders must give `config_path`, its own config, so that child processes read the log for it.
+    """
+
+    def __init__(self, deployment: Deployment, config_path: Path | None = None) -> None:
         self.data_dir = deployment.data_dir
-        self._writer = VenueWriter(deployment.venue, self.data_dir)
-        self._context = Context("", deployment, self._writer, asyncio.Lock(), asyncio.Lock(), asyncio.Lock())
+        # A command may hold a lock while it reads the log, so it must not wait for the slots of lists.
+        self._lists, self._checks = create_queries(deployment, config_path), create_queries(deployment, config_path)
+        self._writer = VenueWriter(deployment.venue, self.data_dir, self._checks)
+        self._context = Context(
+            "", deployment, self._writer, self._checks, FairQueue(), FairQueue(), FairQueue(), self.read_state
+        )
+        self._keeps_reader = config_path is not None
+        self._reader: OperatorPeer | None = None
         self._journal = RequestJournal()
 
     async def call(self, who: str, call: AdminCall, authorize: Callable[[], Token | None] = lambda: None) -> bytes:
         """Run a request of `who`, and return its JSON. Raises ApiError. `authorize` is that of the Context."""
         route = _ROUTES[call.method, call.path]
-        context = replace(self._context, who=who, authorize=authorize, creates_only=call.creates_only)
+        queries = replace(self._lists if call.method == "GET" else self._checks, holder=who)
+        context = replace(self._context, who=who, queries=queries, authorize=authorize, creates_only=call.creates_only)
         body = call.body or (b"" if route.body is None else b"{}")
 
         async def run() -> bytes:
@@ -64,15 +79,31 @@ class OperatorService:
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""
-        async with self._context.connect(COMMAND) as peer:
+        if not self._keeps_reader:
+            async with self._context.connect(COMMAND) as peer:
+                return await self._writer.log.update(peer)
+        if self._reader is not None and self._reader.client(COMMAND).failed.done():
+            await self.close()
+        if self._reader is None:  # consoles poll the lists, so they share one connection
+            self._reader = OperatorPeer(self._context.venue, self.data_dir)
+            self._reader.start([COMMAND])
+        peer = self._reader
+        with peer.convert_errors(name_venue(peer.venue, self.data_dir)):
+            await peer.wait_connected()
             return await self._writer.log.update(peer)
+
+    async def close(self) -> None:
+        """Close the connection that a service with a `config_path` keeps."""
+        peer, self._reader = self._reader, None
+        if peer is not None:
+            await peer.close()
 
     async def complete_plans(self, committed: asyncio.Event) -> None:
         """Publish any plan that a partition lacks, until cancelled. Set `committed` whenever the log has a new plan."""
         logged = ""
         while await committed.wait():
             await asyncio.sleep(_PATIENCE_S)
-            if self._context.changing.locked():
+            if self._context.changing.is_busy:
                 continue
             committed.clear()
             try:

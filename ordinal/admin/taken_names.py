@@ -18,7 +18,10 @@ async def find_takeovers(context: Context, participants: Iterable[Participant], 
     new = [each.name for each in participants if each.name not in context.writer.log.state.participants]
     message = "the ledger has an account of this name, which the new member would own; choose a new name"
     message += ", or hand the account over with `confirm` (--confirm)" if can_confirm else ""
-    return [Problem(f"participant[{name}]", message, is_conflict=True) for name in await read_available(context, new)]
+    return [
+        Problem(f"participant[{name}]", message, is_conflict=True)
+        for name in await read_available(context.queries, new)
+    ]
 
 
 def find_doubtful_names(state: VenueState, given: Entities) -> Iterator[Problem]:

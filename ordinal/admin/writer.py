@@ -11,6 +11,8 @@ from msgspec import structs
 
 from ordinal.admin.halts import explain_halt, is_closed_by_loss, lock_halts
 from ordinal.admin.instrument_move import carry_cl_ord_ids
+from ordinal.admin.ledger_accounts import read_scales
+from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plan import (
     Change,
@@ -21,12 +23,10 @@ from ordinal.admin.plan import (
     name_entity,
     plan_changes,
 )
+from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import resolve_scales
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.queries import LedgerQueries, open_stored_queries
 from ordinal.exchange.records.codec import Payload, encode, try_decode
 from ordinal.exchange.records.ledger.operations import DefineAsset, decode_ledger_refdata
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
@@ -37,7 +37,6 @@ from ordinal.exchange.records.trading.operator_commands import KillSwitchSet, de
 from ordinal.exchange.records.trading.plans import PlanCommitted, PlanRecord, decode_plan_record
 from ordinal.exchange.records.trading.reference_data import CONFIG, InstrumentSet, RefdataRecord, decode_reference_data
 from ordinal.exchange.reference.venue_state import PlanBuffer, VenueState
-from ordinal.history.venue_log import observer_config, read_log
 
 WILL_COMPLETE = "The venue will complete it"
 
@@ -103,7 +102,8 @@ class VenueWriter:
     Call `claim` before `plan`, `plan_with_halts`, `commit` and `reconcile`.
     """
 
-    def __init__(self, venue: Venue, data_dir: Path) -> None:
+    def __init__(self, venue: Venue, data_dir: Path, queries: LogQueries | None = None) -> None:
+        self._queries = queries or LogQueries(Deployment(venue, data_dir))
         self._venue = venue
         self._data_dir = data_dir
         self.log = StreamFold(COMMAND, plans.STREAM, decode_plan_record)
@@ -124,16 +124,8 @@ class VenueWriter:
         state, facts = self.log.state, self._venue.facts
         new_assets = resolve_scales(state, wanted.entities, facts).keys() - state.assets.keys()
         if facts.has_ledger and new_assets and not state.is_new:  # a submitter may have defined one
-            facts = replace(facts, booked_scales=(await asyncio.to_thread(self.read_ledger)).scales)
+            facts = replace(facts, booked_scales=await read_scales(self._queries))
         return plan_changes(state, wanted, facts, int(time.time()), who, why)
-
-    def read_ledger(self) -> LedgerQueries:
-        """Replay the ledger from its last checkpoint, which blocks. Raises CheckFailedError."""
-        history = read_log(observer_config(self._venue, self._data_dir))
-        try:
-            return open_stored_queries(history, self._venue.limits.select(LedgerServiceLimits))
-        except HistoryUnavailableError as error:
-            raise CheckFailedError(f"{error}; nothing was published") from error
 
     async def plan_with_halts(self, peer: OperatorPeer, wanted: Wanted, who: str, why: str) -> Plan:
         """Plan a change of a running venue. Reconcile first.
@@ -246,7 +238,7 @@ class VenueWriter:
     async def _carry_cl_ord_ids(self, peer: OperatorPeer, target: str, arrivals: Iterable[RefdataRecord]) -> None:
         for symbol in (record.instrument.symbol for record in arrivals if isinstance(record, InstrumentSet)):
             sources = [name for name, fold in self.folds.items() if name != target and symbol in fold.state.delisted]
-            await carry_cl_ord_ids(peer, symbol, sources, target)
+            await carry_cl_ord_ids(peer, self._queries, symbol, sources, target)
 
     async def _copy_kill_switches(self, peer: OperatorPeer, target: str) -> None:
         """Copy the active kill switches to a new partition, which accepts no order until it has reference data."""

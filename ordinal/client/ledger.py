@@ -196,7 +196,7 @@ async def connect(
     service is restarting or overloaded. If the very first connection fails, the request fails at once.
     """
     async with open_http(address, token, tls) as (http, url):
-        yield LedgerClient(_HttpTransport(http, url, timeout_s).send)
+        yield LedgerClient(HttpTransport(http, url, timeout_s).send)
 
 
 class RetryingTransport(ABC):
@@ -229,7 +229,9 @@ class RetryingTransport(ABC):
         """Make one attempt, and set `_has_connected` if it reaches the service."""
 
 
-class _HttpTransport(RetryingTransport):
+class HttpTransport(RetryingTransport):
+    """Sends requests on the connections of a session."""
+
     def __init__(self, http: "aiohttp.ClientSession", url: str, timeout_s: float) -> None:
         super().__init__(timeout_s)
         self._http = http

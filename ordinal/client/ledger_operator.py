@@ -1,20 +1,25 @@
 """The operator's access to the ledger services: on their Unix sockets or, in a cluster, over NATS (decision 74)."""
 
+import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from ordinal.client.ledger import LedgerClient, RetryingTransport, connect
+from ordinal.client.http import open_http
+from ordinal.client.ledger import HttpTransport, LedgerClient, RetryingTransport
 from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.operating_system import name_unix_user
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
+
+if TYPE_CHECKING:
+    import aiohttp
 
 _Result = TypeVar("_Result")
 _PROBE_TIMEOUT_S = 2
@@ -27,26 +32,56 @@ async def call_ledger(
     timeout_s: float,
 ) -> _Result:
     """Run `request` against the first of `services` that responds. Raises ApiError, `unreachable` if none does."""
-    failure = ApiError("unreachable", "the config has no ledger service")
-    for name in services:
-        try:
-            async with _connect(config, name, timeout_s) as ledger:
-                return await request(ledger)
-        except ApiError as error:
-            if error.code != "unreachable":
-                raise
-            failure = error
-    raise failure
+    connections = LedgerConnections(config, services, timeout_s)
+    try:
+        return await connections.call(request)
+    finally:
+        await connections.close()
 
 
-@asynccontextmanager
-async def _connect(config: ProcessConfig, service: str, timeout_s: float) -> AsyncIterator[LedgerClient]:
-    async with select_engine(config).open_relay() as relay:
-        if relay is None:
-            async with connect(Path(config.run_dir) / f"{service}.ledger", timeout_s=timeout_s) as ledger:
-                yield ledger
-        else:
-            yield LedgerClient(_RelayTransport(relay, service, timeout_s).send)
+class LedgerConnections:
+    """Keeps the connections to the ledger services from one request to the next. They are opened on first use."""
+
+    def __init__(self, config: ProcessConfig, services: Iterable[str], timeout_s: float) -> None:
+        self._config = config
+        self._services = list(services)
+        """The one that has responded last is the first, so that a lost node does not delay every request."""
+        self._timeout_s = timeout_s
+        self._stack = AsyncExitStack()
+        self._opening = asyncio.Lock()
+        self._relay: Relay | None = None
+        self._sessions: dict[str, tuple[aiohttp.ClientSession, str]] = {}
+
+    async def call(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+        """Run `request` against the first service that responds. Raises ApiError, `unreachable` if none does."""
+        failure = ApiError("unreachable", "the config has no ledger service")
+        for name in tuple(self._services):
+            try:
+                result = await request(LedgerClient((await self._create_transport(name)).send))
+            except ApiError as error:
+                if error.code != "unreachable":
+                    raise
+                failure = error
+            else:
+                self._services.sort(key=lambda each: each != name)
+                return result
+        raise failure
+
+    async def close(self) -> None:
+        """Close the connections."""
+        await self._stack.aclose()
+
+    async def _create_transport(self, service: str) -> RetryingTransport:
+        """Return a transport for one request. A new one does not retry a service that is down."""
+        async with self._opening:
+            if (engine := select_engine(self._config)).is_clustered:
+                self._relay = self._relay or await self._stack.enter_async_context(engine.open_relay())
+                assert self._relay is not None
+                return _RelayTransport(self._relay, service, self._timeout_s)
+            if service not in self._sessions:
+                path = Path(self._config.run_dir) / f"{service}.ledger"
+                self._sessions[service] = await self._stack.enter_async_context(open_http(path, "", None))
+            return HttpTransport(*self._sessions[service], self._timeout_s)
 
 
 class _RelayTransport(RetryingTransport):
@@ -56,11 +91,12 @@ class _RelayTransport(RetryingTransport):
         self._service = service
 
     async def _send_once(self, call: LedgerCall, timeout_s: float) -> bytes:
-        if not self._has_connected:
+        if not self._has_connected and (call.body or timeout_s > _PROBE_TIMEOUT_S):
             # Otherwise a submission to a lost node would wait for the whole timeout, and its outcome would be unknown.
             await self._request(LedgerCall("/v1/status"), _PROBE_TIMEOUT_S)
             self._has_connected = True
         reply = await self._request(call, timeout_s)
+        self._has_connected = True
         if reply.error is not None:
             raise ApiError(reply.error.code, reply.error.message, reply.error.outcome)
         return reply.content

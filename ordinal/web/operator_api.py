@@ -1,12 +1,13 @@
 """Serves the operator API: to tokens on the monitor's port, and to Unix users on its socket."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
 from aiohttp import web
 
+from ordinal.admin.command_routes import URGENT_HANDLERS
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
 from ordinal.exchange.records.trading.entities import Token
@@ -25,9 +26,10 @@ from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import collect_parameters
-from ordinal.gateway.http.tokens import authenticate
+from ordinal.gateway.http.tokens import authenticate, name_holder
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.access import identify_viewer
+from ordinal.web.console.log_queries import LogQueryRunner
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES, PIPELINE_ROUTE, ConsoleContext
 from ordinal.web.sign_in import SIGN_IN_ROUTE
 from ordinal.web.valuation import Valuer
@@ -47,7 +49,7 @@ class OperatorApi:
     def __init__(self, service: OperatorService, monitor: Monitor, valuer: Valuer, timeout_ms: int) -> None:
         self._service = service
         self._monitor = monitor
-        self._console = ConsoleContext(monitor)
+        self._console = ConsoleContext(monitor, valuer.ledger, LogQueryRunner(monitor.config))
         self._valuer = valuer
         self._timeout_ms = timeout_ms
 
@@ -80,14 +82,15 @@ class OperatorApi:
         _create_admin_guard(self._service, self._timeout_ms, identify, who_prefix).add_routes(
             application, ADMIN_ROUTES, identify
         )
-        self._create_query_guard(self._console).add_routes(application, CONSOLE_ROUTES, identify_console)
-        self._create_query_guard(self._valuer).add_routes(application, VALUATION_ROUTES, identify_console)
+        console = self._create_query_guard(lambda token, _: self._console._replace(holder=name_holder(token)))
+        console.add_routes(application, CONSOLE_ROUTES, identify_console)
+        self._create_query_guard(lambda *_: self._valuer).add_routes(application, VALUATION_ROUTES, identify_console)
         add_open_routes(application, [PIPELINE_ROUTE], serve_with_context(self._console, self._timeout_ms))
         add_open_routes(application, [LEADERBOARD_ROUTE], serve_with_context(self._valuer, self._timeout_ms))
 
-    def _create_query_guard(self, context: object) -> TokenGuard:
+    def _create_query_guard(self, create_context: Callable[[Token, web.Request], object]) -> TokenGuard:
         limits = RequestLimits(_QUERY_BODY_BYTES, _TOKEN_BYTES, self._timeout_ms)
-        return TokenGuard(lambda _token, _request: context, limits)
+        return TokenGuard(create_context, limits)
 
 
 def _is_create_only(route: Route, request: web.Request) -> bool:
@@ -101,20 +104,21 @@ def _is_create_only(route: Route, request: web.Request) -> bool:
 
 
 def _create_admin_guard(service: OperatorService, timeout_ms: int, identify: Identify, who_prefix: str) -> TokenGuard:
-    running: Counter[str] = Counter()
+    running: Counter[tuple[str, bool]] = Counter()
     limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
 
     async def call(route: Route, context: Any, parameters: Iterable[tuple[str, str]], body: bytes) -> bytes:
         who, request = context
-        if running[who] >= _REQUESTS_PER_AUTHOR:
-            raise ApiError("overloaded", f"{who} has {running[who]} unfinished requests; retry later")
-        running[who] += 1
+        share = who, route.handler in URGENT_HANDLERS
+        if running[share] >= _REQUESTS_PER_AUTHOR:
+            raise ApiError("overloaded", f"{who} has {running[share]} unfinished requests; retry later")
+        running[share] += 1
         try:
             key = request.headers.get(KEY_HEADER, "")
             values, creates_only = collect_parameters(parameters), _is_create_only(route, request)
             admin_call = AdminCall(route.method, route.path, values, body, key, creates_only)
             return await service.call(who, admin_call, partial(authorize, route, request, identify))
         finally:
-            running[who] -= 1
+            running[share] -= 1
 
     return TokenGuard(lambda token, request: (who_prefix + token.name, request), limits, call)

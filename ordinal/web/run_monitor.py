@@ -91,13 +91,16 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
     if deployment is None:
         log.error("cannot read the deployment", path=str(deployment_path(Path(config.data_dir))))
         return 1
-    operator, members = OperatorService(deployment), Members(monitor, deployment.venue, service.connect)
-    main, public, local = build_applications(monitor, api, operator, members, Valuer(monitor, source), extension)
+    operator, members = OperatorService(deployment, config.path), Members(monitor, deployment.venue, service.connect)
+    valuer = Valuer(monitor, source)
+    main, public, local = build_applications(monitor, api, operator, members, valuer, extension)
     ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
     if entry.public_port is not None:
         ports.append((entry.public_host or entry.host, entry.public_port, public, entry.tls))
 
     async with AsyncExitStack() as stack:
+        stack.push_async_callback(valuer.ledger.close)
+        stack.push_async_callback(operator.close)
         for host, port, application, tls in ports:
             try:
                 listening = bind_tcp(host, port, limits)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ordinal.client.admin_messages import Position, Standing, Valuation
 from ordinal.client.ledger import LedgerClient
-from ordinal.client.ledger_operator import call_ledger
+from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.record_text import price_text
@@ -132,19 +132,31 @@ def rank_by_pnl(members: Iterable[Standing]) -> list[Standing]:
     return ranked
 
 
-async def read_ledger(config: ProcessConfig, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
-    """Run a query of the monitor against a ledger service. Raises ApiError."""
-    assert config.monitor is not None
-    if not (services := config.monitor.list_running("ledger")):
-        raise ApiError("not_found", "the config has no ledger service; without process tables, an [[asset]] adds it")
-    try:
-        return await call_ledger(config, services, request, _LEDGER_TIMEOUT_S)
-    except ApiError as error:
-        if error.code == "unknown_account":
-            raise ApiError("not_found", error.message) from error
-        if error.code == "unreachable":
-            raise ApiError("not_ready", "no ledger service responds; see /health/ready") from error
-        raise
+class MonitorLedger:
+    """The monitor's access to the ledger services. All requests share its connections."""
+
+    def __init__(self, config: ProcessConfig) -> None:
+        assert config.monitor is not None
+        self._services = config.monitor.list_running("ledger")
+        self._connections = LedgerConnections(config, self._services, _LEDGER_TIMEOUT_S)
+
+    async def read(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+        """Run a query against a ledger service. Raises ApiError."""
+        if not self._services:
+            problem = "the config has no ledger service"
+            raise ApiError("not_found", f"{problem}; without process tables, an [[asset]] adds it")
+        try:
+            return await self._connections.call(request)
+        except ApiError as error:
+            if error.code == "unknown_account":
+                raise ApiError("not_found", error.message) from error
+            if error.code == "unreachable":
+                raise ApiError("not_ready", "no ledger service responds; see /health/ready") from error
+            raise
+
+    async def close(self) -> None:
+        """Close the connections."""
+        await self._connections.close()
 
 
 class Valuer:
@@ -153,6 +165,7 @@ class Valuer:
     def __init__(self, monitor: Monitor, source: MarketDataSource) -> None:
         self._monitor = monitor
         self._source = source
+        self.ledger = MonitorLedger(monitor.config)
         self._prices: Prices | None = None
         self._prices_expire: MonotonicSeconds = 0.0
         self._has_market_moved = False
@@ -175,7 +188,7 @@ class Valuer:
 
     async def read_balances(self, participant: str) -> Balances:
         """Return a participant's balances. This needs no market data."""
-        return await read_ledger(self._monitor.config, lambda ledger: _read_balances(ledger, participant))
+        return await self.ledger.read(lambda ledger: _read_balances(ledger, participant))
 
     async def rank_members(self) -> Standings:
         """Return the ranking of all participants. Requests share one result, or one failure, for a short time."""
@@ -203,7 +216,7 @@ class Valuer:
 
         started = time.monotonic()
         try:
-            return await read_ledger(self._monitor.config, read)
+            return await self.ledger.read(read)
         except ApiError as error:
             return error
         finally:

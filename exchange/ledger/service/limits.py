@@ -14,7 +14,7 @@ class LedgerServiceLimits:
     ledger_in_flight_bytes: int = 8 * 1024 * 1024
     """Encoded size of those operations. At the limit, further requests wait."""
     ledger_waiting_requests: int = 64
-    """Requests that wait to submit, and requests that wait to read the log. A further one is rejected."""
+    """Requests of one holder that wait to submit, and those that wait to read the log. A further one is rejected."""
     ledger_timeout_ms: int = 10_000
     """Time for a request to reach its wait level, and for a read of the log."""
     ledger_read_percent: int = 20

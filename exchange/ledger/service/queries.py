@@ -1,11 +1,11 @@
 """Queries of committed state and history. A running service and a stopped venue's log use the same class."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Container, Mapping
 from contextlib import suppress
-from heapq import nsmallest
 from typing import Generic, NamedTuple, TypeVar
 
+from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.ledger.service.errors import (
     HistoryUnavailableError,
     InvalidRequestError,
@@ -17,7 +17,6 @@ from ordinal.exchange.ledger.service.errors import (
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
 from ordinal.exchange.ledger.state import Account, LedgerState, hash_reference
-from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.amounts import round_up, to_exact
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
@@ -36,6 +35,9 @@ PAGE_BYTES = 1024 * 1024
 PAGE_S = 2.0
 """A page of transactions ends early once its records reach PAGE_BYTES, or reading them has taken this long."""
 
+_SCANNED_KEYS = 2_000
+"""The keys that a listing examines in one turn."""
+
 ValueKey = tuple[str, str, int]
 """The (account, asset, key) of a value in a function's state."""
 
@@ -49,8 +51,8 @@ LEDGER_PAGE_SIZE = 1_000
 class PacedReader:
     """Reads from the sequencer, whose event loop also sequences orders.
 
-    All queries take turns, one block at a time, and each read is followed by a pause in proportion to its duration. So
-    an order waits for at most one read.
+    The holders of queries take turns, one block at a time, and each read is followed by a pause in proportion to its
+    duration. So an order waits for at most one read.
     """
 
     def __init__(
@@ -58,26 +60,23 @@ class PacedReader:
     ) -> None:
         self._client = client
         self._limits = limits
-        self._pacer = Pacer(limits.ledger_read_percent, lambda: MonotonicNs(round(clock() * SECOND_NS)))
-        self._waiting = 0
+        self.turns = PacedQueue(limits.ledger_read_percent, lambda: MonotonicNs(round(clock() * SECOND_NS)))
         self.reads = 0
 
-    async def read(self, first: StreamPosition) -> list[bytes]:
+    async def read(self, holder: str, first: StreamPosition) -> list[bytes]:
         """Return the payloads from `first` to the end of its block. Raises OverloadedError and UnavailableError."""
-        if self._waiting >= self._limits.ledger_waiting_requests:
-            raise OverloadedError(f"{self._waiting} queries are reading the log (ledger_waiting_requests); retry later")
-        self._waiting += 1
+        if (waiting := self.turns.count(holder)) >= self._limits.ledger_waiting_requests:
+            problem = f"{waiting} queries of {holder} are reading the log (ledger_waiting_requests)"
+            raise OverloadedError(f"{problem}; retry later")
         try:
             async with (
                 asyncio.timeout(self._limits.ledger_timeout_ms / 1000),
-                self._pacer.take_turn(max_charge_ns=_MAX_CHARGE_NS),
+                self.turns.take_turn(holder, _MAX_CHARGE_NS),
             ):
                 self.reads += 1
                 return (await self._client.read_stream(CLEARING, TRANSACTIONS, first, max_records=1)).payloads
         except (ConnectionError, TimeoutError) as error:
             raise UnavailableError("the sequencer did not answer a read of the log; retry later") from error
-        finally:
-            self._waiting -= 1
 
 
 class BackwardCursor:
@@ -147,10 +146,20 @@ class LedgerQueries:
     """Answers queries from the view's state and the log.
 
     Each query raises NotFoundError if its subject does not exist, and InvalidRequestError for a bad page argument.
-    The asynchronous ones read the log, and can also raise HistoryUnavailableError and the errors of `read`.
+    Those that return transactions read the log, and can also raise HistoryUnavailableError and the errors of `read`.
+    A long scan of the state takes `turns` in the name of `holder`.
     """
 
-    def __init__(self, state: LedgerState, read: ReadPayloads, limits: LedgerServiceLimits) -> None:
+    def __init__(
+        self,
+        state: LedgerState,
+        read: ReadPayloads,
+        limits: LedgerServiceLimits,
+        turns: PacedQueue | None = None,
+        holder: str = "",
+    ) -> None:
+        self._turns = turns
+        self._holder = holder
         self._state = state
         self._read = read
         self._limits = limits
@@ -203,9 +212,9 @@ class LedgerQueries:
         """Return the minor units by which a credit-checked participant is beyond its lines, by asset."""
         return self._state.find_overdrafts(account)
 
-    def overdrawn(self, after: str = "", limit: int = 100) -> QueryPage[tuple[str, int], str]:
+    async def overdrawn(self, after: str = "", limit: int = 100) -> QueryPage[tuple[str, int], str]:
         """Return the overdrawn participants by name, each with the id of the transaction that has blocked it."""
-        page = self._select(self._state.overdrawn, after, limit)
+        page = await self._select(self._state.overdrawn, after, limit)
         return QueryPage([(account, self._state.overdrawn[account]) for account in page.items], page.next)
 
     def budgets(self, account: str) -> dict[str, dict[str, int]]:
@@ -217,33 +226,35 @@ class LedgerQueries:
                 budgets.setdefault(asset, {})[partition] = int(budget.amount) // to_exact(1, self._state.assets[asset])
         return dict(sorted(budgets.items()))
 
-    def accounts(self, after: str = "", limit: int = 100, search: str = "") -> QueryPage[str, str]:
+    async def accounts(self, after: str = "", limit: int = 100, search: str = "") -> QueryPage[str, str]:
         """Return the account names that contain `search` in upper or lower case, in ascending order."""
         wanted = search.casefold()
-        return self._select((name for name in self._state.accounts if wanted in name.casefold()), after, limit)
+        return await self._select(self._state.accounts, after, limit, lambda name: wanted in name.casefold())
 
-    def holds(self, account: str | None = None, after: str = "", limit: int = 100) -> QueryPage[Hold, str]:
+    async def holds(self, account: str | None = None, after: str = "", limit: int = 100) -> QueryPage[Hold, str]:
         """Return open holds by name: all of them, or those with `account` as source or target."""
         holds = self._state.holds
-        names: Iterable[str] = holds
         if account is not None:
             self._require_account(account)
-            names = (hold.name for hold in holds.values() if account in (hold.source, hold.target))
-        page = self._select(names, after, limit)
+
+        def is_wanted(name: str) -> bool:
+            return name in holds and account in (None, holds[name].source, holds[name].target)
+
+        page = await self._select(holds, after, limit, is_wanted)
         return QueryPage([holds[name] for name in page.items], page.next)
 
     def functions(self) -> list[FunctionChanged]:
         """Return the latest version of each function, ordered by name. A removed function has no digest."""
         return [function for _, function in sorted(self._state.functions.items())]
 
-    def function_state(
+    async def function_state(
         self, name: str, after: ValueKey | None = None, limit: int = 100
     ) -> QueryPage[tuple[ValueKey, int], ValueKey]:
         """Return a function's keys and values in ascending order of key. They outlive the function's removal."""
         if name not in self._state.functions:
             raise NotFoundError("function", name)
         values = self._state.values.get(name, {})
-        page = self._select(values, after, limit)
+        page = await self._select(values, after, limit)
         return QueryPage([(key, int(values[key])) for key in page.items], page.next)
 
     async def transaction(self, transaction_id: int) -> Transaction:
@@ -296,11 +307,27 @@ class LedgerQueries:
             next_id = earlier
         return QueryPage(found, next_id or None)
 
-    def _select(self, keys: Iterable[_Key], after: _Key | None, limit: int) -> QueryPage[_Key, _Key]:
-        """Scan for the next keys. Listings are rare, so a sorted index would not repay its cost in every update."""
+    async def _select(
+        self, keys: Collection[_Key], after: _Key | None, limit: int, is_wanted: Callable[[_Key], bool] = bool
+    ) -> QueryPage[_Key, _Key]:
+        """Scan for the next keys. Listings are rare, so a sorted index would not repay its cost in every update.
+
+        The state can change between the slices of a scan, so a key that has gone since is left out.
+        """
         self._check_limit(limit)
-        found = nsmallest(limit + 1, keys if after is None else (key for key in keys if key > after))
-        return QueryPage(found[:limit], found[limit - 1] if len(found) > limit else None)
+        found: list[_Key] = []
+
+        def scan(some: list[_Key]) -> None:
+            found.extend([key for key in some if (after is None or key > after) and is_wanted(key)])
+            found.sort()
+            del found[limit + 1 :]
+
+        if self._turns is None:
+            scan(list(keys))
+        else:
+            await self._turns.map_slices(self._holder, scan, keys, _SCANNED_KEYS)
+        items = [key for key in found[:limit] if key in keys]
+        return QueryPage(items, found[limit - 1] if len(found) > limit else None)
 
     def _check_limit(self, limit: int) -> None:
         if not 1 <= limit <= LEDGER_PAGE_SIZE:

@@ -3,10 +3,12 @@
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.ledger.footprint import ACCOUNT, Footprint, Subject
 from ordinal.exchange.ledger.service.errors import (
     InvalidRequestError,
@@ -40,6 +42,7 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import LedgerIndexes, LedgerStatus
 from ordinal.times import SECOND_NS, MonotonicSeconds
 
+_SOLE_HOLDER = "the caller"
 _SHUTTING_DOWN = "the ledger service is shutting down"
 
 
@@ -76,8 +79,9 @@ class LedgerService:
         self._computed = ComputeFollower(self._pipeline)
         self._committed = CommitFollower(self._view, self._pipeline, self._progress.set)
         self._subscription: Subscription | None = None
-        self._admission = asyncio.Lock()
-        self._waiting = 0
+        self._admission = FairQueue()
+        self._waiting: Counter[str] = Counter()
+        """The requests that wait to submit, by holder."""
         self._is_closing = False
         self._failures = Counter({error.code: 0 for error in (UnavailableError, OverloadedError, OutcomeUnknownError)})
 
@@ -132,9 +136,14 @@ class LedgerService:
 
     @property
     def queries(self) -> LedgerQueries:
-        """The queries for one request. Raises UnavailableError unless the service is ready."""
+        """The queries for a caller that shares the service with nobody. Raises as `open_queries` does."""
+        return self.open_queries(_SOLE_HOLDER)
+
+    def open_queries(self, holder: str) -> LedgerQueries:
+        """Return the queries for one request of a holder. Raises UnavailableError unless the service is ready."""
         self._check_ready()
-        return LedgerQueries(self._view.state, self._reader.read, self._limits)
+        read = partial(self._reader.read, holder)
+        return LedgerQueries(self._view.state, read, self._limits, self._reader.turns, holder)
 
     @property
     def indexes(self) -> LedgerIndexes:
@@ -153,7 +162,7 @@ class LedgerService:
             position=0 if self._subscription is None else self._subscription.end,
             in_flight=self._pipeline.in_flight,
             in_flight_age_ns=0 if oldest is None else int((self._clock() - oldest) * SECOND_NS),
-            waiting_requests=self._waiting,
+            waiting_requests=self._waiting.total(),
             accounts=len(state.accounts),
             holds=len(state.holds),
             transactions={status.name.lower(): self._committed.activity.statuses[status] for status in Status},
@@ -165,23 +174,25 @@ class LedgerService:
 
     # --- submitting
 
-    async def submit(self, submissions: Sequence[Submission], wait: WaitLevel = WaitLevel.READABLE) -> Receipt:
+    async def submit(
+        self, submissions: Sequence[Submission], wait: WaitLevel = WaitLevel.READABLE, holder: str = _SOLE_HOLDER
+    ) -> Receipt:
         """Submit operations in order, and return their transactions once all have reached `wait`.
 
         Each operation succeeds or is rejected on its own. Waits while the pipeline is full. After OutcomeUnknownError
         or a cancellation, any part of the batch may be executed. After any other LedgerError, none of it is.
         """
         try:
-            return Receipt(await self._submit(submissions, wait), wait is WaitLevel.COMPUTED)
+            return Receipt(await self._submit(submissions, wait, holder), wait is WaitLevel.COMPUTED)
         except LedgerError as error:
             self._failures[error.code] += 1
             raise
 
-    async def _submit(self, submissions: Sequence[Submission], wait: WaitLevel) -> list[Transaction]:
+    async def _submit(self, submissions: Sequence[Submission], wait: WaitLevel, holder: str) -> list[Transaction]:
         answer, count = None, _count_operations(submissions)
         try:
             async with asyncio.timeout(self._limits.ledger_timeout_ms / 1000):
-                payloads = await self._admit(submissions, count)
+                payloads = await self._admit(submissions, count, holder)
                 answer = self._pipeline.publish(payloads, wait, self._clock(), count)
                 return await answer
         except TimeoutError:
@@ -190,7 +201,7 @@ class LedgerService:
                 raise OverloadedError(f"nothing was submitted {limit}; retry later, or with a smaller batch") from None
             raise OutcomeUnknownError(f"the operations were not {wait} {limit}") from None
 
-    async def _admit(self, submissions: Sequence[Submission], count: int) -> list[bytes]:
+    async def _admit(self, submissions: Sequence[Submission], count: int, holder: str) -> list[bytes]:
         """Return the records once the pipeline has room. The caller must publish them before it yields."""
         allowed = self._limits.ledger_batch_operations
         if not 1 <= count <= allowed:
@@ -202,26 +213,26 @@ class LedgerService:
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
             return _encode_submissions(submissions)  # it must not wait for room behind a payout run
-        if self._waiting >= self._limits.ledger_waiting_requests:
-            raise OverloadedError(f"{self._waiting} requests are waiting (ledger_waiting_requests); retry later")
-        self._waiting += 1
+        if (waiting := self._waiting[holder]) >= self._limits.ledger_waiting_requests:
+            raise OverloadedError(f"{waiting} requests of {holder} are waiting (ledger_waiting_requests); retry later")
+        self._waiting[holder] += 1
         try:
-            payloads = _encode_submissions(self._order_freezes(await self._complete_reversals(submissions)))
+            payloads = _encode_submissions(self._order_freezes(await self._complete_reversals(submissions, holder)))
             if (size := sum(map(len, payloads))) > (allowed := self._limits.ledger_in_flight_bytes):
                 raise TooLargeError(f"operations: {size} bytes in one request; allowed: {allowed}")
-            async with self._admission:  # first come, first served, so that small batches do not starve a large one
+            async with self._admission.take_turn(holder):  # so that small batches do not starve a large one
                 while not self._is_closing and not self._pipeline.has_room(count, size):
                     await self._wait_for_progress()
         finally:
-            self._waiting -= 1
+            self._waiting[holder] -= 1
         self._check_ready()
         return payloads
 
-    async def _complete_reversals(self, submissions: Sequence[Submission]) -> Sequence[Submission]:
+    async def _complete_reversals(self, submissions: Sequence[Submission], holder: str) -> Sequence[Submission]:
         ids = find_original_ids(submissions)
         if not ids:
             return submissions
-        cursor, reversals = BackwardCursor(self._view.state, self._reader.read), {}
+        cursor, reversals = BackwardCursor(self._view.state, partial(self._reader.read, holder)), {}
         size, allowed = 0, self._limits.ledger_in_flight_bytes
         for original, repeats in sorted(Counter(ids).items(), reverse=True):
             # Wait for a computed original to commit. Otherwise the reversal is rejected, and so is every retry.

@@ -8,8 +8,7 @@ from msgspec import Meta
 
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.tables import matching
-from ordinal.gateway.http.child_query import run_child_query
-from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.child_query import ChildQueries
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.schemas import Request
 
@@ -60,22 +59,11 @@ LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery
 class LogQueryRunner:
     """Runs each query in a new process, because a replay would block the monitor's event loop for seconds."""
 
-    def __init__(self) -> None:
-        self._running = 0
-
-    async def run(self, config: ProcessConfig, query: LogQuery, result: type[_Result]) -> _Result:
-        """Return the result of a query. Raises ApiError."""
+    def __init__(self, config: ProcessConfig) -> None:
         limits = config.limits.select(HttpLimits)
-        if self._running >= limits.console_queries:
-            raise ApiError("overloaded", f"{self._running} log queries are running (console_queries); retry")
-        self._running += 1
-        try:
-            output = await run_child_query(
-                _ENTRY_MODULE, config.path, query, timeout_ms=limits.console_query_timeout_ms
-            )
-            return msgspec.json.decode(output, type=result)
-        except TimeoutError as error:
-            limit = f"{limits.console_query_timeout_ms} ms (console_query_timeout_ms)"
-            raise ApiError("query_timeout", f"the query took over {limit}; use the command line instead") from error
-        finally:
-            self._running -= 1
+        slots, timeout_ms = limits.console_queries, limits.console_query_timeout_ms
+        self._children = ChildQueries(_ENTRY_MODULE, config.path, slots, timeout_ms)
+
+    async def run(self, holder: str, query: LogQuery, result: type[_Result]) -> _Result:
+        """Return the result of a query, once it is the holder's turn. Raises ApiError."""
+        return msgspec.json.decode(await self._children.run(holder, query), type=result)

@@ -1,5 +1,7 @@
 """The JSON endpoints of the console. Docstrings appear in the OpenAPI document."""
 
+from typing import NamedTuple
+
 from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.telemetry.status import DecoderHostStatus, GatewayStatus, SessionStatus, select_latest_sessions
@@ -24,7 +26,7 @@ from ordinal.web.console.operator_responses import (
     SessionRow,
     Trace,
 )
-from ordinal.web.valuation import read_ledger
+from ordinal.web.valuation import MonitorLedger
 
 _ACCOUNTS_PER_PAGE = 25
 _ASSETS_PER_ACCOUNT = 12
@@ -44,12 +46,13 @@ class _OverdrawnQuery(Request, frozen=True):
     cursor: str = ""
 
 
-class ConsoleContext:
-    """What the console's handlers read."""
+class ConsoleContext(NamedTuple):
+    """What the console's handlers read. `holder` is whose share of the query slots a request uses."""
 
-    def __init__(self, monitor: Monitor) -> None:
-        self.monitor = monitor
-        self.queries = LogQueryRunner()
+    monitor: Monitor
+    ledger: MonitorLedger
+    queries: LogQueryRunner
+    holder: str = ""
 
 
 async def get_pipeline(context: ConsoleContext, parameters: Request) -> Pipeline:
@@ -85,22 +88,22 @@ def _present_session(row: SessionStatus) -> SessionRow:
 
 async def list_orders(context: ConsoleContext, parameters: OrdersQuery) -> OrderList:
     """List recently accepted orders."""
-    return await context.queries.run(context.monitor.config, parameters, OrderList)
+    return await context.queries.run(context.holder, parameters, OrderList)
 
 
 async def trace_order(context: ConsoleContext, parameters: TraceQuery) -> Trace:
     """List the records that one order caused."""
-    return await context.queries.run(context.monitor.config, parameters, Trace)
+    return await context.queries.run(context.holder, parameters, Trace)
 
 
 async def replay_book(context: ConsoleContext, parameters: BookQuery) -> PastBook:
     """Return an order book as of a time or a log position."""
-    return await context.queries.run(context.monitor.config, parameters, PastBook)
+    return await context.queries.run(context.holder, parameters, PastBook)
 
 
 async def list_messages(context: ConsoleContext, parameters: MessagesQuery) -> MessageList:
     """List a session's FIX messages, from the logs of the gateways on this node."""
-    return await context.queries.run(context.monitor.config, parameters, MessageList)
+    return await context.queries.run(context.holder, parameters, MessageList)
 
 
 async def list_phases(context: ConsoleContext, parameters: Search) -> InstrumentRows:
@@ -132,19 +135,17 @@ async def list_balances(context: ConsoleContext, parameters: _BalancesQuery) -> 
         page = await ledger.list_accounts(parameters.cursor, _ACCOUNTS_PER_PAGE, parameters.search)
         return Page([await _read_account(ledger, account, assets) for account in page.items], page.next)
 
-    return await read_ledger(context.monitor.config, read_page)
+    return await context.ledger.read(read_page)
 
 
 async def list_account_balances(context: ConsoleContext, parameters: _AccountQuery) -> AccountRow:
     """List the balances of one account. `search` matches an asset."""
-    return await read_ledger(
-        context.monitor.config, lambda ledger: _read_account(ledger, parameters.account, parameters)
-    )
+    return await context.ledger.read(lambda ledger: _read_account(ledger, parameters.account, parameters))
 
 
 async def list_overdrawn(context: ConsoleContext, parameters: _OverdrawnQuery) -> Page[OverdrawnAccount]:
     """List the credit-checked participants that are blocked because they are beyond a line."""
-    return await read_ledger(context.monitor.config, lambda ledger: ledger.list_overdrawn(parameters.cursor))
+    return await context.ledger.read(lambda ledger: ledger.list_overdrawn(parameters.cursor))
 
 
 async def _read_account(ledger: LedgerClient, account: str, assets: Search) -> AccountRow:

@@ -15,14 +15,14 @@ from aiohttp import WSCloseCode, WSMsgType, web
 
 from ordinal.client import member_messages as messages
 from ordinal.client.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
-from ordinal.exchange.pacer import Pacer
+from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.user_feed import NotDelivered, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.gateway.http.application import attempt_secret, to_api_error
 from ordinal.gateway.http.connections import renew_connection
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.http.schemas import decode_body
-from ordinal.gateway.http.tokens import check_role
+from ordinal.gateway.http.tokens import check_role, name_holder
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.presenter import present_event
@@ -59,11 +59,11 @@ class MemberConnection:
     """The positions after the last event that was sent."""
 
     def __init__(
-        self, request: web.Request, authenticate: Callable[[str], TokenAccess], pacer: Pacer, timeout_ms: int
+        self, request: web.Request, authenticate: Callable[[str], TokenAccess], turns: PacedQueue, timeout_ms: int
     ) -> None:
         self._request = request
         self._authenticate = authenticate
-        self._pacer = pacer
+        self._turns = turns
         self._timeout_s = timeout_ms / 1000
         # aiohttp's size limit is exclusive.
         self._socket = web.WebSocketResponse(
@@ -222,7 +222,8 @@ class MemberConnection:
         except HistoryRemovedError:
             problem = "cursor: the venue no longer has the events that follow it"
             raise ApiError("history_removed", f"{problem}; start again from GET /api/v1/orders") from None
-        async with self._pacer.take_turn() if len(payloads) == BATCH_RECORDS else nullcontext():
+        holder = name_holder(self._access.token)
+        async with self._turns.take_turn(holder) if len(payloads) == BATCH_RECORDS else nullcontext():
             frames = _encode_events(partition, payloads, dict(self._positions))
         for position, frame in enumerate(frames, first + 1):
             self._positions[partition] = position

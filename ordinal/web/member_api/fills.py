@@ -1,6 +1,7 @@
 """Pages backwards through a participant's fills, in all symbol partitions."""
 
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 
 from ordinal.client.member_messages import Fill, Fills
 from ordinal.exchange.records.trading import user_feed
@@ -12,9 +13,16 @@ MEMBER_FILL_SEARCH = 10_000
 """The reports that one request for fills examines. Its page then ends, even if it is not full."""
 _REPORTS_PER_REQUEST = 25
 
+_TakeTurn = Callable[[], AbstractAsyncContextManager[None]]
+
 
 async def read_fills(
-    reports: MemberReports, ends: Positions, symbol: str | None, limit: int, charge: Callable[[int], None]
+    reports: MemberReports,
+    ends: Positions,
+    symbol: str | None,
+    limit: int,
+    charge: Callable[[int], None],
+    take_turn: _TakeTurn,
 ) -> Fills:
     """Return the latest `limit` fills before `ends`, newest first. `charge` gets the cost of each read, in requests."""
     positions = {name: min(end, reports.streams[name].end) for name, end in ends.items()}
@@ -23,7 +31,7 @@ async def read_fills(
     for _ in range(MEMBER_FILL_SEARCH):
         for name, position in positions.items():
             if position and not batches[name]:
-                batches[name] = await _read_before(reports, reports.streams[name], position)
+                batches[name] = await _read_before(reports, reports.streams[name], position, take_turn)
                 positions[name] = position if batches[name] else 0
                 charge(len(batches[name]) // _REPORTS_PER_REQUEST)
         unread = [name for name, batch in batches.items() if batch]
@@ -37,12 +45,16 @@ async def read_fills(
     return Fills(fills, format_cursor(positions) if any(positions.values()) else None)
 
 
-async def _read_before(reports: MemberReports, stream: ReportStream, end: int) -> list[user_feed.UserFeedPayload]:
+async def _read_before(
+    reports: MemberReports, stream: ReportStream, end: int, take_turn: _TakeTurn
+) -> list[user_feed.UserFeedPayload]:
     """Return a batch of records that ends at `end`. It is empty if retention has removed them."""
     first = max(0, end - BATCH_RECORDS)
     while first < end:
         try:
-            return list(map(user_feed.decode_user_feed, await reports.read(stream, first, end)))
+            payloads = await reports.read(stream, first, end)
+            async with take_turn():
+                return list(map(user_feed.decode_user_feed, payloads))
         except HistoryRemovedError:
             first = await reports.skip_removed(stream, first, end)
     return []

@@ -1,6 +1,8 @@
 """The REST routes of the member API. Docstrings appear in the OpenAPI document."""
 
 from collections.abc import Callable
+from functools import partial
+from itertools import chain
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
@@ -22,17 +24,18 @@ from ordinal.client.member_messages import (
     Orders,
     SymbolText,
 )
+from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.routes import ANYONE, Route
+from ordinal.gateway.http.routes import ANYONE, Route, encode_slice
 from ordinal.gateway.http.schemas import Request
-from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token
+from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
 from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.gateway.public_api.messages import Side
 from ordinal.web.member_api.fills import read_fills
 from ordinal.web.member_api.members import present_member
 from ordinal.web.member_api.order_desk import OrderDesk
-from ordinal.web.member_api.presenter import present_order
-from ordinal.web.member_api.reports import FoundOrder, format_cursor
+from ordinal.web.member_api.presenter import OrderState, present_order
+from ordinal.web.member_api.reports import BATCH_RECORDS, format_cursor
 from ordinal.web.valuation import Valuer
 
 _READ_COST = 20
@@ -46,6 +49,13 @@ class Context(NamedTuple):
     desk: OrderDesk
     valuer: Valuer
     charge: Callable[[int], None]
+    turns: PacedQueue
+    """For work that is too long to do at once."""
+
+    @property
+    def holder(self) -> str:
+        """Whose turns the request takes."""
+        return name_holder(self.token)
 
 
 class _ById(Request, frozen=True):
@@ -87,16 +97,26 @@ async def list_own_orders(context: Context, parameters: _OrdersQuery) -> Orders:
 
     With `client_order_id`, list the order that has or had that ID, whatever its status.
     """
-    desk, found = context.desk, list[FoundOrder]()
+    desk, orders = context.desk, list[Order]()
     await desk.complete_list()
+    cursor = format_cursor(desk.reports.ends)
+
+    def present(partition: str, records: list[OrderState]) -> list[Order]:
+        presented = (present_order(partition, record) for record in records)
+        return encode_slice([it for it in presented if parameters.symbol in (None, it.symbol)])
+
+    found: list[tuple[str, list[OrderState]]]
     if parameters.client_order_id is not None:
-        found += desk.list_by_client_order_id(parameters.client_order_id)
+        found = [(it.partition, [it.record]) for it in desk.list_by_client_order_id(parameters.client_order_id)]
     else:
-        for partition, stream in desk.reports.streams.items():
-            ended = stream.list_ended() if parameters.status == "all" else ()
-            found += (FoundOrder(partition, record) for record in (*stream.open.values(), *ended))
-    orders = (present_order(*each) for each in found)
-    return Orders([it for it in orders if parameters.symbol in (None, it.symbol)], format_cursor(desk.reports.ends))
+        found = [
+            (partition, [*stream.open.values(), *(stream.list_ended() if parameters.status == "all" else ())])
+            for partition, stream in desk.reports.streams.items()
+        ]
+    for partition, records in found:
+        slices = await context.turns.map_slices(context.holder, partial(present, partition), records, BATCH_RECORDS)
+        orders += chain.from_iterable(slices)
+    return Orders(orders, cursor)
 
 
 async def get_order(context: Context, parameters: _ById) -> Order:
@@ -123,7 +143,8 @@ async def list_fills(context: Context, parameters: _FillsQuery) -> Fills:
     """List the participant's fills, corrections and busts, newest first."""
     reports = context.desk.reports
     ends = reports.ends if parameters.cursor is None else reports.parse_cursor(parameters.cursor)
-    return await read_fills(reports, ends, parameters.symbol, parameters.limit, context.charge)
+    take_turn = partial(context.turns.take_turn, context.holder)
+    return await read_fills(reports, ends, parameters.symbol, parameters.limit, context.charge, take_turn)
 
 
 async def get_own_balances(context: Context, parameters: Request) -> Balances:

@@ -7,7 +7,7 @@ from functools import partial
 from aiohttp import web
 
 from ordinal.client.member_messages import STREAM_PATH
-from ordinal.exchange.pacer import Pacer
+from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.limits import RequestLimits
@@ -25,7 +25,7 @@ MEMBER_TOKEN_BYTES = 4 * 1024 * 1024
 _BYTES_PER_REQUEST = 4_096
 """The size of a response that counts as one more request. Long lists would otherwise keep the event loop busy."""
 _BACKLOG_PERCENT = 30
-"""The share of the event loop for WebSockets that are catching up."""
+"""The share of the event loop for long lists, and for WebSockets that are catching up."""
 
 
 class MemberApi:
@@ -36,7 +36,7 @@ class MemberApi:
         self._members = members
         self._valuer = valuer
         self._timeout_ms = timeout_ms
-        self._pacer = Pacer(_BACKLOG_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
+        self._turns = PacedQueue(_BACKLOG_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
         limits = RequestLimits(MEMBER_MESSAGE_BYTES, MEMBER_TOKEN_BYTES, timeout_ms)
         self._guard = TokenGuard(self._open, limits, self._call)
 
@@ -59,7 +59,7 @@ class MemberApi:
         self, route: Route, access: TokenAccess, parameters: Iterable[tuple[str, str]], body: bytes
     ) -> bytes | CsvFile:
         desk = access.open_desk(COSTS.get(route.handler, 1))
-        context = Context(access.token, desk, self._valuer, access.charge)
+        context = Context(access.token, desk, self._valuer, access.charge, self._turns)
         result = await desk.run(partial(route.call, context, parameters, body))
         if isinstance(result, bytes):
             access.charge(len(result) // _BYTES_PER_REQUEST)
@@ -70,4 +70,4 @@ class MemberApi:
         return await send_result(request, result, self._timeout_ms)
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
-        return await MemberConnection(request, self._authenticate, self._pacer, self._timeout_ms).serve()
+        return await MemberConnection(request, self._authenticate, self._turns, self._timeout_ms).serve()

@@ -25,6 +25,7 @@ from ordinal.exchange.hosting.engine import open_relay
 from ordinal.exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.operating_system import listen_unix
+from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, HostStatus, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.gateway.http.wrong_tokens import WrongTokens
@@ -32,6 +33,7 @@ from ordinal.gateway.ledger_api.run_ledger import ApiServer
 from ordinal.polling import StatusPoller
 from ordinal.supervisor.nats_server import write_server_config
 from ordinal.supervisor.node import check_node_stopped
+from ordinal.web.valuation import MonitorLedger
 from tests.exchange.ledger.service.harness import funded_venue
 from tests.kit.configs import CONFIGS
 from tests.kit.nats_cluster import running_server
@@ -166,6 +168,19 @@ async def test_operator_calls_the_ledger_over_nats(venue: Venue, tmp_path: Path)
     async with funded_venue(tmp_path) as funded, open_relay(config.jetstream, "ledger-1") as relay:
         ApiServer(funded.service, config.path, LedgerApiLimits(), WrongTokens(30)).listen_relay(relay, "ledger-1")
         await call_ledger(peer_config(venue, tmp_path, OPERATOR), ["ledger-1"], check, 30)
+
+
+async def test_monitor_reads_balances_on_one_connection(
+    venue: Venue, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    configs, started, start = plan_processes(venue, tmp_path), [], Connection.start
+    config, ledger = configs["ledger-1"], MonitorLedger(configs["monitor-1"])
+    async with funded_venue(tmp_path) as funded, open_relay(config.jetstream, "ledger-1") as relay:
+        ApiServer(funded.service, config.path, LedgerApiLimits()).listen_relay(relay, "ledger-1")
+        monkeypatch.setattr(Connection, "start", lambda self: started.append(start(self)))
+        found = await asyncio.gather(*(ledger.read(lambda it: it.get_balances("alice")) for _ in range(5)))
+        await ledger.close()
+    assert ([each.balances["USD"].total for each in found], len(started)) == (["100.00"] * 5, 1)
 
 
 async def test_reply_to_a_request_of_an_earlier_connection_is_not_fatal(venue: Venue, tmp_path: Path) -> None:

@@ -34,6 +34,7 @@ TOKENS = {
         Token(name="bank-2", role="treasury", shared_references=True),
         Token(name="admin", role="administrator"),
         Token(name="bob", role="viewer", accounts=("bob",)),
+        Token(name="bob-2", role="trader", participant="bob"),
     )
 }
 

@@ -4,7 +4,9 @@ import asyncio
 import socket
 import ssl
 from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
+from typing import IO, Any
 
 import pytest
 import trustme
@@ -13,9 +15,11 @@ from ordinal.client.ledger import connect
 from ordinal.exchange.hosting.process_config import LedgerServiceEntry
 from ordinal.exchange.records.ledger.operations import Chain, Transfer
 from ordinal.exchange.streams.tls import TlsEntry
+from ordinal.gateway.http import child_query
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.operations import Deposit
 from ordinal.gateway.ledger_api.responses import Outcome
+from ordinal.gateway.ledger_api.statement_job import StatementJob
 from tests.gateway.ledger_api.conftest import Api
 from tests.kit.site_checks import assert_site_is_protected
 from tests.kit.waiting import DEADLINE_S, until
@@ -156,6 +160,39 @@ async def test_token_cannot_take_the_memory_of_another(api: Api) -> None:
     writer.write(b"{}")
     await reader.readuntil(b"invalid_request")
     assert (await api.request("/v1/status", token="write"))[0] == 200
+
+
+async def test_member_cannot_keep_statements_from_the_operator(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The member's statements do not end until the operator has its own."""
+    run_child, may_end = child_query._run_child, asyncio.Event()
+
+    async def run_slowly(module: str, path: Path, job: StatementJob, *arguments: Any) -> bytes:
+        if job.reader.name == "admin":
+            return await run_child(module, path, job, *arguments)
+        await may_end.wait()
+        return b""
+
+    monkeypatch.setattr(child_query, "_run_child", run_slowly)
+    day = datetime.now(UTC).date()
+    members = [await api.connect(token, timeout_s=DEADLINE_S) for token in ("bob", "bob-2")]
+    requests = [asyncio.create_task(member.get_statement(day, "bob")) for member in members for _ in range(4)]
+    await until(lambda: api.server._statements._children._queue.count("member bob") == 8)
+    assert await api.fail(f"/v1/statements/{day}?account=bob", token="bob-2") == (429, "overloaded")
+    assert "alice" in await (await api.connect()).get_statement(day)
+    may_end.set()
+    assert await asyncio.gather(*requests) == [""] * 8
+
+
+async def test_unread_statements_count_against_their_token(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def write_much(_module: str, _path: Path, _job: StatementJob, file: IO[bytes], _timeout_ms: int) -> bytes:
+        file.truncate(64 * 1024 * 1024)
+        return b""
+
+    monkeypatch.setattr(child_query, "_run_child", write_much)
+    request = b"GET /v1/statements/2026-01-01 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer read\r\n\r\n"
+    reader, _ = await api.send(request)
+    await reader.readuntil(b"200 OK")
+    assert await api.fail("/v1/status", token="read") == (429, "overloaded")
 
 
 async def test_tls_handshake_is_evicted(api: Api, tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.admin.instrument_move import encode_cl_ord_ids
+from ordinal.admin.replays import encode_cl_ord_ids
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.exchange.records.trading.reject_reasons import RejectReason

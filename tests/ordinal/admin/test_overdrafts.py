@@ -2,18 +2,23 @@
 
 import asyncio
 import json
+import sys
+import threading
 from collections.abc import AsyncIterator, Awaitable, Iterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
+from pathlib import Path
+from types import FrameType
 
 import aiohttp
 import msgspec
 import pytest
 
 from ordinal import AsyncClient
-from ordinal.admin import overdrafts
+from ordinal.admin import idempotency, ledger_accounts, overdrafts
+from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.service import OperatorService
 from ordinal.client import (
     ApiError,
@@ -27,6 +32,7 @@ from ordinal.client import (
     connect_admin,
 )
 from ordinal.client.admin import AdminClient
+from ordinal.client.admin_messages import Apply
 from ordinal.client.ledger import LedgerClient
 from ordinal.config.deployment import load_deployment
 from ordinal.exchange.hosting.status_client import StatusClient
@@ -220,3 +226,100 @@ async def test_command_needs_the_flag_while_a_clearer_runs_release_1_0(
     monkeypatch.setattr(overdrafts, "poll_statuses", poll_release_1_0)
     admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
     assert "partitioner of sym-1 still runs release 1.0" in await refuse(admin.settle(rain, "1"))
+
+
+@contextmanager
+def trace_log_work() -> Iterator[set[str]]:
+    """Collect the functions that restore, replay or read the stored log, in every thread of this interpreter."""
+    called: set[str] = set()
+    places = (
+        "/matching/",
+        "/ledger/transactor/",
+        "/ledger/state",
+        "/checkpoints/",
+        "/local/storage/",
+        "/local/history",
+    )
+
+    def trace(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and any(place in frame.f_code.co_filename for place in places):
+            called.add(frame.f_code.co_qualname)
+
+    threading.setprofile(trace)
+    sys.setprofile(trace)
+    try:
+        yield called
+    finally:
+        sys.setprofile(None)
+        threading.setprofile(None)
+
+
+@pytest.mark.long
+async def test_the_serving_interpreter_never_reads_the_log(
+    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    coin = await desk.add_instrument()
+    seller, buyer = await desk.add_member({coin: "10"}), await desk.add_member({"USD": "1000"})
+    trade_id = await trade(seller, buyer, coin, 1, "100")
+    await seller.sell(coin, 1, "200")
+    monkeypatch.setattr(ledger_accounts, "_MAX_QUERIES", 0)
+    monitor = await asyncio.to_thread(venue.find, "monitor")
+    service = OperatorService(load_deployment(venue.data), venue.data / "run" / f"{monitor}.json")
+    desk.stack.push_async_callback(service.close)
+    admin = AdminClient(partial(service.call, "user:ada"))
+
+    with trace_log_work() as called:
+        assert (await admin.list_orders(symbol=coin)).total == 1
+        assert "corrected" in (await admin.correct(trade_id, CorrectTrade(price="101"))).message
+        assert (await admin.list_commands(1)).commands[0].who == "user:ada"
+        await admin.set_participant(Participant(name=f"{coin}X"))
+        await admin.set_instrument(Instrument(symbol=f"{coin}X", tick="0.01", lot="1", largest_order="1"))
+        await admin.halt(coin)
+        move = Apply(instrument=[{"symbol": coin, "partition": "sym-2"}], merge=True, dry_run=True)
+        assert "cancels 1 resting order" in (await admin.apply(move)).message
+        await admin.change_instrument(coin, {"partition": "sym-2"})
+    assert called == set()
+
+
+async def test_the_monitor_lists_orders_in_a_child_process(venue: RunningVenue, desk: Desk) -> None:
+    pid = (await venue.processes())[await asyncio.to_thread(venue.find, "monitor")]
+
+    def count_faults_of_children() -> int:
+        return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[8])
+
+    before = count_faults_of_children()
+    await desk.admin.list_orders(limit=1)
+    assert count_faults_of_children() > before
+
+
+async def test_cancel_does_not_wait_for_a_command_that_holds_the_stream(venue: RunningVenue, desk: Desk) -> None:
+    coin = await desk.add_instrument()
+    order = await (await desk.add_member({coin: "1"})).sell(coin, 1, "100")
+    async with operator_peer(load_deployment(venue.data).venue, venue.data) as mover:
+        await mover.open("sym-1", "operator")
+        assert (await desk.operator.cancel(order.order_id)).message.startswith(f"{order.order_id} canceled")
+
+
+async def test_waiting_requests_of_a_token_do_not_block_its_halt(venue: RunningVenue, desk: Desk) -> None:
+    coin = await desk.add_instrument()
+    async with operator_peer(load_deployment(venue.data).venue, venue.data) as mover:
+        await mover.claim("command", "venue")
+        changes = [asyncio.create_task(desk.admin.change_participant("NOBODY", {})) for _ in range(33)]
+        (first,), _ = await asyncio.wait(changes, return_when=asyncio.FIRST_COMPLETED)
+        assert first.exception().code == "overloaded"
+        assert (await desk.admin.halt(coin)).message.startswith(f"{coin} halted")
+    await asyncio.gather(*changes, return_exceptions=True)
+
+
+async def test_author_cannot_displace_the_idempotency_keys_of_another(
+    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    coin = await desk.add_instrument()
+    monkeypatch.setattr(idempotency, "_REMEMBERED_REQUESTS", 3)
+    service = OperatorService(load_deployment(venue.data))
+    ada = AdminClient(partial(service.call, "user:ada"), "key")
+    first = await ada.halt(coin)
+    for number in range(4):
+        ben = AdminClient(partial(service.call, "user:ben"), f"key-{number}")
+        await (ben.halt if number % 2 else ben.resume)(coin)
+    assert await ada.halt(coin) == first

@@ -11,8 +11,10 @@ from typing import Any
 
 import pytest
 
+from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
+from ordinal.config.deployment import Deployment
 from ordinal.config.loader import load_venue
 from ordinal.errors import UsageError
 from ordinal.exchange.reference.venue_state import VenueState
@@ -86,7 +88,14 @@ async def test_quarantine_requires_a_decoder_of_the_partition(
     venue = load_venue(write_demo(tmp_path, append=PROJECTION))
     peer = OperatorPeer(venue, tmp_path)  # validation fails before it connects
     with pytest.raises(UsageError, match=f"^--decoder: {reason}$"):
-        await quarantine(peer, VenueState(), QuarantineTarget(kind, partition, 0), "ana", "")
+        await quarantine(
+            peer,
+            LogQueries(Deployment(peer.venue, peer.data_dir)),
+            VenueState(),
+            QuarantineTarget(kind, partition, 0),
+            "ana",
+            "",
+        )
 
 
 async def test_poison_record_stops_its_partition_until_quarantined(venue: RunningVenue, faulty: Path) -> None:

@@ -7,6 +7,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.service import follower
 from ordinal.exchange.ledger.service.errors import (
@@ -59,9 +60,9 @@ async def test_queries_combine_the_checkpoint_and_later_transactions(venue: Ledg
     assert [totals(queries, name) for name in ("alice", "bob", "ACME")] == [
         {"USD": (10_000, 20)}, {"USD": (2**100, 0)}, {"ALFA": (6, 0), "USD": (-6_300, 0)},
     ]  # fmt: skip
-    assert queries.accounts(limit=4) == (["@external", "@fees", "@rounding", "ACME"], "ACME")
-    assert queries.accounts("ACME", 3) == (["BOLT", "alice", "bob"], None)
-    assert [[hold.name for hold in queries.holds(name).items] for name in (None, "bob", "ACME")] == [
+    assert await queries.accounts(limit=4) == (["@external", "@fees", "@rounding", "ACME"], "ACME")
+    assert await queries.accounts("ACME", 3) == (["BOLT", "alice", "bob"], None)
+    assert [[hold.name for hold in (await queries.holds(name)).items] for name in (None, "bob", "ACME")] == [
         ["a", "c"],
         ["a", "c"],
         [],
@@ -73,14 +74,14 @@ async def test_queries_combine_the_checkpoint_and_later_transactions(venue: Ledg
     assert (await queries.transaction(12)).status.name == "UNKNOWN_ACCOUNT"
 
 
-def test_function_state_is_paged_by_key() -> None:
+async def test_function_state_is_paged_by_key() -> None:
     values = {("b", "", 1): 3, ("", "", 10): 2, ("", "", -2): str(2**70)}
     state = LedgerState(functions={"fee": FunctionChanged("fee", 2, None)}, values={"fee": values})
     queries = LedgerQueries(state, None, LedgerServiceLimits())
-    assert queries.function_state("fee", limit=2) == ([(("", "", -2), 2**70), (("", "", 10), 2)], ("", "", 10))
-    assert queries.function_state("fee", ("", "", 10)) == ([(("b", "", 1), 3)], None)
+    assert await queries.function_state("fee", limit=2) == ([(("", "", -2), 2**70), (("", "", 10), 2)], ("", "", 10))
+    assert await queries.function_state("fee", ("", "", 10)) == ([(("b", "", 1), 3)], None)
     with pytest.raises(NotFoundError, match="function 'other' does not exist"):
-        queries.function_state("other")
+        await queries.function_state("other")
 
 
 async def test_invalid_page_arguments_are_rejected(venue: LedgerVenue) -> None:
@@ -183,9 +184,29 @@ async def test_reads_take_turns_and_pause(venue: LedgerVenue, monkeypatch: pytes
         reader = PacedReader(observer, limits, lambda: sum(pauses) + (0.002 * reader.reads if reader else 0))
         with monkeypatch.context() as patch:
             patch.setattr(asyncio, "sleep", sleep)
-            *read, rejected = await asyncio.gather(*map(reader.read, range(4)), return_exceptions=True)
+            *read, rejected = await asyncio.gather(*(reader.read("ana", n) for n in range(4)), return_exceptions=True)
     assert ([len(payloads) for payloads in read], rejected.code) == ([4, 3, 2], "overloaded")
     assert pauses == pytest.approx([0.008, 0.008])
+
+
+async def test_a_holder_that_reads_much_does_not_keep_another_out(venue: LedgerVenue) -> None:
+    service, answered = await venue.start_service(ledger_waiting_requests=3), []
+
+    async def read(holder: str) -> None:
+        await service.open_queries(holder).transaction(4)
+        answered.append(holder)
+
+    await asyncio.gather(*map(read, "aaab"))
+    assert answered == ["a", "b", "a", "a"]
+
+
+async def test_a_long_scan_lets_other_tasks_change_the_state() -> None:
+    state = LedgerState(accounts=dict.fromkeys(f"{number:05}" for number in reversed(range(10_000))))
+    queries = LedgerQueries(state, None, LedgerServiceLimits(), PacedQueue(100, lambda: 0), "ana")
+    listing = asyncio.create_task(queries.accounts("00007", 3))
+    await asyncio.sleep(0)
+    del state.accounts["00009"]
+    assert await listing == (["00008", "00010"], "00010")
 
 
 def test_alert_events_are_limited_to_one_a_minute(monkeypatch: pytest.MonkeyPatch) -> None:

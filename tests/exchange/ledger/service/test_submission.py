@@ -178,7 +178,7 @@ async def test_a_full_pipeline_admits_requests_in_order(venue: LedgerVenue, limi
         asyncio.create_task(service.submit(transfers(*n))) for n in ([1], [2, 4], [8], [16])
     )
     await until(lambda: service.status().waiting_requests == 3)
-    with pytest.raises(OverloadedError, match="3 requests are waiting"):
+    with pytest.raises(OverloadedError, match="3 requests of the caller are waiting"):
         await service.submit(transfers(32))
     sent.cancel()
     withdrawn.cancel()
@@ -187,6 +187,18 @@ async def test_a_full_pipeline_admits_requests_in_order(venue: LedgerVenue, limi
     await venue.start_transactor()
     assert outcomes(await large) + outcomes(await small) == [(6, "2", "OK"), (7, "4", "OK"), (8, "16", "OK")]
     assert (totals(service.queries, "bob"), service.status().in_flight) == ({"USD": (23, 0)}, 0)
+
+
+async def test_a_holder_that_fills_the_queue_does_not_keep_another_out(venue: LedgerVenue) -> None:
+    service = await venue.start_service(ledger_waiting_requests=3, ledger_in_flight_operations=1)
+    await venue.stop_transactor()
+    requests = asyncio.gather(
+        *(service.submit(transfers(n), holder="payouts") for n in (1, 2, 3, 4)),
+        service.submit(transfers(5), holder="desk"),
+    )
+    await until(lambda: service.status().waiting_requests == 4)
+    await venue.start_transactor()
+    assert [receipt.transactions[0].id for receipt in await requests] == [5, 6, 8, 9, 7]
 
 
 async def test_shutdown_tells_submitted_requests_from_waiting_ones(venue: LedgerVenue) -> None:

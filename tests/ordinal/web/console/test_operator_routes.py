@@ -184,20 +184,19 @@ def limited(traded: TradedVenue, **limits: int) -> ProcessConfig:
     return replace(config, limits=LimitTable({**config.limits.values, **limits}))
 
 
-async def test_query_beyond_the_limit_is_rejected(traded: TradedVenue) -> None:
-    runner, config = LogQueryRunner(), limited(traded, console_queries=1)
-    queries = [runner.run(config, OrdersQuery(), OrderList) for _ in range(2)]
-    first, second = await asyncio.gather(*queries, return_exceptions=True)
-    assert (len(first.orders), second.code) == (5, "overloaded")
+async def test_query_beyond_the_slots_waits(traded: TradedVenue) -> None:
+    runner = LogQueryRunner(limited(traded, console_queries=1))
+    lists = await asyncio.gather(*(runner.run(holder, OrdersQuery(), OrderList) for holder in ("ana", "ben")))
+    assert [len(each.orders) for each in lists] == [5, 5]
 
 
 async def test_slow_query_is_killed_and_frees_its_slot(traded: TradedVenue) -> None:
-    runner, config = LogQueryRunner(), limited(traded, console_queries=1, console_query_timeout_ms=20)
+    runner = LogQueryRunner(limited(traded, console_queries=1, console_query_timeout_ms=20))
     children = Path("/proc/thread-self/children")
     before = set(children.read_text().split())
     for _ in range(2):
         with pytest.raises(ApiError, match="query_timeout: the query took over 20 ms"):
-            await runner.run(config, OrdersQuery(), OrderList)
+            await runner.run("ana", OrdersQuery(), OrderList)
     assert set(children.read_text().split()) <= before
 
 

@@ -1,6 +1,7 @@
 """Retention keeps whole chunks of the log, so a member's oldest reports may remain while later ones are removed."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -37,6 +38,6 @@ async def test_reports_are_loaded_from_after_a_gap(batch_records: int, monkeypat
 
         reports = MemberReports("ACME", ["sym-1"], UserPartitionReader("user-1", running.start_client("projector")))
         await reports.load()
-        fills = await read_fills(reports, reports.ends, None, 100, lambda _: None)
+        fills = await read_fills(reports, reports.ends, None, 100, lambda _: None, nullcontext)
         assert [order.cl_ord_id for order in reports.streams["sym-1"].open.values()] == ["LATEST"]
         assert ([fill.client_order_id for fill in fills.fills], fills.next) == (["LATEST"] * 39, None)

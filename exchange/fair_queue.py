@@ -1,0 +1,112 @@
+"""Shares a resource between clients, so that none can hold it against the others (decision 177)."""
+
+import asyncio
+import sys
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import asynccontextmanager
+from typing import TypeVar
+
+from ordinal.exchange.pacer import Pacer
+from ordinal.times import MonotonicNs
+
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
+
+
+class FairQueue:
+    """Gives turns to `slots` holders at a time, and to each holder only one.
+
+    The next turn goes to the holder whose last one began longest ago. One that asks rarely therefore waits only for
+    a slot to become free, however many requests the others have queued. The caller must bound each holder's requests,
+    for example with `count`.
+    """
+
+    def __init__(self, slots: int = 1) -> None:
+        self._slots = slots
+        self._running: set[str] = set()
+        self._waiting: dict[str, deque[asyncio.Future[None]]] = {}
+        self._turns = 0
+        self._last_turns: dict[str, int] = {}
+        """The number of each holder's latest turn. They are forgotten when nobody has or wants a turn."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether any holder has a turn."""
+        return bool(self._running)
+
+    def count(self, holder: str) -> int:
+        """Return the number of a holder's requests that have a turn or wait for one."""
+        return (holder in self._running) + len(self._waiting.get(holder, ()))
+
+    @asynccontextmanager
+    async def take_turn(self, holder: str) -> AsyncIterator[None]:
+        """Wait for a turn, and keep it during the block. Neither entering a free slot nor leaving it yields."""
+        granted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.setdefault(holder, deque()).append(granted)
+        self._grant_turns()
+        try:
+            await granted
+            yield
+        finally:
+            if granted.done() and not granted.cancelled():
+                self._running.remove(holder)
+                self._grant_turns()
+            elif granted in self._waiting.get(holder, ()):
+                self._remove(holder, granted)
+
+    def _grant_turns(self) -> None:
+        while len(self._running) < self._slots and (ready := [it for it in self._waiting if it not in self._running]):
+            holder = min(ready, key=lambda each: self._last_turns.get(each, 0))
+            granted = self._waiting[holder][0]
+            self._remove(holder, granted)
+            if not granted.cancelled():
+                granted.set_result(None)
+                self._running.add(holder)
+                self._turns += 1
+                self._last_turns[holder] = self._turns
+        if not self._running:
+            self._last_turns.clear()
+
+    def _remove(self, holder: str, granted: asyncio.Future[None]) -> None:
+        self._waiting[holder].remove(granted)
+        if not self._waiting[holder]:
+            del self._waiting[holder]
+
+
+class PacedQueue:
+    """A FairQueue with one slot, whose turns together take at most `percent` of the time."""
+
+    def __init__(self, percent: int, clock: Callable[[], MonotonicNs]) -> None:
+        self._queue = FairQueue()
+        self._pacer = Pacer(percent, clock)
+        self._mapping = FairQueue(sys.maxsize)
+        """Lets each holder have one copy of its items at a time."""
+
+    def count(self, holder: str) -> int:
+        """Return the number of a holder's requests that have a turn or wait for one."""
+        return self._queue.count(holder)
+
+    @asynccontextmanager
+    async def take_turn(self, holder: str, max_charge_ns: int | None = None) -> AsyncIterator[None]:
+        """Wait for a turn and for the pause after earlier ones, and charge the duration of the block."""
+        async with self._queue.take_turn(holder), self._pacer.take_turn(max_charge_ns=max_charge_ns):
+            yield
+
+    async def map_slices(
+        self, holder: str, work: Callable[[list[_Item]], _Result], items: Collection[_Item], size: int
+    ) -> list[_Result]:
+        """Return the result of `work` for each slice of `size` items. Other tasks run between the slices.
+
+        Items that fit in one slice need no turn. Otherwise they are copied once the holder's earlier calls have ended.
+        """
+        if len(items) <= size:
+            return [work(list(items))]
+        results = []
+        async with self._mapping.take_turn(holder):
+            copied = list(items)
+            for first in range(0, len(copied), size):
+                async with self.take_turn(holder):
+                    results.append(work(copied[first : first + size]))
+                await asyncio.sleep(0)
+        return results

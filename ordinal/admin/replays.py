@@ -1,0 +1,431 @@
+"""What the operator service computes from the stored log. Each query blocks, for longer in a larger venue.
+
+Run them with `LogQueries`. They raise CommandError or LogError.
+"""
+
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec import Struct, structs
+
+from ordinal.client.admin_messages import OpenOrder, OpenOrders, PastCommand, PastCommands
+from ordinal.config.deployment import Deployment
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.hosting.local_storage import DamagedSegment, NotApplicableError, find_unaccepted_damage
+from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
+from ordinal.exchange.ledger.service.queries import LedgerQueries, open_stored_queries
+from ordinal.exchange.ledger.transactor.transactor import Transactor
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from ordinal.exchange.record_text import describe_payload, price_text, printable, quantity_text, time_text
+from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, decimal_text, encode
+from ordinal.exchange.records.ledger.names import trades_stream
+from ordinal.exchange.records.partitions import CLEARING, COMMAND
+from ordinal.exchange.records.platform import decoder_commands, epochs, venue_time
+from ordinal.exchange.records.positions import End, Position, Record
+from ordinal.exchange.records.trading import operator_commands, plans, reference_data, trade_tape
+from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.ids import format_order_id
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, decode_operator_command, is_command_stream
+from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
+from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.search import read_last
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.history.audit.matcher_replay import replay_decoder
+from ordinal.history.audit.replay import DifferenceError, published_input_end
+from ordinal.history.venue_log import read_log, read_log_with_ends
+
+_VENUE_STREAMS = (decoder_commands.STREAM, epochs.DAMAGE_STREAM, venue_time.STREAM)
+"""The streams of the command partition that hold commands, besides the plan log."""
+
+_RECORD_BYTES = MAX_PAYLOAD_BYTES // 2
+"""The size of the ClOrdIDs in one record. The rest of a payload is left for the names and the last ClOrdID."""
+_STRING_HEADER_BYTES = 3
+
+Available = dict[str, dict[str, str]]
+"""Decimal amounts by account and asset."""
+
+
+class NotSettledError(UnreachableError):
+    """The stored log does not have all the records that a query needs yet."""
+
+
+class _Query(Struct, frozen=True, tag=True):
+    pass
+
+
+def _read_until(deployment: Deployment, ends: dict[str, End]) -> History:
+    log = read_log(deployment.observer)
+    for partition, end in ends.items():
+        if log.partitions[partition].end < end:
+            raise NotSettledError(f"{partition}: not settled in time; nothing was published")
+    return log
+
+
+def _replay_matcher(log: History, partition: str, end: End) -> Matcher:
+    return replay_decoder(log, lambda: Matcher(partition), partition, end)
+
+
+# --- lists
+
+
+class ListOrders(_Query, frozen=True):
+    """Lists the open orders of the partitions in `ends`. An empty `symbol` or `participant` selects all."""
+
+    ends: dict[str, End]
+    symbol: str
+    participant: str
+    limit: int
+
+    def run(self, deployment: Deployment) -> OpenOrders:
+        """Return the first `limit` orders, and the number of all."""
+        log, orders, total = _read_until(deployment, self.ends), list[OpenOrder](), 0
+        for partition, end in self.ends.items():
+            matcher = _replay_matcher(log, partition, end)
+            for instrument in (it for name, it in matcher.instruments.items() if self.symbol in ("", name)):
+                for order in (it for it in instrument.orders() if self.participant in ("", it.participant)):
+                    total += 1
+                    if total <= self.limit:
+                        orders.append(_present_order(partition, order, instrument.units))
+        return OpenOrders(orders, total)
+
+
+def _present_order(partition: str, order: Order, units: Units) -> OpenOrder:
+    attributes = order.attributes
+    return OpenOrder(
+        order_id=format_order_id(partition, order.position),
+        participant=order.participant,
+        session=order.session,
+        cl_ord_id=printable(order.cl_ord_id),
+        symbol=attributes.symbol,
+        side=attributes.side.name.lower(),
+        price=None if attributes.price is None else price_text(attributes.price, units),
+        quantity=quantity_text(attributes.quantity, units),
+        open_quantity=quantity_text(order.leaves, units),
+    )
+
+
+class CountOrders(_Query, frozen=True):
+    """Counts the open orders of the partitions in `ends`."""
+
+    ends: dict[str, End]
+
+    def run(self, deployment: Deployment) -> dict[str, int]:
+        """Return the number for each instrument."""
+        log = _read_until(deployment, self.ends)
+        return {
+            symbol: sum(1 for _ in instrument.orders())
+            for partition, end in self.ends.items()
+            for symbol, instrument in _replay_matcher(log, partition, end).instruments.items()
+        }
+
+
+class ListCommands(_Query, frozen=True):
+    """Lists the commands and the changes of entities."""
+
+    limit: int
+
+    def run(self, deployment: Deployment) -> PastCommands:
+        """Return the latest `limit`, newest first."""
+        log, limit = read_log(deployment.observer), self.limit
+        found = [(COMMAND, record) for record in _read_committed(log, limit)]
+        found += ((COMMAND, record) for name in _VENUE_STREAMS for record in read_last(log, COMMAND, name, limit))
+        for partition in deployment.venue.symbol_partitions:
+            for stream in filter(is_command_stream, log.partitions[partition].stream_ends):
+                found += ((partition, record) for record in read_last(log, partition, stream, limit))
+        found.sort(key=lambda each: (each[1].sequencing_time, each[1].position), reverse=True)
+        commands = []
+        for partition, record in found:
+            kind, details = describe_payload(record.payload)
+            if "who" in details:
+                who, why, time = str(details.pop("who")), str(details.pop("why", "")), time_text(record.sequencing_time)
+                commands.append(PastCommand(time, partition, record.position, kind, who, why, details))
+        return PastCommands(commands[:limit])
+
+
+def _read_committed(log: History, limit: int) -> Iterator[Record]:
+    """Yield the latest records of the plan log that count. Each can be followed by a commit of its own."""
+    run: list[Record] = []
+    for record in read_last(log, COMMAND, plans.STREAM, 2 * limit):
+        if isinstance(commit := plans.decode_plan_record(record.payload), plans.PlanCommitted):
+            yield from run[-commit.records :]
+            run = []
+        else:
+            run.append(record)
+
+
+# --- busts, corrections and settlements
+
+
+class TradePrice(NamedTuple):
+    """The price of a trade, or None if there is no such trade or retention has removed it."""
+
+    price: str | None
+    is_removed: bool
+
+
+class FindTradePrice(_Query, frozen=True):
+    """Finds a trade on the tape."""
+
+    partition: str
+    cause: Position
+    number: int
+
+    def run(self, deployment: Deployment) -> TradePrice:
+        """Return its price."""
+        try:
+            trade = _find_trade(read_log(deployment.observer), self.partition, self.cause, self.number)
+        except HistoryRemovedError:
+            return TradePrice(None, is_removed=True)
+        return TradePrice(None if trade is None else price_text(trade.price, trade.units), is_removed=False)
+
+
+def _find_trade(log: History, partition: str, cause: Position, number: int) -> trade_tape.Trade | None:
+    end = log.partitions[partition].end
+    for run in log.runs(partition, cause, end, trade_tape.STREAM.__eq__) if cause < end else ():
+        for record in map(trade_tape.decode_tape, run.payloads):
+            if record.cause > cause:
+                return None
+            if isinstance(record, trade_tape.Trade) and (record.cause, record.number) == (cause, number):
+                return record
+    return None
+
+
+class TryAmendment(_Query, frozen=True):
+    """Tries the AmendTrade in `command` on a private matcher that has applied the records below `end`."""
+
+    partition: str
+    end: End
+    command: bytes
+    checked: list[str]
+
+    def run(self, deployment: Deployment) -> bytes | None:
+        """Return the record that the ledger would receive, or None if it is rejected or concerns none of `checked`."""
+        partition, log = self.partition, _read_until(deployment, {self.partition: self.end})
+        if not self._may_involve_checked(log):
+            return None
+        matcher = _replay_matcher(log, partition, self.end)
+        for payload in _apply(matcher, log, partition, operator_commands.STREAM, self.command):
+            if isinstance(amended := trade_tape.decode_tape(payload), trade_tape.TradeAmended):
+                clearer = ClearingPartitioner(partition)
+                _apply(clearer, log, partition, reference_data.STREAM, _find_listing(log, partition, amended.symbol))
+                (booking,) = _apply(clearer, log, partition, trade_tape.STREAM, payload)
+                return booking
+        return None
+
+    def _may_involve_checked(self, log: History) -> bool:
+        """Look at the trade's parties, which is much faster than a replay."""
+        command = decode_operator_command(self.command)
+        assert isinstance(command, AmendTrade)
+        try:
+            trade = _find_trade(log, self.partition, Position(command.trade_cause), command.trade_number)
+        except HistoryRemovedError:
+            return True
+        return trade is not None and (
+            trade.maker.participant in self.checked or trade.taker.participant in self.checked
+        )
+
+
+def _find_listing(log: History, partition: str, symbol: str) -> bytes:
+    """Return a record with the last settings that an instrument has had in a partition."""
+    records = (decode_reference_data(it.payload) for it in log.stream_records(partition, reference_data.STREAM))
+    settings = [it.instrument for it in records if isinstance(it, InstrumentSet) and it.instrument.symbol == symbol]
+    return encode(InstrumentSet(settings[-1]))
+
+
+class FindOverdrafts(_Query, frozen=True):
+    """Tries `booking`, a record of a partition's `trades` stream, on a private transactor that has reached `end`."""
+
+    partition: str
+    end: End
+    booking: bytes
+    checked: list[str]
+
+    def run(self, deployment: Deployment) -> list[tuple[str, str, str]]:
+        """Return the member, the decimal amount and the asset of each overdraft that it would cause or increase."""
+        log = _read_until(deployment, {CLEARING: self.end})
+        transactor = replay_decoder(log, lambda: Transactor(CLEARING), CLEARING, log.partitions[CLEARING].end)
+        state = transactor.ledger.state
+        # Under the rules of release 1.0, the ledger does not know who is checked.
+        state.checked = dict.fromkeys(sorted(state.accounts.keys() & self.checked))
+        before = {member: state.find_overdrafts(member) for member in state.checked}
+        _apply(transactor, log, CLEARING, trades_stream(self.partition), self.booking)
+        return [
+            (member, decimal_text(amount, state.assets[asset]).decode(), asset)
+            for member in state.checked
+            for asset, amount in state.find_overdrafts(member).items()
+            if amount > before[member].get(asset, 0)
+        ]
+
+
+def _apply(decoder: Decoder, log: History, partition: str, stream: str, payload: bytes) -> list[bytes]:
+    """Return a decoder's output for a record, as if that were the next one of the partition."""
+    end = log.partitions[partition].end
+    now = next(log.records(partition, Position(end - 1), end)).sequencing_time
+    return [output for _, output in decoder.apply(end, stream, 0, now, now, payload)]
+
+
+# --- changes of entities
+
+
+class ExportClOrdIds(_Query, frozen=True):
+    """Reads the ClOrdIDs that a partition remembers at `end` for an instrument that it has delisted."""
+
+    partition: str
+    end: End
+    symbol: str
+
+    def run(self, deployment: Deployment) -> list[bytes]:
+        """Return the ClOrdIdsMoved payloads."""
+        log = _read_until(deployment, {self.partition: self.end})
+        return encode_cl_ord_ids(_replay_matcher(log, self.partition, self.end), self.symbol)
+
+
+def encode_cl_ord_ids(matcher: Matcher, symbol: str) -> list[bytes]:
+    """Return the ClOrdIdsMoved payloads for an instrument that `matcher` has delisted."""
+    return [encode(part) for record in matcher.export_cl_ord_ids(symbol) for part in _split_record(record)]
+
+
+def _split_record(record: ClOrdIdsMoved) -> Iterator[ClOrdIdsMoved]:
+    for orders in _split_ids(record.orders):
+        yield structs.replace(record, orders=orders, others=())
+    for others in _split_ids(record.others):
+        yield structs.replace(record, orders=(), others=others)
+
+
+def _split_ids(cl_ord_ids: Iterable[str]) -> Iterator[tuple[str, ...]]:
+    part: list[str] = []
+    size = 0
+    for cl_ord_id in cl_ord_ids:
+        part.append(cl_ord_id)
+        size += len(cl_ord_id.encode()) + _STRING_HEADER_BYTES
+        if size >= _RECORD_BYTES:
+            yield tuple(part)
+            part, size = [], 0
+    if part:
+        yield tuple(part)
+
+
+class ReadScales(_Query, frozen=True):
+    """Reads the ledger's assets."""
+
+    def run(self, deployment: Deployment) -> dict[str, int]:
+        """Return the scale of each."""
+        return dict(_replay_ledger(deployment).scales)
+
+
+class ReadAvailable(_Query, frozen=True):
+    """Reads the ledger accounts that have one of these names."""
+
+    names: list[str]
+
+    def run(self, deployment: Deployment) -> Available:
+        """Return their available balances."""
+        ledger = _replay_ledger(deployment)
+        return {
+            name: {
+                asset: decimal_text(it.available, ledger.scales[asset]).decode()
+                for asset, it in ledger.balances(name).items()
+            }
+            for name in filter(ledger.has_account, self.names)
+        }
+
+
+def _replay_ledger(deployment: Deployment) -> LedgerQueries:
+    try:
+        return open_stored_queries(read_log(deployment.observer), deployment.venue.limits.select(LedgerServiceLimits))
+    except HistoryUnavailableError as error:
+        raise CheckFailedError(f"{error}; nothing was published") from error
+
+
+# --- repairs
+
+
+class ReadSettledRecord(_Query, frozen=True):
+    """Reads one record. `settled` has the ends that the venue has reported."""
+
+    partition: str
+    position: int
+    settled: dict[str, End]
+
+    def run(self, deployment: Deployment) -> Record:
+        """Return the record. Raise UsageError if it is not settled."""
+        log, settled = read_log_with_ends(deployment.observer, self.settled)
+        if self.position >= (end := settled[self.partition]):
+            raise UsageError(f"{self.partition} position {self.position}: is not settled; allowed: below {end}")
+        return next(log.records(self.partition, Position(self.position)))
+
+
+class FindPublishedEnd(_Query, frozen=True):
+    """Finds out whether the replicas of a decoder have passed an input position."""
+
+    kind: str
+    partition: str
+    position: int
+
+    def run(self, deployment: Deployment) -> tuple[End | None, End]:
+        """Return the end of a checkpoint beyond it, if any, and an end of the input whose output is published."""
+        log = read_log(deployment.observer)
+        applied = next(checkpoints_from(log, self.kind, self.partition, End(self.position + 1)), None)
+        if applied is not None:
+            return applied.end, applied.end
+        return None, published_input_end(log, deployment.venue.decoders[self.kind], self.partition)
+
+
+class FindTakeover(_Query, frozen=True):
+    """Finds the first input position whose output the installed `version` of a decoder may publish."""
+
+    kind: str
+    partition: str
+    version: str
+
+    def run(self, deployment: Deployment) -> End:
+        """Return the position. Raise CheckFailedError if the version does not reproduce the latest output."""
+        spec, pair = deployment.venue.decoders[self.kind], f"{self.kind} of {self.partition}"
+        if (installed := spec.factory(self.partition).version) != self.version:
+            raise CheckFailedError(f"{pair}: version {installed} is installed, not {self.version}; restart the monitor")
+        try:
+            return published_input_end(read_log(deployment.observer), spec, self.partition)
+        except DifferenceError as difference:
+            first = (
+                f"{pair}: installed version {self.version} cannot take over: since the last checkpoint, "
+                "the previous version has published output that this one does not reproduce. "
+                "Run the previous version and stop it cleanly, which writes a checkpoint"
+            )
+            raise CheckFailedError((first, *difference.lines)) from difference
+
+
+class FindDamage(_Query, frozen=True):
+    """Scans a sealed segment."""
+
+    file: str
+
+    def run(self, deployment: Deployment) -> DamagedSegment:
+        """Return its damage that has not been accepted yet. Raise UsageError if there is none."""
+        try:
+            return find_unaccepted_damage(deployment.data_dir, Path(self.file))
+        except (NotApplicableError, OSError) as error:
+            raise UsageError(reason_of(error)) from error
+
+
+AnyQuery = (
+    ListOrders
+    | CountOrders
+    | ListCommands
+    | FindTradePrice
+    | TryAmendment
+    | FindOverdrafts
+    | ExportClOrdIds
+    | ReadScales
+    | ReadAvailable
+    | ReadSettledRecord
+    | FindPublishedEnd
+    | FindTakeover
+    | FindDamage
+)
