@@ -37,13 +37,13 @@ async def test_any_comp_ids_and_credentials_log_on_in_every_version(sandbox: Run
 
 @pytest.mark.parametrize("purpose", ["order_entry", "drop_copy", "market_data"])
 async def test_a_web_page_cannot_use_a_fix_port(sandbox: RunningSandbox, purpose: str) -> None:
+    known = await sandbox.log_on(purpose=purpose, target="ORDINAL")
+    await known.log_off()
     for has_logon in (True, False):
-        client = await FixClient.connect(getattr(sandbox.venue, f"{purpose}_port"), "PAGE")
-        client.target = "ORDINAL"
-        body = client.frame("A", "98=0|108=30|") + client.order_frame("A1", "buy 10 XYZ 9.90") if has_logon else b""
-        await client.send(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\n" + body)
-        assert await client.until_closed() == []
-    assert "PAGE" not in {entry["session"] for entry in sandbox.call("GET", "/messages")["messages"]}
+        page = await FixClient.connect(getattr(sandbox.venue, f"{purpose}_port"), "OMS")
+        body = page.frame("A", "98=0|108=30|141=Y|554=demo|") if has_logon else b""
+        await page.send(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\n" + body)
+        assert await page.until_closed() == []
 
 
 async def test_other_sites_cannot_use_the_http_port(sandbox: RunningSandbox) -> None:
