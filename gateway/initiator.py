@@ -49,12 +49,20 @@ class Initiator:
 
     async def connect(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
         """Open the connection. Raises OSError if that fails or takes longer than 30 seconds."""
+        self._check_disconnected()
+        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+            self._streams = await asyncio.open_connection(host, port, ssl=tls, limit=_READ_BYTES)
+
+    def attach(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Use a connection that is already open, in place of `connect`."""
+        self._check_disconnected()
+        self._streams = reader, writer
+
+    def _check_disconnected(self) -> None:
         if self._has_unhandled_events:
             raise RuntimeError("the handler did not complete; create a new Initiator from the stored sequence numbers")
         if self._streams is not None:
             raise RuntimeError("the initiator is already connected; wait for run() to return")
-        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-            self._streams = await asyncio.open_connection(host, port, ssl=tls, limit=_READ_BYTES)
 
     async def run(
         self,

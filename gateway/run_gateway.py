@@ -1,9 +1,10 @@
 """The gateway service: FIX ports and their sessions."""
 
 import asyncio
+import ssl
 from collections import Counter
 from collections.abc import Callable, Collection, Coroutine
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from operator import attrgetter
 from pathlib import Path
@@ -28,9 +29,10 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     SessionSet,
 )
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
-from ordinal.exchange.streams.tls import server_context, trust_own_certificate
+from ordinal.exchange.streams.tls import TlsEntry, server_context, trust_own_certificate
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
 from ordinal.gateway.clock import instant
@@ -53,6 +55,7 @@ from ordinal.gateway.sessions.journal import LOSS, Resets
 from ordinal.gateway.sessions.journal_reader import read_numbers
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
+from ordinal.gateway.transport.hop import serve_hop
 from ordinal.times import SECOND_NS, Instant
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
@@ -117,7 +120,32 @@ class Gateway:
         registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses, messages_per_s)
         passwords = Passwords(self._clients[SESSION])
         message_log = self._message_log if self._entry.message_log else None
-        return FixPort(self._entry.comp_id, registry, passwords, self._limits, message_log)
+        return FixPort(self._entry.comp_id, registry, passwords, self._limits, message_log, self._is_upgrading)
+
+    def _is_upgrading(self) -> bool:
+        """Return whether a monitor may still run release 1.0. The rules change once no process does (decision 157)."""
+        return all(reader.state.rules == Rules.RELEASE_1_0 for reader in self._references.values())
+
+    def _prepare_tls(self, entry: TlsEntry, purpose: str) -> Callable[[], ssl.SSLContext]:
+        """Return what selects a connection's context. A monitor of release 1.0 presents the venue's certificate."""
+        context = server_context(entry)
+        if purpose != "order_entry" or not self._is_upgrading():
+            return lambda: context
+        during_upgrade = trust_own_certificate(server_context(entry), entry)
+        return lambda: during_upgrade if self._is_upgrading() else context
+
+    def open_hop(self) -> AbstractAsyncContextManager[None]:
+        """Return a context in which monitors can connect for the member API, if this gateway serves order entry."""
+        if (port := self.ports.get("order_entry")) is None:
+            return nullcontext()
+        port.hop.public = [each.acceptor for each in self.ports.values()]
+        return serve_hop(self._config, port.hop, self._find_problem)
+
+    def _find_problem(self) -> str:
+        """Return why orders that arrive now would wait or be rejected, or an empty string."""
+        if reason := next((client.reason for client in self._distinct_clients if not client.connected), None):
+            return f"is not connected to the log: {reason}"
+        return f"sees a stall of {', '.join(self._stalled_partitions)}" if self._stalled_partitions else ""
 
     @property
     def _listening(self) -> bool:
@@ -303,9 +331,9 @@ class Gateway:
             await self.market_data.follow(self._config.market_data_partitions)
         for purpose, number in entry.ports.items():
             port = self.ports[purpose]
-            # The member API logs on with the venue's own certificate.
-            tls = None if entry.tls is None else trust_own_certificate(server_context(entry.tls), entry.tls)
+            tls = None if entry.tls is None else self._prepare_tls(entry.tls, purpose)
             await port.acceptor.listen(entry.host, number, tls)
+            port.hop.is_open = True
             log.info(
                 "port open",
                 purpose=purpose,
@@ -368,7 +396,7 @@ class Gateway:
             rejections=dict(rejections),
             counters=GatewayCounters(
                 logons_rejected=sum(port.rejected_logons.counts.total() for port in ports),
-                connections=sum(len(port.acceptor.connections) for port in ports),
+                connections=sum(len(port.acceptor.connections) + len(port.hop.connections) for port in ports),
                 market_data_subscriptions=self.market_data.subscription_count,
                 market_data_conflations=self.market_data.conflations,
                 message_log_dropped_bytes=self._message_log.dropped_bytes,
@@ -399,14 +427,15 @@ async def run_gateway(config: ProcessConfig, service: Service, adapt: Adapt | No
     )
     numbers: asyncio.Task[None] | None = None
     try:
-        failures = [*gateway.failures, schedule, stalls]
-        first: list[asyncio.Future[Any]] = [opening, service.stop_requested, *failures]
-        await asyncio.wait(first, return_when=asyncio.FIRST_COMPLETED)
-        if opening.done():
-            opening.result()
-            numbers = loop.create_task(gateway.read_stored_numbers())
-        await service.wait(failures)
-        await gateway.stop()
+        async with gateway.open_hop():
+            failures = [*gateway.failures, schedule, stalls]
+            first: list[asyncio.Future[Any]] = [opening, service.stop_requested, *failures]
+            await asyncio.wait(first, return_when=asyncio.FIRST_COMPLETED)
+            if opening.done():
+                opening.result()
+                numbers = loop.create_task(gateway.read_stored_numbers())
+            await service.wait(failures)
+            await gateway.stop()
     finally:
         if numbers is not None:
             numbers.cancel()

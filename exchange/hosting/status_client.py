@@ -70,13 +70,13 @@ class StatusClient:
     def __init__(self, run_dir: Path, relay: Relay | None = None, node: str | None = None) -> None:
         self.nodes: Mapping[str, NodeEntry] = {}
         self._run_dir = run_dir
-        self._relay = relay
+        self.relay = relay
         self._node = node
 
     @property
     def reason(self) -> str:
         """The reason that other nodes cannot be asked, or ""."""
-        return "" if self._relay is None else self._relay.reason
+        return "" if self.relay is None else self.relay.reason
 
     async def fetch(self, name: str) -> StatusDocument:
         """Fetch a process's status. Raises OSError if it does not respond, and ValueError if it is malformed."""
@@ -110,10 +110,10 @@ class StatusClient:
         return await self._request(node, request, _BOOK_TIMEOUT_S)
 
     async def _request(self, node: str, request: _Request, timeout_s: float) -> bytes:
-        assert self._relay is not None
-        subject, payload = self._relay.subjects.status(node), msgspec.msgpack.encode(request)
+        assert self.relay is not None
+        subject, payload = self.relay.subjects.status(node), msgspec.msgpack.encode(request)
         try:
-            reply = await self._relay.request(subject, payload, timeout_s + _NETWORK_S)
+            reply = await self.relay.request(subject, payload, timeout_s + _NETWORK_S)
         except ConnectionError as error:
             raise NodeUnreachableError("does not respond") from error
         if reply in (_TIMED_OUT, _NOT_RUNNING):
@@ -123,7 +123,7 @@ class StatusClient:
     def find_other_node(self, name: str) -> str | None:
         """Return the node through whose supervisor a process is reached, or None if it is read directly."""
         node, _ = self._locate(name)
-        return None if self._relay is None or node == self._node else node
+        return None if self.relay is None or node == self._node else node
 
     def _locate(self, name: str) -> tuple[str | None, str]:
         """Return the node of a process or supervisor, and the name of its status socket there."""

@@ -355,10 +355,12 @@ class StreamClient(Protocol):
         fencing_token: int = NEXT_TOKEN,
         acknowledged: bool = False,
         is_wanted: bool = False,
+        preempts: bool = False,
     ) -> ExclusivePublication:
         """Take ownership of a stream, at its end. The claim and all earlier records are settled on return.
 
-        NEXT_TOKEN is rejected while another live process holds the stream; an explicit higher token preempts it.
+        NEXT_TOKEN is rejected while another live process holds the stream, unless `preempts` is set. An explicit higher
+        token always preempts the holder.
         Waits while the engine is unreachable. Raises ClaimRejectedError.
         """
 

@@ -41,6 +41,10 @@ class GatewayRejectReason(RejectCode):
     UNKNOWN_SENDER_COMP_ID = (
         NO_REPLY, NO_REASON, "no session has this SenderCompID(49)", "Check SenderCompID(49) and the port.",
     )  # fmt: skip
+    TOKEN_SESSION = (
+        NO_REPLY, NO_REASON, "the session belongs to a member token",
+        "Use the token with the member API. For FIX, ask the operator for a session of your own.",
+    )  # fmt: skip
     WRONG_TARGET_COMP_ID = (NO_REPLY, NO_REASON, "TargetCompID(56) does not match the venue", "Check TargetCompID(56).")
     WRONG_ADDRESS = (
         NO_REPLY, NO_REASON, "the source address is not allowed",

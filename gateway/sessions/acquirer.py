@@ -78,13 +78,14 @@ class SessionAcquirer:
         open_handler: Callable[[OwnedSession], Awaitable[SessionHandler]],
         begin_string: str,
         is_wanted: bool,
+        preempts: bool,
     ) -> OwnedSession:
         """Claim a session and rebuild it from its journal, for a client that uses the FIX version `begin_string`.
 
         If `is_wanted` is set, the current owner checks whether its client is still alive. A new session treats `resets`
-        as already applied. Raises ClaimRejectedError if another gateway owns the session.
+        as already applied. Raises ClaimRejectedError if another gateway owns the session, unless `preempts` is set.
         """
-        writer = await self._claim(entry.comp_id, is_wanted)
+        writer = await self._claim(entry.comp_id, is_wanted, preempts)
         try:
             state, reason = await self._recover_state(entry, writer, profile)
             if not writer.next:
@@ -136,7 +137,7 @@ class SessionAcquirer:
     def _epoch(self) -> Epoch:
         return self._clients[SESSION].epoch(SESSION) or Epoch(0)
 
-    async def _claim(self, name: str, is_wanted: bool) -> ExclusivePublication:
+    async def _claim(self, name: str, is_wanted: bool, preempts: bool) -> ExclusivePublication:
         """Claim a session's journal, retrying while another gateway may be releasing it.
 
         After a sequencer restart, the previous owner has `owner_grace_ms` to reclaim it. On JetStream, a claim with
@@ -145,7 +146,9 @@ class SessionAcquirer:
         deadline = asyncio.get_running_loop().time() + _RELEASE_WAIT_S
         while True:
             try:
-                return await self._clients[SESSION].claim(SESSION, name, acknowledged=True, is_wanted=is_wanted)
+                return await self._clients[SESSION].claim(
+                    SESSION, name, acknowledged=True, is_wanted=is_wanted, preempts=preempts
+                )
             except ClaimRejectedError as error:
                 is_releasing = (
                     error.reject_reason == ClaimRejectReason.HELD and asyncio.get_running_loop().time() <= deadline

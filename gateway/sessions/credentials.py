@@ -40,7 +40,7 @@ CREDENTIAL_CHECKS = 2
 """Maximum concurrent password checks, at most one per session. Further Logons are queued."""
 _CLAIM_RETRY_S = 0.02
 TOKEN_HASH_PREFIX = "$sha256$"
-"""Precedes a token's hash in the password hash of its session, whose password is the token's secret."""
+"""Precedes a token's hash in the password hash of its session."""
 
 
 class NotCheckedError(Exception):
@@ -162,7 +162,7 @@ def _lower_thread_priority() -> None:
 
 def verify_password(password_hash: str, password: bytes) -> bool:
     """Return whether a password has this hash. This takes tens of milliseconds."""
-    if password_hash.startswith(TOKEN_HASH_PREFIX):
+    if password_hash.startswith(TOKEN_HASH_PREFIX):  # a monitor of release 1.0 sends the token's secret
         return hmac.compare_digest(password_hash, TOKEN_HASH_PREFIX + sha256(password).hexdigest())
     try:
         return _hasher.verify(password_hash, password)

@@ -150,15 +150,20 @@ class Acceptor:
         self._all_closed.set()
         self._server: asyncio.Server | None = None
 
-    async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
-        """Start listening. Gateways on one node may share a port."""
+    def create_connection(self) -> FixConnection:
+        """Return the protocol of a new connection, with its first handler."""
+        connection = FixConnection(self, self._limits, self._message_log)
+        connection.handler = self._create_handler(connection)
+        return connection
+
+    async def listen(self, host: str, port: int, select_tls: Callable[[], ssl.SSLContext] | None = None) -> None:
+        """Start listening. `select_tls` gives each connection's context. Gateways on one node may share a port."""
 
         def accept() -> asyncio.Protocol:
-            connection = FixConnection(self, self._limits, self._message_log)
-            connection.handler = self._create_handler(connection)
-            if tls is None:
+            connection = self.create_connection()
+            if select_tls is None:
                 return connection
-            return TlsHandshake(connection, self, tls, self._limits.logon_timeout_s, self._rejected)
+            return TlsHandshake(connection, self, select_tls(), self._limits.logon_timeout_s, self._rejected)
 
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(accept, host, port, reuse_port=True, backlog=_BACKLOG)
@@ -207,17 +212,25 @@ class Acceptor:
         if self._is_too_fast(connection.address):
             self._evict(connection, GatewayRejectReason.CONNECTING_TOO_FAST)
             return False
-        self.connections[connection] = None
-        self._all_closed.clear()
-        self._pending.add(connection, connection.address)
+        self._register(connection)
         if self._pending.count(connection.address) > self._limits.pending_connections:
             self._evict(self._pending.next_to_evict(), GatewayRejectReason.TOO_MANY_PENDING_CONNECTIONS)
         elif len(self.connections) > self._limits.connections:
             self._evict(self._pending.next_to_evict(), GatewayRejectReason.TOO_MANY_CONNECTIONS)
-        elif lacks_descriptors():
+        else:
+            self.free_descriptor()
+        return connection in self.connections
+
+    def free_descriptor(self) -> None:
+        """Evict one unauthenticated connection, if there is any and the process is short of file descriptors."""
+        if self._pending and lacks_descriptors():
             limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
             self._evict(self._pending.next_to_evict(), GatewayRejectReason.FILE_DESCRIPTORS_EXHAUSTED, limit)
-        return connection in self.connections
+
+    def _register(self, connection: FixConnection) -> None:
+        self.connections[connection] = None
+        self._all_closed.clear()
+        self._pending.add(connection, connection.address)
 
     def authenticated(self, connection: FixConnection) -> None:
         """Exempt a connection from eviction."""

@@ -73,12 +73,17 @@ class Monitor:
     ) -> None:
         assert config.monitor is not None
         self.config = config
+        self.relay = client.relay
+        """The monitor's connection to the other nodes of a cluster. None on the local engine."""
         self._connect = connect
         self.tokens: Tokens | None = None
         """None until the plan log has been read. They stay valid while it is unreachable."""
         self.entities = VenueState()
         self.rules_reason = ""
         """What the latest rules wait for, while the venue has earlier ones. The operator service sets it."""
+        self.describe_member_outage: Callable[[], str] = str
+        """Returns why the member API's orders cannot reach a gateway, or "". The web server sets it."""
+        self._has_member_tokens = False
         self.on_tokens: list[Callable[[], None]] = []
         """Called whenever `tokens` may have changed."""
         self.plan_committed = asyncio.Event()
@@ -127,6 +132,7 @@ class Monitor:
     def _on_entities(self, state: VenueState) -> None:
         self.entities = state
         self.tokens = state.index_tokens()
+        self._has_member_tokens = any(token.participant is not None for token in self.tokens.values())
         served = {record.participant.user_partition for record in state.participants.values()}
         self._without_participants = set(self._user_partitions) - served
         self.plan_committed.set()
@@ -159,6 +165,9 @@ class Monitor:
         health = self._evaluated
         if self.tokens is None:
             return Health(FAILED, (*health.checks, _TOKENS_UNREAD), health.state_differences)
+        if self._has_member_tokens and (outage := self.describe_member_outage()):
+            checks = (*health.checks, Check("member API", False, False, False, 0.0, outage))
+            health = Health(FAILED, checks, health.state_differences)
         if self.has_earlier_rules:
             reason = self.rules_reason or f"the rules of release {self.entities.rules.release} still apply"
             checks = (*health.checks, Check("rules", True, True, False, 0.0, reason))

@@ -113,6 +113,9 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
         stack.push_async_callback(HttpListener(bind_unix(path), local, limits, None, monitor.disconnects).close)
         stack.callback(path.unlink, missing_ok=True)
         work = [monitor.watch(), source.run(), members.run()]
+        if extension is None:
+            monitor.describe_member_outage = members.gateways.describe_outage
+            work.append(members.gateways.run())
         work += (operator.complete_plans(monitor.plan_committed), operator.adopt_rules(monitor))
         tasks: list[asyncio.Future[None]] = [*map(asyncio.create_task, work)]
         stack.push_async_callback(asyncio.wait, tasks)

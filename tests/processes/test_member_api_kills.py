@@ -1,19 +1,27 @@
 """The member API under kills and stalls, with TLS, and on a cluster."""
 
 import asyncio
+import os
 import random
 import re
+import signal
 import ssl
 from collections import Counter
 from contextlib import aclosing, suppress
+from datetime import datetime
 from decimal import Decimal
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from ordinal import ApiError, AsyncClient, RejectError
 from ordinal.client.member import OrderEvent
+from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import CLUSTER, DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import values
 from tests.kit.member_client import MemberClient, build_order, open_member
@@ -153,21 +161,88 @@ async def test_a_timeout_says_how_to_find_the_outcome_and_rejects_no_cursor(tmp_
             assert len((await acme.expect("GET", "orders"))["orders"]) == 2
 
 
-async def test_orders_reach_a_gateway_that_requires_client_certificates(tmp_path: Path) -> None:
+async def test_orders_need_neither_a_client_certificate_nor_that_of_the_gateway(tmp_path: Path) -> None:
     venue_authority, member_authority = trustme.CA(), trustme.CA()
-    venue_authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "venue.pem")
+    write_server_certificate(venue_authority, tmp_path / "venue.pem")
     member_authority.cert_pem.write_to_path(tmp_path / "members.pem")
     tables = '\n[tls]\ncertificate = "venue.pem"\nkey = "venue.pem"\nclient_authorities = "members.pem"\n'
     tls = ssl.create_default_context()
     venue_authority.configure_trust(tls)
     member_authority.issue_cert("acme").configure_cert(tls)
-    config = write_demo(tmp_path, append=tables + LIMITS, clearing=True, layout="single")
+    config = write_demo(tmp_path, append=tables + LIMITS, clearing=True, layout="standard")
     with running_venue(tmp_path / "data", config) as venue:
-        async with AsyncClient(f"https://{venue.host}:{venue.http_port}", "acme", tls=tls) as client:
+        url = f"https://{venue.host}:{venue.http_port}"
+        async with AsyncClient(url, "acme", tls=tls, timeout_s=DEADLINE_S) as client:
             assert (await client.buy("ALFA", 1, 1)).status == "new"
+            # The monitor now has another certificate than the gateway, as it would on another host.
+            write_server_certificate(venue_authority, tmp_path / "venue.pem")
+            venue.kill("services")
+            assert (await client.buy("ALFA", 1, 1)).status == "new"
+            assert await client.get_balances() == {}
 
 
-async def test_a_retry_and_a_cursor_work_on_another_node(tmp_path: Path) -> None:
+def write_server_certificate(authority: trustme.CA, path: Path) -> None:
+    """Write a new key and a certificate that, like those of public authorities, cannot identify a client."""
+    key, issuer = ec.generate_private_key(ec.SECP256R1()), x509.load_pem_x509_certificate(authority.cert_pem.bytes())
+    issuer_key = serialization.load_pem_private_key(authority.private_key_pem.bytes(), None)
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "venue")])
+    builder = x509.CertificateBuilder(
+        issuer.subject, name, key.public_key(), x509.random_serial_number(), datetime(2000, 1, 1), datetime(3000, 1, 1)
+    )
+    for extension in (
+        x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))]),
+        x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH]),
+        x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()),
+    ):
+        builder = builder.add_extension(extension, critical=False)
+    pem = serialization.Encoding.PEM
+    private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    path.write_bytes(private + builder.sign(issuer_key, hashes.SHA256()).public_bytes(pem))
+
+
+async def check_change_of_gateway(venue: RunningVenue, url: str, status_socket: Path) -> None:
+    """Suspend the gateway in use while orders are on their way. Each must be entered exactly once."""
+    async with AsyncClient(url, "acme", timeout_s=DEADLINE_S) as client:
+        await client.cancel_all()
+        gateway = await fetch_status(status_socket)
+        assert any(it.connected and it.name.startswith("acme@") for it in gateway.services["gateway"].sessions)
+        os.kill(gateway.pid, signal.SIGSTOP)
+        try:
+            names = [f"hung-{number}" for number in range(20)]
+            orders = await asyncio.gather(*(client.buy("ALFA", 1, 1, client_order_id=name) for name in names))
+        finally:
+            os.kill(gateway.pid, signal.SIGCONT)
+        # The resumed gateway still has these orders in its input.
+        await until(lambda: venue.events("session taken over by another gateway"))
+        orders.append(await client.buy("ALFA", 1, 1, client_order_id="resumed"))
+        assert {order.order_id for order in await client.list_orders()} == {order.order_id for order in orders}
+        assert await client.cancel_all() == 21
+
+
+async def test_orders_move_from_a_hung_gateway_to_another(tmp_path: Path) -> None:
+    second = '[process.gateway-2]\nruns = ["gateway"]\norder_entry_port = 9001\n\n[process.monitor]'
+    limits = f"{LIMITS}hang_timeout_s = 600\n"  # the supervisor must not end the hang
+    config = write_demo(tmp_path, DISTANT_DAY_END, ("[process.monitor]", second), append=limits, clearing=True)
+    with running_venue(tmp_path / "data", config) as venue:
+        venue.wait_until_healthy()
+        await check_change_of_gateway(
+            venue, f"http://{venue.host}:{venue.http_port}", venue.data / "run" / "gateway-1.sock"
+        )
+        with venue.paused("gateway-1", "gateway-2"):
+            await until(lambda: "member API" in venue.reasons())
+            assert venue.reasons()["member API"] == (
+                "no gateway takes orders from monitor: "
+                "gateway-1 did not answer within 2 s; gateway-2 did not answer within 2 s"
+            )
+
+
+def find_gateway_of(venue: RunningVenue, session: str) -> Path:
+    """Return the status socket of the cluster's gateway that a session is logged on to."""
+    logon = [event for event in venue.events("logged on") if event["session"] == session][-1]
+    return next(venue.data.glob(f"*/run/{logon['process']}.sock"))
+
+
+async def test_another_node_serves_a_retry_and_a_cursor_and_changes_its_gateway(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", CLUSTER) as venue:
         first, second = (f"http://{venue.host}:{venue.http_port + number}" for number in (0, 2))
         async with (
@@ -180,3 +255,4 @@ async def test_a_retry_and_a_cursor_work_on_another_node(tmp_path: Path) -> None
             await other.cancel(order.order_id)
             async with aclosing(other.follow_events(cursor)) as events:
                 assert [(await anext(events)).event for _ in range(2)] == ["accepted", "canceled"]
+        await check_change_of_gateway(venue, second, find_gateway_of(venue, "acme@monitor-3"))

@@ -212,6 +212,12 @@ def read_missing_steps(venue: RunningVenue) -> str:
     return steps[1] if steps else ""
 
 
+def check_member_api(venue: RunningVenue, history: History, port: int) -> None:
+    """Check that a monitor reaches a gateway. It asks the matcher about an order that it does not know."""
+    url = f"http://{venue.host}:{port}/api/v1/orders/sym-1-999999999"
+    wait_until(lambda: call(url, history.tokens["member"])[1].get("code") == "unknown_order")
+
+
 @pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
 async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: signal.Signals) -> None:
     config, data = write_config(old_release, tmp_path), tmp_path / "data"
@@ -244,8 +250,10 @@ async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None
         activate(venue)
         wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
         assert venue.health()["status"] == "degraded"
+        check_member_api(venue, history, venue.http_port)  # a new monitor and an old gateway
 
         venue.kill("gateway-1")
+        check_member_api(venue, history, venue.http_port)
         await continue_history(venue, history)
 
         install(tmp_path, old_release)
@@ -271,6 +279,7 @@ async def test_cluster_is_upgraded_node_by_node(old_release: Path, tmp_path: Pat
         wait_for(lambda: read_missing_steps(venue), steps)
         restart_node(venue, nodes["n2"])
         wait_for(lambda: read_missing_steps(venue), "restart ledger-2, restart monitor-3")
+        check_member_api(venue, history, venue.http_port + 2)  # an old monitor and new gateways
 
         os.kill(nodes["n3"], signal.SIGSTOP)  # its processes go on, but cannot be asked
         try:

@@ -7,7 +7,7 @@ logic is reimplemented.
 
 import asyncio
 from collections.abc import Container, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -240,6 +240,9 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         def __init__(self, *arguments: Any) -> None:
             super().__init__(*arguments)
             running().gateway = self
+
+        def open_hop(self) -> nullcontext[None]:
+            return nullcontext()  # a simulated venue has no monitor
 
     async def serve_nothing(*_: object) -> Listener:
         return Listener(lambda: None)

@@ -212,14 +212,15 @@ class JetStreamClient:
         fencing_token: int = NEXT_TOKEN,
         acknowledged: bool = False,
         is_wanted: bool = False,
+        preempts: bool = False,
     ) -> JetStreamPublication:
-        """Take ownership of a stream. Only a claim with `is_wanted` takes it over from an owner that is silent."""
+        """Take ownership of a stream. With `is_wanted` it takes over from a silent owner, with `preempts` from any."""
         opened = self._partition(partition)
         self._check_may_write(opened, stream)
         former = opened.outbox.publications.get(stream)
         if former is not None:
             await former.drain()
-        state = await self._ownership.claim(opened.tailer, opened.outbox, stream, fencing_token, is_wanted)
+        state = await self._ownership.claim(opened.tailer, opened.outbox, stream, fencing_token, is_wanted, preempts)
         if (former := opened.outbox.publications.get(stream)) is not None:
             former.mark_lost()
         publication = JetStreamPublication(opened.outbox, partition, stream, None, from_end=True)
@@ -337,7 +338,13 @@ class Ownership:
         connection.serve(connection.subjects.owner(*self.identity), self._answer_probe)
 
     async def claim(
-        self, tailer: LogTailer, outbox: Outbox, stream: str, fencing_token: int, is_wanted: bool
+        self,
+        tailer: LogTailer,
+        outbox: Outbox,
+        stream: str,
+        fencing_token: int,
+        is_wanted: bool,
+        preempts: bool = False,
     ) -> StreamFold:
         """Make this client a stream's owner, and return the stream's state. Raises ClaimRejectedError.
 
@@ -350,12 +357,12 @@ class Ownership:
         try:
             if not tailer.is_open:
                 await retry_until_connected(tailer.sync)
-            return await self._claim(tailer, outbox, stream, fencing_token, is_wanted)
+            return await self._claim(tailer, outbox, stream, fencing_token, is_wanted, preempts)
         finally:
             self._claiming.discard(key)
 
     async def _claim(
-        self, tailer: LogTailer, outbox: Outbox, stream: str, requested: int, is_wanted: bool
+        self, tailer: LogTailer, outbox: Outbox, stream: str, requested: int, is_wanted: bool, preempts: bool
     ) -> StreamFold:
         partition, token = tailer.log.partition, requested
 
@@ -367,7 +374,7 @@ class Ownership:
                 raise ClaimRejectedError(ClaimRejectReason.TAGGED, f"{partition} {stream} is written by replicas")
             if requested == NEXT_TOKEN:
                 token = state.fencing_token + 1
-                if state.owner not in (None, self.identity):
+                if state.owner not in (None, self.identity) and not preempts:
                     assert state.owner is not None
                     await self._check_owner_is_gone(state.owner, _Probe(partition, stream, is_wanted))
             elif requested <= state.fencing_token:

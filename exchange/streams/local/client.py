@@ -214,6 +214,7 @@ class LocalClient(asyncio.Protocol):
         fencing_token: int = NEXT_TOKEN,
         acknowledged: bool = False,
         is_wanted: bool = False,
+        preempts: bool = False,
     ) -> OwnedWriter:
         """Claim a stream and return a writer positioned at its end, even across restarts. Raises ClaimRejectedError."""
         former = self._writers.get((partition, stream))
@@ -225,7 +226,7 @@ class LocalClient(asyncio.Protocol):
                 await asyncio.sleep(_FIRST_RETRY_S)
                 continue
             outcome: _ClaimResult = self._loop.create_future()
-            self._claim(writer, fencing_token, outcome, is_wanted)
+            self._claim(writer, fencing_token, outcome, is_wanted, preempts)
             assert self._lost is not None
             try:
                 await asyncio.wait((outcome, self._lost), return_when=asyncio.FIRST_COMPLETED)
@@ -518,12 +519,17 @@ class LocalClient(asyncio.Protocol):
             self._send(control_frame(FrameType.RECLAIMED))
 
     def _claim(
-        self, writer: OwnedWriter, fencing_token: int, outcome: _ClaimResult | None, is_wanted: bool = False
+        self,
+        writer: OwnedWriter,
+        fencing_token: int,
+        outcome: _ClaimResult | None,
+        is_wanted: bool = False,
+        preempts: bool = False,
     ) -> None:
         """Send a claim. `outcome` is None when an owner reclaims its stream after reconnecting."""
         request = self._next_request_id()
         self._waiting[request] = partial(self._on_claim_reply, writer, outcome)
-        fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted
+        fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted, preempts
         self._send(control_frame(FrameType.OWN, *fields))
 
     def _on_claim_reply(self, writer: OwnedWriter, outcome: _ClaimResult | None, reply: replies.Reply) -> None:

@@ -32,6 +32,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     FrameType,
     PassedRuns,
     ProtocolError,
+    control_fields,
     records_frame,
     reply_frame,
     typed_fields,
@@ -150,6 +151,9 @@ class PeerWriter:
         appender = _find_appender(self._sequencer, name)
         stream = self._bind_for_writing(request, appender, stream_name)
         holder = stream.writers.get(None)
+        preempts = control_fields(body, 0)[6:7] == (True,)  # a client of release 1.0 does not send this field
+        if preempts and fencing_token == NEXT_TOKEN:
+            fencing_token = stream.fencing_token + 1
         owner_may_reconnect = fencing_token == NEXT_TOKEN and self._sequencer.owner_may_reconnect(
             self._process, name, stream_name
         )

@@ -1,8 +1,10 @@
 """Handles a connection from its first byte until its Logon is accepted or rejected."""
 
+import hmac
+from collections.abc import Callable
 from contextlib import suppress
 
-from ordinal.exchange.records.trading.entities import Session
+from ordinal.exchange.records.trading.entities import Session, find_token_name, name_token_session
 from ordinal.exchange.streams.api import ClaimRejectedError
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
@@ -29,7 +31,13 @@ log = logger()
 
 
 class LogonHandler:
-    """Identifies and authenticates one client, acquires its session, and hands the connection over to that session."""
+    """Identifies and authenticates one client, acquires its session, and hands the connection over to that session.
+
+    `is_upgrading` returns whether a monitor of release 1.0 may still run. It logs on here for its member tokens.
+    """
+
+    _preempts = False
+    """Whether a Logon takes its session from another gateway."""
 
     def __init__(
         self,
@@ -40,7 +48,9 @@ class LogonHandler:
         passwords: Passwords,
         rejected: RejectedLogons,
         limits: GatewayLimits,
+        is_upgrading: Callable[[], bool],
     ) -> None:
+        self._is_upgrading = is_upgrading
         self._connection = connection
         self._comp_id = comp_id
         self._registry = registry
@@ -93,12 +103,19 @@ class LogonHandler:
 
     def _identify(self, logon: LogonReceived) -> None:
         session = self._registry.sessions.get(logon.sender_comp_id.decode("ascii", "replace"))
-        address = self._connection.address
         self._logon = logon._replace(username=None, password=None, fields={})
         if session is not None and self._connection.message_log is not None:
             self._connection.message_log.session = session.name
         if session is None:
             self._reject_unknown(logon)
+        else:
+            self._screen(session, logon)
+
+    def _screen(self, session: SessionContext, logon: LogonReceived) -> None:
+        """Apply the checks that need no password, and start the others."""
+        address = self._connection.address
+        if find_token_name(session.name) is not None and not self._is_upgrading():
+            self._reject(session.name, GatewayRejectReason.TOKEN_SESSION.format())
         elif logon.target_comp_id.decode("ascii", "replace") != self._comp_id:
             target = escape_value(logon.target_comp_id)
             self._reject(session.name, GatewayRejectReason.WRONG_TARGET_COMP_ID.format(detail=target))
@@ -107,11 +124,14 @@ class LogonHandler:
         elif session.connection is not None:
             self._reject_duplicate(session)
         else:
-            # Keep reading until more data arrives, to detect a client that disconnects while it waits.
-            if self._unidentified.framing.unread_bytes:
-                self._pause_reading()
-            self._session_name = session.name
-            self._connection.run(self._check(session, logon))
+            self._start_check(session, logon)
+
+    def _start_check(self, session: SessionContext, logon: LogonReceived) -> None:
+        # Keep reading until more data arrives, to detect a client that disconnects while it waits.
+        if self._unidentified.framing.unread_bytes:
+            self._pause_reading()
+        self._session_name = session.name
+        self._connection.run(self._check(session, logon))
 
     async def _check(self, session: SessionContext, logon: LogonReceived) -> None:
         """Authenticate a Logon, then accept or reject it. The session is untouched until the check completes."""
@@ -180,7 +200,9 @@ class LogonHandler:
         connection.charge(BULK_COST)
         try:
             async with session.logon_lock:
-                owned = await self._registry.acquire(session, connection, logon.begin_string.decode())
+                owned = await self._registry.acquire(
+                    session, connection, logon.begin_string.decode(), preempts=self._preempts
+                )
         except ClaimRejectedError:
             self._reject_duplicate(session)
             return
@@ -253,6 +275,36 @@ class LogonHandler:
                         await owned.reject_logon(reason, reason.code in LOGOUT_REQUIRED)
                     finally:
                         self._registry.release(session)
+
+
+class HopLogonHandler(LogonHandler):
+    """Accepts a monitor's Logon for a member token. The hop has authenticated the monitor, and gives its name.
+
+    A token's session has no other client than that monitor, which logs on again only after it has given up its last
+    connection. The newest Logon therefore takes the session, on whichever gateway it is (decision 169).
+    """
+
+    _preempts = True
+
+    def _screen(self, session: SessionContext, logon: LogonReceived) -> None:
+        if session.name == name_token_session(find_token_name(session.name) or "", self._connection.address):
+            self._start_check(session, logon)
+        else:
+            self._reject_unknown(logon)
+
+    async def _check(self, session: SessionContext, logon: LogonReceived) -> None:
+        # The Logon has the token's hash. A monitor that lags must not use a session whose token has been replaced.
+        if self._registry.sessions.get(session.name) is not session:
+            self._reject_unknown(logon)
+        elif not hmac.compare_digest(logon.password or b"", session.password_hash.encode()):
+            self._reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail="the token has changed"))
+        elif reason := self._validate(session, logon):
+            await self._reject_by_logout(session, logon, reason)
+            self._reject(session.name, reason)
+        else:
+            if session.connection is not None:
+                session.connection.abort()
+            await self._accept(session, logon)
 
 
 def _validate_version(entry: Session, state: JournalState, logon: LogonReceived) -> Reason | None:

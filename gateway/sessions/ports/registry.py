@@ -67,11 +67,17 @@ class SessionRegistry:
         """The last removed session of each name, which may not have been released yet."""
 
     async def acquire(
-        self, session: SessionContext, connection: FixConnection, begin_string: str, is_wanted: bool = True
+        self,
+        session: SessionContext,
+        connection: FixConnection,
+        begin_string: str,
+        is_wanted: bool = True,
+        preempts: bool = False,
     ) -> OwnedSession:
         """Acquire a session for a client's FIX version. Raises ClaimRejectedError if another gateway owns it.
 
         Pass `is_wanted=False` when only rejecting a Logon, so that the current owner does not probe its client.
+        With `preempts`, the session is taken from any other gateway.
         """
         removed = self._removed.get(session.name)
         if removed is not None and removed.connection is not None:
@@ -84,7 +90,7 @@ class SessionRegistry:
         while True:
             profile, resets = self.application.profile(session), self._resets_of(session.entry)
             owned = session.owned = await self._acquirer.acquire(
-                session.entry, profile, resets, connection, open_handler, begin_string, is_wanted
+                session.entry, profile, resets, connection, open_handler, begin_string, is_wanted, preempts
             )
             fencing_token = owned.fencing_token
             if fencing_token > session.fencing_token + 1:

@@ -10,7 +10,6 @@ from ordinal.client.member_messages import MemberIdentity
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.trading.entities import Token, name_token_session
 from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.streams.tls import streams_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.gateway.http.errors import ApiError
@@ -18,9 +17,10 @@ from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.transport.allowance import Allowance
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import SECOND_NS, MonotonicNs
+from ordinal.web.member_api.gateways import locate_gateways
 from ordinal.web.member_api.order_desk import Attempt, OrderDesk
 from ordinal.web.member_api.reports import MemberReports, UserPartitionReader
-from ordinal.web.member_api.token_session import Gateways, TokenSession
+from ordinal.web.member_api.token_session import TokenSession
 
 log = logger()
 
@@ -28,17 +28,7 @@ MEMBER_REQUESTS_PER_S = 1_000
 """Requests of one token in a second, at one monitor. Further ones are rejected."""
 MEMBER_IDLE_S = 300
 """Time without a request or a WebSocket after which a token's session is logged off."""
-_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 _STOPPED = ApiError("not_ready", "the event stream has stopped; reconnect with the last cursor")
-
-
-def locate_gateways(venue: Venue, node: str | None) -> Gateways:
-    """Return the order-entry ports, with those on `node` first."""
-    gateways = [it for it in venue.processes_running("gateway") if "order_entry" in it.ports]
-    gateways.sort(key=lambda each: each.node != node)
-    addresses = [(_LOOPBACK.get(host := venue.listen_host(it), host), it.ports["order_entry"]) for it in gateways]
-    tls = None if venue.tls is None else streams_context(venue.tls, server_side=False)
-    return Gateways(venue.comp_id, addresses, tls)
 
 
 def present_member(token: Token) -> MemberIdentity:
@@ -88,7 +78,7 @@ class Members:
         self._monitor = monitor
         self._venue = venue
         self._connect = connect
-        self._gateways = locate_gateways(venue, monitor.config.node)
+        self.gateways = locate_gateways(venue, monitor)
         self._accesses: dict[str, TokenAccess] = {}
         """By the hash of the token's secret."""
         self._readers: dict[str, UserPartitionReader] = {}
@@ -103,7 +93,7 @@ class Members:
             reports = self._open_reports(present_member(token).participant)
             comp_id = name_token_session(token.name, self._monitor.config.name)
             session = TokenSession(
-                comp_id, secret, self._gateways, reports, lambda: comp_id in self._monitor.entities.disabled
+                comp_id, secret, self.gateways, reports, lambda: comp_id in self._monitor.entities.disabled
             )
             self._accesses[token_hash] = TokenAccess(token, reports, session, self._attempts.setdefault(reports, {}))
         return self._accesses[token_hash]

@@ -1,9 +1,7 @@
 """The FIX session of a member token. Requests go to a gateway, and their responses are read from the user streams."""
 
 import asyncio
-import ssl
 from collections.abc import Callable, Sequence
-from itertools import cycle
 from typing import NamedTuple
 
 from ordinal.exchange.record_text import printable
@@ -18,13 +16,15 @@ from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, Rejec
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.initiator import Initiator
+from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
+from ordinal.web.member_api.gateways import Gateways
 from ordinal.web.member_api.reports import MemberReports
 from ordinal.web.member_api.requests import encode_list_request, generate_id
 
 MEMBER_PENDING_REQUESTS = 1_000
 """Unanswered requests of one token. A further one is rejected."""
-_CONNECT_TIMEOUT_S = 2
 _RETRY_S = 0.2
 _HEART_BT_INT = 10
 _SENDING_TIME_ACCURACY = str(SessionRejectReason.SENDING_TIME_ACCURACY.reason).encode()
@@ -34,21 +34,13 @@ Responses = list[tuple[str, tape.Report]]
 """The response of each symbol partition to one request. It is empty if the connection ended first."""
 
 
-class Gateways(NamedTuple):
-    """The venue's CompID, and the hosts and ports of order entry in order of preference."""
-
-    comp_id: str
-    addresses: Sequence[tuple[str, int]]
-    tls: ssl.SSLContext | None
-
-
 class _Request(NamedTuple):
     done: asyncio.Future[Responses]
     responses: Responses
 
 
 class TokenSession:
-    """Logs on when it is needed, with a sequence reset and with the token's secret as the password."""
+    """Logs on when it is needed, with a sequence reset. The Logon has the token's hash, which must be current."""
 
     def __init__(
         self, comp_id: str, secret: str, gateways: Gateways, reports: MemberReports, is_disabled: Callable[[], bool]
@@ -56,9 +48,10 @@ class TokenSession:
         self.problem = ""
         """Why the last connection failed, or empty while the session is ready."""
         self._comp_id = comp_id
-        self._password = secret.encode(errors="surrogateescape")
+        self._secret = secret
         self._gateways = gateways
-        self._addresses = cycle(gateways.addresses)
+        self._failures = 0
+        """The attempts to connect since the session was last ready."""
         self._reports = reports
         self._is_disabled = is_disabled
         self._initiator: Initiator | None = None
@@ -73,7 +66,7 @@ class TokenSession:
         reports.sessions[comp_id] = self._on_response
 
     async def wait_until_ready(self) -> None:
-        """Connect to one gateway after another until the session is logged on. Raises ApiError if it may not."""
+        """Connect, again and again, until the session is logged on. Raises ApiError if it may not."""
         while self._sequence_index is None:
             if self._is_closed:
                 raise ApiError("not_ready", "the token's session was closed; retry")
@@ -115,15 +108,22 @@ class TokenSession:
         settings = SessionSettings(*comp_ids, _DICTIONARY, time_decimals=MICROSECOND_DECIMALS)
         initiator = self._initiator = Initiator(settings, self._on_events)
         try:
-            if self.problem:
+            if self._failures:
                 await asyncio.sleep(_RETRY_S)
             self._logout_text = ""
-            async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-                await initiator.connect(*next(self._addresses), gateways.tls)
-            reason = await initiator.run(_HEART_BT_INT, password=self._password, reset=True)
+            self._failures += 1
+            link = await gateways.connect(self._failures - 1)
+            try:
+                initiator.attach(link.reader, link.writer)
+                password = self._secret if link.is_first_release else TOKEN_HASH_PREFIX + hash_token(self._secret)
+                reason = await initiator.run(
+                    _HEART_BT_INT, password=password.encode(errors="surrogateescape"), reset=True
+                )
+            finally:
+                link.release()
             self.problem = self._logout_text or reason or "the gateway closed the connection"
-        except OSError as error:
-            self.problem = f"cannot connect to a gateway: {reason_of(error)}"
+        except ConnectionError as error:
+            self.problem = reason_of(error)
         finally:
             self._connection = self._sequence_index = self._first_request_id = None
             requests, self._requests = self._requests, {}
@@ -151,7 +151,7 @@ class TokenSession:
     def _on_response(self, partition: str, record: tape.Report) -> None:
         if type(record) is tape.MassStatusReported and record.request_id == self._first_request_id:
             self._reports.streams[partition].is_listed |= record.reject_reason is None
-            self._sequence_index, self.problem = record.sequence_index, ""
+            self._sequence_index, self.problem, self._failures = record.sequence_index, "", 0
             self._notify()
         source = tape.find_request(record)
         if source is None or source.sequence_index != self._sequence_index or _precedes_response(record):

@@ -43,6 +43,16 @@ async def test_higher_fencing_token_preempts_a_live_owner(engine: Engine) -> Non
         assert await read_payloads(other, 1) == [b"order"]
 
 
+async def test_preempting_claim_takes_the_next_token_from_a_live_owner(engine: Engine) -> None:
+    async with engine.running(), engine.client("gateway") as one, engine.client("writer") as other:
+        first = await own(one, 7)
+        second = await other.claim("sym-1", STREAM, preempts=True)
+        await until(lambda: first.lost)
+        first.stage([b"too late"])
+        second.stage([b"order"])
+        assert (second.fencing_token, await read_payloads(other, 1)) == (8, [b"order"])
+
+
 async def test_disconnected_owner_releases_its_stream(engine: Engine) -> None:
     async with engine.running(), engine.client("writer") as other:
         async with engine.client("gateway") as one:

@@ -8,12 +8,13 @@ from decimal import Decimal
 import aiohttp
 import pytest
 
+from ordinal.gateway.http.tokens import hash_token
 from tests.gateway.public_api.api_client import DOCUMENT, Json
-from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.fix_client import FixClient, values
 from tests.kit.member_client import MemberClient, add_token, build_order, open_member
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue
-from tests.kit.waiting import DEADLINE_S
+from tests.kit.waiting import DEADLINE_S, until
 
 
 def select(document: Json, *keys: str) -> tuple[object, ...]:
@@ -361,13 +362,8 @@ async def test_a_member_token_opens_no_operator_route(venue: RunningVenue, acme:
         assert await operator.fail("POST", "orders", build_order()) == (403, "forbidden")
 
 
-async def test_a_read_only_token_cannot_trade_even_by_fix(venue: RunningVenue, acme: MemberClient) -> None:
+async def test_a_read_only_token_cannot_trade(venue: RunningVenue, acme: MemberClient) -> None:
     secret, order = add_token(venue, "risk", "ACME", "viewer"), await acme.enter()
-    fix = await FixClient.connect(venue.order_entry_port, "risk@venue")
-    await fix.log_on(f"98=0|108=30|141=Y|554={secret}|")
-    await fix.send(fix.frame("q", f"11=all|530=7|60={utc_now()}|"))
-    assert values(await fix.until("35=j"), 372) == ["q"]
-    fix.close()
     async with open_member(venue, secret) as viewer, viewer.open_stream() as stream:
         assert select(await viewer.expect("GET", "member"), "token", "participant", "may_trade") == (
             "risk",
@@ -378,6 +374,33 @@ async def test_a_read_only_token_cannot_trade_even_by_fix(venue: RunningVenue, a
         assert await viewer.fail("POST", "orders", build_order()) == (403, "forbidden")
         assert await viewer.fail("DELETE", "orders") == (403, "forbidden")
         assert (await stream.request("cancel_all"))["code"] == "forbidden"
+
+
+async def test_the_fix_port_cannot_reach_or_disturb_a_token_session(venue: RunningVenue) -> None:
+    secret = add_token(venue, "target", "CRUX")
+    for password in (secret, f"$sha256${hash_token(secret)}", *["wrong"] * 31):  # one more than `failed_logons`
+        fix = await FixClient.connect(venue.order_entry_port, "target@venue")
+        await fix.log_on(f"98=0|108=30|141=Y|554={password}|")
+        assert await fix.first_frame() == ""
+        fix.close()
+    assert (await venue.status("venue", "gateway")).rejections["TOKEN_SESSION"] == 33
+    async with open_member(venue, secret) as target:
+        assert (await target.enter("sell", "1", "500.00", symbol="GAMA", time_in_force="ioc"))["status"] == "canceled"
+
+
+async def test_health_fails_while_no_gateway_can_be_reached_for_an_order(venue: RunningVenue) -> None:
+    socket = venue.data / "run" / "venue.hop"
+    assert socket.stat().st_mode & 0o777 == 0o600
+    moved = socket.rename(socket.with_suffix(".moved"))
+    try:
+        await until(lambda: "member API" in venue.reasons())
+        assert (venue.http("/health/ready")[0], venue.health()["status"]) == (503, "failed")
+        assert venue.reasons()["member API"] == (
+            "no gateway takes orders from venue: venue is not running, or does not listen on venue.hop"
+        )
+    finally:
+        moved.rename(socket)
+    await until(lambda: "member API" not in venue.reasons())
 
 
 async def test_revocation_closes_streams_and_removes_the_session(venue: RunningVenue) -> None:

@@ -12,9 +12,10 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.http.errors import ApiError
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader
-from ordinal.web.member_api.token_session import Gateways, Responses, TokenSession
-from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, session_with, venue
+from ordinal.web.member_api.token_session import Responses, TokenSession
+from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, venue
 from tests.kit.waiting import DEADLINE_S
+from tests.ordinal.web.member_api.token_sessions import SECRET, SESSION, add_token_session
 
 
 class LossySession(TokenSession):
@@ -51,15 +52,17 @@ async def open_desk(running: Venue) -> AsyncIterator[tuple[OrderDesk, LossySessi
     reports = reader.members["ACME"] = SlowReports("ACME", SYMBOL_PARTITIONS, reader)
     reports.pending = asyncio.Queue()
     delivery = asyncio.create_task(reports.deliver())
-    gateways = Gateways("ORDINAL", [("127.0.0.1", running.port)], None)
-    session = LossySession("ACME-1", "demo", gateways, reports, lambda: False)
+    gateways = await add_token_session(running)
+    session = LossySession(SESSION, SECRET, gateways, reports, lambda: False)
+    probing = asyncio.create_task(gateways.run())
     try:
-        async with asyncio.timeout(DEADLINE_S):
+        async with running.gateway.open_hop(), asyncio.timeout(DEADLINE_S):
             await reports.load()
             yield OrderDesk(reports, session, {}), session
     finally:
         delivery.cancel()
-        for task in filter(None, (delivery, session.close())):
+        probing.cancel()
+        for task in filter(None, (delivery, probing, session.close())):
             with suppress(asyncio.CancelledError):
                 await task
 
@@ -85,7 +88,7 @@ async def test_mass_cancel_counts_the_orders_of_a_lost_attempt() -> None:
 async def test_throttled_resend_does_not_decide_a_lost_attempt() -> None:
     limits = {"throttle_orders": 1, "throttle_burst": 1, "throttle_window_ms": 60_000}
     async with venue(**limits) as running, open_desk(running) as (desk, session):
-        session_with(running, throttle=True)
+        await add_token_session(running, throttle=True)
         order = await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))
         with pytest.raises(ApiError, match=r"^THROTTLED"):
             await desk.replace(order.order_id, Amendment("R1", "5"))

@@ -1,0 +1,164 @@
+"""The gateway's end of the member API's hop: internal connections from monitors, without a TCP port (decision 168).
+
+A monitor on the same host connects to a Unix socket, and any other opens a tunnel through NATS. On both, it first sends
+a `Hello` and gets a `Welcome`. A probe ends there. Otherwise the FIX messages of one token's session follow.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import Annotated, cast
+
+import msgspec
+from msgspec import Meta, Struct
+
+from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.operating_system import is_trusted_peer, listen_unix
+from ordinal.gateway.transport.acceptor import Acceptor
+from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
+
+HOP_INSTANCE = "hop"
+"""The last part of the subject on which a gateway receives each `Hello`.
+
+It is among the subjects of `Subjects.owner`, which the server configs of release 1.0 already permit.
+"""
+_Instance = Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,32}\Z")]
+
+
+class TunnelOffer(Struct, frozen=True):
+    """The monitor's end of a new tunnel: the `instance` of its `Tunnels`, and the tunnel's key."""
+
+    instance: _Instance
+    key: Annotated[bytes, Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)]
+
+
+class Hello(Struct, frozen=True):
+    """A request for a connection from the monitor in the process `monitor`. Without a name, it is a probe."""
+
+    monitor: Annotated[str, Meta(max_length=64)] = ""
+    tunnel: TunnelOffer | None = None
+
+
+class Welcome(Struct, frozen=True):
+    """A gateway's reply. `problem` continues a sentence about the gateway, and is empty if it is in full working order.
+
+    A gateway with a problem may still accept connections: during a stall, it takes cancels and rejects orders.
+    """
+
+    is_accepted: bool
+    problem: str = ""
+    instance: str = ""
+    """That of the gateway's `Tunnels`."""
+
+
+def locate_hop_socket(run_dir: Path, gateway: str) -> Path:
+    """Return the Unix socket on which a gateway accepts the monitors of its host."""
+    return run_dir / f"{gateway}.hop"
+
+
+class HopAcceptor(Acceptor):
+    """Keeps the internal connections apart from those of the public port, whose limits must not affect them."""
+
+    is_open = False
+    """Whether the gateway serves sessions: it has started, and is not stopping."""
+    public: Sequence[Acceptor] = ()
+    """The gateway's public ports, whose unauthenticated connections must not use up the file descriptors."""
+
+    def welcome(self, hello: Hello, problem: str) -> Welcome:
+        """Return the reply to a monitor. `problem` is the gateway's, as in `Welcome`."""
+        if not self.is_open:
+            return Welcome(False, "is starting or stopping")
+        if hello.monitor and len(self.connections) >= self._limits.connections:
+            return Welcome(False, f"serves {len(self.connections)} tokens already: raise limits.connections")
+        return Welcome(True, problem)
+
+    def accept(self, monitor: str) -> FixConnection:
+        """Return the protocol for a monitor's connection. Its `address` is the name of that monitor."""
+        connection = self.create_connection()
+        connection.address = connection.peer = monitor
+        return connection
+
+    def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
+        """Register a connection. `welcome` has applied the limit."""
+        self._register(connection)
+        for acceptor in self.public:
+            acceptor.free_descriptor()
+        return True
+
+    def stop_listening(self) -> None:
+        """Refuse further connections, and close those that have not logged on."""
+        self.is_open = False
+        super().stop_listening()
+
+
+class _SocketGreeting(asyncio.Protocol):
+    """Answers the `Hello` on a Unix socket, and then hands the socket over to a FixConnection."""
+
+    _transport: asyncio.Transport
+
+    def __init__(self, acceptor: HopAcceptor, find_problem: Callable[[], str]) -> None:
+        self._acceptor = acceptor
+        self._find_problem = find_problem
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        if not is_trusted_peer(transport.get_extra_info("socket")):
+            self._transport.abort()
+
+    def data_received(self, data: bytes) -> None:
+        try:  # a Unix socket does not split one short write, and the monitor sends no more until it has the reply
+            hello = msgspec.json.decode(data, type=Hello)
+        except ValueError:
+            self._transport.abort()
+            return
+        welcome = self._acceptor.welcome(hello, self._find_problem())
+        self._transport.write(msgspec.json.encode(welcome))
+        if welcome.is_accepted and hello.monitor:
+            connection = self._acceptor.accept(hello.monitor)
+            self._transport.set_protocol(connection)
+            connection.connection_made(self._transport)
+        else:
+            self._transport.close()
+
+
+async def _greet_through_nats(
+    acceptor: HopAcceptor, find_problem: Callable[[], str], tunnels: Tunnels, request: bytes
+) -> bytes:
+    """Answer a `Hello`, and open the tunnel that it offers."""
+    try:
+        hello = msgspec.json.decode(request, type=Hello)
+    except ValueError:
+        return msgspec.json.encode(Welcome(False, "cannot decode the request"))
+    if (offer := hello.tunnel) is None:
+        return msgspec.json.encode(acceptor.welcome(Hello(), find_problem()))
+    # Every NATS user of the venue can send a Hello under any name. Only that monitor's user can read this subject.
+    peer = tunnels.relay.subjects.owner(hello.monitor, offer.instance)
+    if not await tunnels.is_known_at(peer, offer.key) or offer.key in tunnels.by_key:
+        return msgspec.json.encode(Welcome(False, f"got no confirmation from {hello.monitor}"))
+    welcome = acceptor.welcome(hello, find_problem())
+    if welcome.is_accepted:
+        Tunnel(tunnels, offer.key, acceptor.accept(hello.monitor)).start(peer)
+    return msgspec.json.encode(Welcome(welcome.is_accepted, welcome.problem, tunnels.instance))
+
+
+@asynccontextmanager
+async def serve_hop(
+    config: ProcessConfig, acceptor: HopAcceptor, find_problem: Callable[[], str]
+) -> AsyncIterator[None]:
+    """Pass the monitors' connections to `acceptor`. `find_problem` returns the `problem` of a `Welcome`."""
+    async with AsyncExitStack() as stack:
+        path = locate_hop_socket(Path(config.run_dir), config.name)
+        server = await listen_unix(partial(_SocketGreeting, acceptor, find_problem), path)
+        stack.callback(path.unlink, missing_ok=True)
+        stack.callback(server.close)
+        relay = await stack.enter_async_context(select_engine(config).open_relay(wait_s=0))
+        if relay is not None:
+            tunnels = Tunnels(relay, config.name)
+            stack.push_async_callback(tunnels.close)
+            greet = partial(_greet_through_nats, acceptor, find_problem, tunnels)
+            relay.serve(relay.subjects.owner(config.name, HOP_INSTANCE), greet)
+        yield

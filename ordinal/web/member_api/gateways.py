@@ -1,0 +1,243 @@
+"""The monitor's end of the member API's hop: it probes the order-entry gateways, and connects to the best one.
+
+A gateway on the same host is reached on its Unix socket, and any other through NATS (decisions 168 and 169).
+"""
+
+import asyncio
+import secrets
+import socket
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from ordinal.config.venue import Venue
+from ordinal.exchange.hosting.engine import Relay
+from ordinal.exchange.operating_system import unix_address
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, locate_hop_socket
+from ordinal.gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
+from ordinal.monitor.monitor import Monitor
+from ordinal.web.member_api.first_release import FirstReleasePorts
+
+log = logger()
+
+HOP_TIMEOUT_S = 2
+"""Time for which a gateway may leave a probe or a new connection unanswered. Sessions then move to another one."""
+_PROBE_INTERVAL_S = 0.5
+_OUTAGE_PROBE_INTERVAL_S = 0.1
+"""While no gateway works, orders and health wait for the next probe."""
+_ATTEMPTS_PER_GATEWAY = 5
+"""A new token's first Logons may fail on any gateway, until its session has arrived there."""
+_WELCOME_BYTES = 4_096
+_FIRST_RELEASE = Welcome(True)
+"""Stands in for the reply of a gateway of release 1.0. Compare it by identity."""
+
+
+@dataclass(eq=False)
+class _Gateway:
+    """A gateway, with its latest reply and the open connections to it. `path` is None if it is on another node."""
+
+    name: str
+    path: Path | None
+    welcome: Welcome = field(default=Welcome(False, "has not been probed yet"))
+    transports: set[asyncio.WriteTransport] = field(default_factory=set)
+
+    @property
+    def rank(self) -> int:
+        """0 if it works, 1 if it accepts connections despite a problem, and 2 if it accepts none."""
+        return 2 if not self.welcome.is_accepted else int(bool(self.welcome.problem))
+
+
+class Link(NamedTuple):
+    """A connection to a gateway. Call `release` when it has ended."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+    release: Callable[[], None]
+    is_first_release: bool
+    """Whether it leads to the public port of a gateway of release 1.0."""
+
+
+class Gateways:
+    """The order-entry gateways, as the monitor in the process `monitor` reaches them. `comp_id` is the venue's.
+
+    `sockets` has each gateway's name and Unix socket, or None for one that is reached through `relay`.
+    """
+
+    def __init__(
+        self,
+        comp_id: str,
+        monitor: str,
+        sockets: Iterable[tuple[str, Path | None]],
+        relay: Relay | None = None,
+        first_release: FirstReleasePorts | None = None,
+    ) -> None:
+        self.comp_id = comp_id
+        self._monitor = monitor
+        self._first_release = first_release
+        self._gateways = sorted((_Gateway(*each) for each in sockets), key=lambda each: each.path is None)
+        self._tunnels = None if relay is None else Tunnels(relay, monitor)
+
+    def describe_outage(self) -> str:
+        """Return why no gateway can take a member's order, or "" if one can or if the venue has none."""
+        if not self._gateways or any(gateway.rank == 0 for gateway in self._gateways):
+            return ""
+        problems = "; ".join(f"{gateway.name} {gateway.welcome.problem}" for gateway in self._gateways)
+        return f"no gateway takes orders from {self._monitor}: {problems}"
+
+    async def run(self) -> None:
+        """Probe every gateway until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                for gateway in self._gateways:
+                    group.create_task(self._probe_forever(gateway))
+                await asyncio.Future()  # a venue without order entry has nothing to probe
+        finally:
+            if self._tunnels is not None:
+                await self._tunnels.close()
+
+    async def connect(self, failures: int = 0) -> Link:
+        """Connect to the best gateway. Raises ConnectionError. The connection is aborted if another becomes better.
+
+        `failures` counts the caller's attempts since its last Logon. With enough of them, equal gateways take turns.
+        """
+        best = min((gateway.rank for gateway in self._gateways), default=2)
+        if best == 2:  # an attempt could wait for a hung gateway while another one returns
+            raise ConnectionError(self.describe_outage() or "the venue has no gateway with an order-entry port")
+        candidates = [gateway for gateway in self._gateways if gateway.rank == best]
+        gateway = candidates[failures // _ATTEMPTS_PER_GATEWAY % len(candidates)]
+        old_ports = self._first_release if gateway.welcome is _FIRST_RELEASE else None
+        try:
+            async with asyncio.timeout(HOP_TIMEOUT_S):
+                if old_ports is not None:
+                    reader, writer = await old_ports.connect(gateway.name)
+                elif gateway.path is None:
+                    reader, writer = await self._open_tunnel(gateway.name)
+                else:
+                    reader, writer = await self._open_socket(gateway.path)
+        except (OSError, ValueError) as error:
+            problem = _explain_failure(gateway, error)
+            if not isinstance(error, _RefusedError):
+                self._update(gateway, Welcome(False, problem))
+            raise ConnectionError(f"{gateway.name} {problem}") from error
+        gateway.transports.add(writer.transport)
+        return Link(reader, writer, lambda: gateway.transports.discard(writer.transport), old_ports is not None)
+
+    async def _open_socket(self, path: Path) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        connection = _connect_unix(path)
+        try:
+            _require_accepted(await _greet_on_socket(connection, Hello(self._monitor)))
+        except BaseException:
+            connection.close()
+            raise
+        return await asyncio.open_unix_connection(sock=connection)
+
+    async def _open_tunnel(self, gateway: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        assert self._tunnels is not None
+        reader, key = asyncio.StreamReader(), secrets.token_bytes(KEY_BYTES)
+        protocol = asyncio.StreamReaderProtocol(reader)
+        tunnel = Tunnel(self._tunnels, key, protocol)
+        try:
+            hello = Hello(self._monitor, TunnelOffer(self._tunnels.instance, key))
+            welcome = _require_accepted(await self._greet_through_nats(gateway, hello))
+        except BaseException:
+            tunnel.abort()
+            raise
+        tunnel.start(self._tunnels.relay.subjects.owner(gateway, welcome.instance))
+        return reader, asyncio.StreamWriter(tunnel, protocol, reader, asyncio.get_running_loop())
+
+    async def _greet_through_nats(self, gateway: str, hello: Hello) -> Welcome:
+        assert self._tunnels is not None
+        relay = self._tunnels.relay
+        reply = await relay.request(
+            relay.subjects.owner(gateway, HOP_INSTANCE), msgspec.json.encode(hello), HOP_TIMEOUT_S
+        )
+        return msgspec.json.decode(reply, type=Welcome)
+
+    async def _probe_forever(self, gateway: _Gateway) -> None:
+        while True:
+            self._update(gateway, await self._probe(gateway))
+            await asyncio.sleep(_OUTAGE_PROBE_INTERVAL_S if self.describe_outage() else _PROBE_INTERVAL_S)
+
+    async def _probe(self, gateway: _Gateway) -> Welcome:
+        """Ask a gateway how it is, in the same way as a token's session would connect to it."""
+        if self._first_release is not None and self._first_release.is_open(gateway.name):
+            return _FIRST_RELEASE
+        try:
+            if gateway.path is None:
+                return await self._greet_through_nats(gateway.name, Hello())
+            with _connect_unix(gateway.path) as connection:
+                async with asyncio.timeout(HOP_TIMEOUT_S):
+                    return await _greet_on_socket(connection, Hello())
+        except (OSError, ValueError) as error:
+            return Welcome(False, _explain_failure(gateway, error))
+
+    def _update(self, gateway: _Gateway, welcome: Welcome) -> None:
+        """Record a gateway's state, and end the connections to every gateway that is now worse than another."""
+        gateway.welcome = welcome
+        best = min(each.rank for each in self._gateways)
+        for worse in self._gateways:
+            if worse.transports and worse.rank > best:
+                problem, transports, worse.transports = worse.welcome.problem, worse.transports, set()
+                log.warning("member API leaves a gateway", gateway=worse.name, reason=problem, tokens=len(transports))
+                for transport in transports:
+                    transport.abort()
+
+
+def locate_gateways(venue: Venue, monitor: Monitor) -> Gateways:
+    """Return the venue's order-entry gateways, as a monitor reaches them."""
+    config = monitor.config
+    sockets = [
+        (it.name, locate_hop_socket(Path(config.run_dir), it.name) if it.node == config.node else None)
+        for it in venue.processes_running("gateway")
+        if "order_entry" in it.ports
+    ]
+    return Gateways(venue.comp_id, config.name, sockets, monitor.relay, FirstReleasePorts(venue, monitor))
+
+
+class _RefusedError(ConnectionError):
+    """A gateway has answered, but does not accept the connection."""
+
+
+def _require_accepted(welcome: Welcome) -> Welcome:
+    if not welcome.is_accepted:
+        raise _RefusedError(welcome.problem)
+    return welcome
+
+
+def _connect_unix(path: Path) -> socket.socket:
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.setblocking(False)
+        with unix_address(path) as address:
+            connection.connect(address)  # on a Unix socket, this completes or fails at once
+    except OSError:
+        connection.close()
+        raise
+    return connection
+
+
+async def _greet_on_socket(connection: socket.socket, hello: Hello) -> Welcome:
+    connection.sendall(msgspec.json.encode(hello))
+    if not (reply := await asyncio.get_running_loop().sock_recv(connection, _WELCOME_BYTES)):
+        raise ConnectionResetError
+    return msgspec.json.decode(reply, type=Welcome)
+
+
+def _explain_failure(gateway: _Gateway, error: Exception) -> str:
+    """Return the `problem` of a gateway that could not be greeted."""
+    if isinstance(error, _RefusedError):
+        return str(error)
+    if isinstance(error, TimeoutError):
+        return f"did not answer within {HOP_TIMEOUT_S} s"
+    if gateway.welcome is _FIRST_RELEASE:
+        return f"runs release 1.0, and cannot be reached on its order-entry port: {reason_of(error)}"
+    if gateway.path is None:
+        return f"does not answer through NATS: {reason_of(error)}"
+    if isinstance(error, FileNotFoundError | ConnectionError):
+        return f"is not running, or does not listen on {gateway.path.name}"
+    return f"does not answer: {reason_of(error)}"
