@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from ordinal.exchange.hosting.termination import STOP_GATEWAY, SUPERVISOR_PID
@@ -34,7 +35,11 @@ class ChildProcess:
 
     async def exited(self) -> int:
         """Wait for the process to exit. Return its exit code, or the negated number of the signal that killed it."""
-        return await wait_for_exit(self._process)
+        code = await wait_for_exit(self._process)
+        # A fork that was stopped in its first instant still has the process's ports and locks (decision 179).
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(self.pid, signal.SIGKILL)
+        return code
 
     def terminate(self) -> None:
         """Request a graceful shutdown (SIGTERM)."""

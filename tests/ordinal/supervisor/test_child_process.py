@@ -1,16 +1,19 @@
 """A child is awaited without polling, and is killed when its parent exits for any reason."""
 
+import fcntl
 import os
 import select
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from ordinal.exchange.operating_system import open_pidfd
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
+from tests.kit.waiting import until
 
 
 async def test_the_exit_of_a_child_is_awaited() -> None:
@@ -79,3 +82,18 @@ def test_a_child_dies_with_a_parent_that_is_killed(started: bool, portable: str)
     # A grandchild cannot be waited for, but its pidfd becomes readable when it exits.
     assert select.select([child], [], [], 30)[0] == [child]
     os.close(child)
+
+
+async def test_fork_of_an_exited_child_does_not_keep_its_lock(tmp_path: Path) -> None:
+    program = "import fcntl, os, sys, time\n"
+    program += "fcntl.flock(file := open(sys.argv[1]), fcntl.LOCK_EX); os.fork() or time.sleep(90)"
+    with (tmp_path / "lock").open("w") as lock:
+        assert await ChildProcess([sys.executable, "-c", program, lock.name]).exited() == 0
+
+        def is_free() -> bool:
+            with suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                return True
+            return False
+
+        await until(is_free)
