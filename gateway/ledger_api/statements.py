@@ -5,7 +5,8 @@ depends on the number of accounts and not on the number of entries.
 """
 
 import csv
-from datetime import date
+from contextlib import suppress
+from datetime import date, timedelta
 from typing import NamedTuple, TextIO
 
 from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
@@ -53,6 +54,7 @@ def write_statement(
     account: str | None = None,
     settled: End | None = None,
     reader: Token | None = None,
+    has_header: bool = True,
 ) -> bool:
     """Write the statement of one account, or of all, for a trading day. Return whether it is final.
 
@@ -65,7 +67,7 @@ def write_statement(
     try:
         start_ns, end_ns = read_calendar(history).find_span(day)
         view, records = restore_stored_view(history, _count_records_before(history, start_ns, end))
-        statement = _Statement(view.state, day, out, account, reader)
+        statement = _Statement(view.state, day, out, account, reader, has_header)
         next_day = _count_records_before(history, end_ns, end)
         checkpoint = next(checkpoints_from(history, TRANSACTOR, CLEARING, next_day), None) if next_day < end else None
         is_final = checkpoint is not None
@@ -87,6 +89,41 @@ def write_statement(
     return is_final
 
 
+def write_statements_until(history: History, last: date, out: TextIO, account: str | None, settled: End | None) -> bool:
+    """Write the statements of all days up to `last` under one header. Returns and raises like `write_statement`.
+
+    Raises HistoryRemovedError if the ledger's first record is no longer in the log.
+    """
+    day, has_header = last, True
+    if clearing_end(history):
+        first = next(history.records(CLEARING, Position(0)))
+        day = read_calendar(history).find_day(
+            Timeline(history, CLEARING).correct(first.position, first.sequencing_time)
+        )
+    while day < last:
+        with suppress(NotFoundError):  # the account was opened on a later day
+            write_statement(history, day, out, account, settled, has_header=has_header)
+            has_header = False
+        day += timedelta(days=1)
+    return write_statement(history, last, out, account, settled, has_header=has_header)
+
+
+def has_entries_before(history: History, day: date, account: str | None) -> bool:
+    """Return whether an account, or any, has an entry on an earlier trading day. Raises LogError."""
+    start_ns, _ = read_calendar(history).find_span(day)
+    view, records = restore_stored_view(history, _count_records_before(history, start_ns, clearing_end(history)))
+    if any(it.balances for name, it in view.state.accounts.items() if account in (None, name)):
+        return True
+    timeline = Timeline(history, CLEARING)
+    for record in records:
+        transaction = decode_transaction(record.payload)
+        if timeline.correct(record.position, min(transaction.time, record.sequencing_time)) >= start_ns:
+            break
+        if any(account in (None, entry.account) for entry in transaction.entries):
+            return True
+    return False
+
+
 def _count_records_before(history: History, time_ns: UtcNs, end: End) -> End:
     """Return the number of clearing records that were sequenced before a time. Raises LogError."""
     found = find_by_time(history, CLEARING, time_ns, end)
@@ -98,12 +135,15 @@ def _count_records_before(history: History, time_ns: UtcNs, end: End) -> End:
 class _Statement:
     """Writes the opening balances, then the entries in order of id, then the closing balances."""
 
-    def __init__(self, state: LedgerState, day: date, out: TextIO, account: str | None, reader: Token | None) -> None:
+    def __init__(
+        self, state: LedgerState, day: date, out: TextIO, account: str | None, reader: Token | None, has_header: bool
+    ) -> None:
         self._state = state
         self._day = day.isoformat()
         self._writer = csv.writer(out)
         self._account = account
         self._reader = reader
+        self._has_header = has_header
         self._is_open = False
 
     def add(self, transaction: Transaction) -> None:
@@ -144,7 +184,8 @@ class _Statement:
     def _open(self) -> None:
         if not self._is_open:
             self._is_open = True
-            self._writer.writerow(_Row._fields)
+            if self._has_header:
+                self._writer.writerow(_Row._fields)
             self._write_balances("opening")
 
     def _write_balances(self, row_type: str) -> None:

@@ -159,6 +159,12 @@ def read_session(gateway_dirs: Iterable[Path], session: str) -> Iterator[Message
     return heapq.merge(*logs, key=_BY_TIME)
 
 
+def has_deleted_entries(gateway_dirs: Iterable[Path], session: str) -> bool:
+    """Return whether a log of the session has lost its oldest files to rotation."""
+    logs = (log_directory(directory, session, it) for directory in gateway_dirs for it in (True, False))
+    return any(int(first.stem) > 1 for log in logs for first in list_files(log)[:1])
+
+
 def _read_log(gateway_dir: Path, session: str, is_authenticated: bool) -> Iterator[MessageLogEntry]:
     gateway = gateway_dir.name
     waiting: dict[tuple[int, ChunkKind], MessageLogEntry] = {}

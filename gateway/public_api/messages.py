@@ -127,10 +127,11 @@ class Trade(Response, frozen=True):
 
 
 class Trades(Response, frozen=True):
-    """An instrument's latest trades, oldest first."""
+    """An instrument's latest trades, oldest first. `has_more` is set if there were older ones."""
 
     symbol: str
     trades: list[Trade]
+    has_more: bool = False
 
 
 class Candle(Response, frozen=True):
@@ -146,11 +147,15 @@ class Candle(Response, frozen=True):
 
 
 class Candles(Response, frozen=True):
-    """An instrument's latest candles, oldest first. An interval without trades has no candle."""
+    """An instrument's latest candles, oldest first. An interval without trades has no candle.
+
+    `has_more` is set if there were older ones.
+    """
 
     symbol: str
     interval: Interval
     candles: list[Candle]
+    has_more: bool = False
 
 
 # --- WebSocket

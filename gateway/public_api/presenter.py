@@ -7,7 +7,7 @@ from typing import NamedTuple, cast
 from msgspec.structs import asdict
 
 from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState, MarketState
-from ordinal.exchange.market_data.summary import Candle
+from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle
 from ordinal.exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
 from ordinal.exchange.record_text import price_text, quantity_text, time_text
 from ordinal.exchange.records.codec import decimal_text
@@ -107,7 +107,9 @@ class InstrumentPresenter:
 
     def present_trades(self, limit: int) -> messages.Trades:
         """Return the latest `limit` trades."""
-        return messages.Trades(self._symbol, list(map(self._present_trade, self._summary.trades[-limit:])))
+        kept, longest_candles = self._summary.trades, self._summary.candles[max(CANDLES_KEPT)]
+        has_more = len(kept) > limit or sum(candle.trades for candle in longest_candles) > len(kept)
+        return messages.Trades(self._symbol, list(map(self._present_trade, kept[-limit:])), has_more)
 
     def present_candles(self, interval: messages.Interval, limit: int) -> messages.Candles:
         """Return the latest `limit` candles."""
@@ -120,7 +122,9 @@ class InstrumentPresenter:
         if seconds > stored_seconds and merged and merged[0].start <= summary.last_dropped.get(stored_seconds, -1):
             del merged[0]  # its first part has been dropped
         candles = [messages.Candle(time_text(each.start), *self._format_candle(each)) for each in merged[-limit:]]
-        return messages.Candles(self._symbol, interval, candles)
+        return messages.Candles(
+            self._symbol, interval, candles, len(merged) > limit or stored_seconds in summary.last_dropped
+        )
 
     def present_snapshot(self, depth: int) -> messages.Snapshot:
         """Return the first message of a subscription."""

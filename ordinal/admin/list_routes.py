@@ -44,6 +44,9 @@ class _OrdersQuery(Request, frozen=True):
     participant: str = ""
     symbol: str = ""
     limit: Annotated[int, Meta(ge=1, le=10_000)] = 1_000
+    after: Annotated[
+        str, Meta(max_length=128, description="List by `order_id` as text, after this one. Start with `0`.")
+    ] = ""
 
 
 class _CommandsQuery(Request, frozen=True):
@@ -119,7 +122,7 @@ async def list_open_orders(context: Context, parameters: _OrdersQuery) -> OpenOr
             find_participant(state, participant)
         partitions = [find_partition(state, symbol)] if symbol else context.venue.symbol_partitions
         ends = {partition: await peer.partition_end(partition) for partition in partitions}
-    return await context.queries.run(ListOrders(ends, symbol, participant, parameters.limit))
+    return await context.queries.run(ListOrders(ends, symbol, participant, parameters.limit, parameters.after))
 
 
 async def list_commands(context: Context, parameters: _CommandsQuery) -> PastCommands:

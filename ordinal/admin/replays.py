@@ -76,24 +76,36 @@ def _replay_matcher(log: History, partition: str, end: End) -> Matcher:
 
 
 class ListOrders(_Query, frozen=True):
-    """Lists the open orders of the partitions in `ends`. An empty `symbol` or `participant` selects all."""
+    """Lists the open orders of the partitions in `ends`. An empty `symbol` or `participant` selects all.
+
+    With `after`, they are sorted by OrderID as text, and start after that one.
+    """
 
     ends: dict[str, End]
     symbol: str
     participant: str
     limit: int
+    after: str = ""
 
     def run(self, deployment: Deployment) -> OpenOrders:
         """Return the first `limit` orders, and the number of all."""
-        log, orders, total = _read_until(deployment, self.ends), list[OpenOrder](), 0
-        for partition, end in self.ends.items():
-            matcher = _replay_matcher(log, partition, end)
-            for instrument in (it for name, it in matcher.instruments.items() if self.symbol in ("", name)):
-                for order in (it for it in instrument.orders() if self.participant in ("", it.participant)):
-                    total += 1
-                    if total <= self.limit:
-                        orders.append(_present_order(partition, order, instrument.units))
-        return OpenOrders(orders, total)
+        log = _read_until(deployment, self.ends)
+        matches = [
+            (partition, order, instrument.units)
+            for partition, end in self.ends.items()
+            for name, instrument in _replay_matcher(log, partition, end).instruments.items()
+            if self.symbol in ("", name)
+            for order in instrument.orders()
+            if self.participant in ("", order.participant)
+        ]
+        page = matches
+        if self.after:
+            by_id = {
+                format_order_id(partition, order.position): (partition, order, units)
+                for partition, order, units in matches
+            }
+            page = [by_id[order_id] for order_id in sorted(by_id) if order_id > self.after]
+        return OpenOrders([_present_order(*match) for match in page[: self.limit]], len(matches))
 
 
 def _present_order(partition: str, order: Order, units: Units) -> OpenOrder:
@@ -133,7 +145,7 @@ class ListCommands(_Query, frozen=True):
 
     def run(self, deployment: Deployment) -> PastCommands:
         """Return the latest `limit`, newest first."""
-        log, limit = read_log(deployment.observer), self.limit
+        log, limit = read_log(deployment.observer), self.limit + 1  # one more shows whether there are older ones
         found = [(COMMAND, record) for record in _read_committed(log, limit)]
         found += ((COMMAND, record) for name in _VENUE_STREAMS for record in read_last(log, COMMAND, name, limit))
         for partition in deployment.venue.symbol_partitions:
@@ -146,7 +158,7 @@ class ListCommands(_Query, frozen=True):
             if "who" in details:
                 who, why, time = str(details.pop("who")), str(details.pop("why", "")), time_text(record.sequencing_time)
                 commands.append(PastCommand(time, partition, record.position, kind, who, why, details))
-        return PastCommands(commands[:limit])
+        return PastCommands(commands[: self.limit], len(commands) > self.limit)
 
 
 def _read_committed(log: History, limit: int) -> Iterator[Record]:

@@ -13,7 +13,7 @@ from ordinal.admin.attribution import build_attribution
 from ordinal.admin.loss import accept_loss
 from ordinal.cli import completion
 from ordinal.cli.admin_target import AllowOverdraft, By, Confirm, Why, api_command
-from ordinal.cli.parameters import Config, Data, read_password
+from ordinal.cli.parameters import All, Config, Data, read_password
 from ordinal.client.admin import AdminClient
 from ordinal.client.admin_messages import (
     Activate,
@@ -46,6 +46,7 @@ from ordinal.exchange.records.trading.entities import (
 )
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
 from ordinal.files import make_output_private
+from ordinal.gateway.http.search import Search
 
 Symbol = Annotated[str, typer.Argument(metavar="SYMBOL", help="Such as ALFA.", autocompletion=completion.symbols)]
 CompId = Annotated[
@@ -527,9 +528,10 @@ async def list_orders(
     participant: Annotated[str, typer.Option(help="Only those of this participant.", show_default=False)] = "",
     symbol: Annotated[str, typer.Option(help="Only those in this instrument.", show_default=False)] = "",
     limit: _Limit = 1_000,
+    is_all: All = False,
 ) -> OpenOrders:
     """List the open orders."""
-    return await admin.list_orders(participant, symbol, limit)
+    return await admin.list_orders(participant, symbol, None if is_all else limit)
 
 
 @api_command(admin_app, "commands", "--limit 10")
@@ -552,9 +554,10 @@ async def show_ranking(
     search: Annotated[str, typer.Option(help="Only members with this in their names.", show_default=False)] = "",
     offset: Annotated[int, typer.Option(min=0, help="The number of members to skip.")] = 0,
     limit: _Limit = 100,
+    is_all: All = False,
 ) -> Ranking:
     """List the members by PnL, highest first."""
-    return await admin.get_ranking(search, offset, limit)
+    return await admin.get_ranking(search, offset, Search().limit if is_all else limit)
 
 
 @api_command(admin_app, "leaderboard", "show ACME BOLT")

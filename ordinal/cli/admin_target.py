@@ -18,9 +18,19 @@ from ordinal.admin.attribution import build_attribution
 from ordinal.admin.service import OperatorService
 from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.ledger_output import print_rows
-from ordinal.cli.parameters import Data, Json, PortBase
+from ordinal.cli.parameters import Data, Json, PortBase, print_notice
 from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.admin_messages import PREFIX, AdminCall, MemberTokens, Ranking, Result, TokenResult, Valuation
+from ordinal.client.admin_messages import (
+    PREFIX,
+    AdminCall,
+    MemberTokens,
+    OpenOrders,
+    PastCommands,
+    Ranking,
+    Result,
+    TokenResult,
+    Valuation,
+)
 from ordinal.config.deployment import admin_socket
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.operating_system import name_unix_user
@@ -151,6 +161,20 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
         for item in msgspec.to_builtins(msgspec.structs.astuple(response)[0]):
             shown = {key: value for key, value in item.items() if value not in (None, "", (), [], {}, False)}
             print(printable(" ".join(f"{key}={msgspec.json.encode(value).decode()}" for key, value in shown.items())))
+    if omission := _describe_omission(response):
+        print_notice(omission)
+
+
+def _describe_omission(response: msgspec.Struct) -> str | None:
+    """Return what a list has left out because of its limit, and how to get it."""
+    if isinstance(response, OpenOrders) and len(response.orders) < response.total:
+        return f"only {len(response.orders)} of {response.total} open orders are shown; pass --all"
+    if isinstance(response, Ranking) and len(response.members) < response.total:
+        return f"only {len(response.members)} of {response.total} members are shown; pass --all, and no --offset"
+    if isinstance(response, PastCommands) and response.has_more:
+        remedy = "raise --limit, or read them all with ordinal tail"
+        return f"only the latest {len(response.commands)} commands are shown; {remedy}"
+    return None
 
 
 def _add_options(

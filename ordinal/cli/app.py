@@ -39,6 +39,7 @@ from ordinal.cli.parameters import (
     PlainTcp,
     PortBase,
     console,
+    print_notice,
     progress_bars,
     read_password,
 )
@@ -197,7 +198,7 @@ def tail(
         make_output_private()
     set_up_logging("tail", "error")
     try:
-        uvloop.run(tail_partition(venue, data or default_data_dir(config), wanted, show))
+        uvloop.run(tail_partition(venue, data or default_data_dir(config), wanted, show, print_notice))
     except KeyboardInterrupt:
         if not follow:  # Ctrl-C is the normal way to end --follow
             raise
@@ -254,10 +255,15 @@ def trace(
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     log, settled = uvloop.run(read_settled_log(venue, data_dir))
+    notices: list[str] = []
     with progress_bars() as progress:
-        matches = find_orders(venue, log, settled, identifier, progress)
+        matches = find_orders(venue, log, settled, identifier, progress, notices.append)
         shown = matches if len(matches) <= _MAX_TRACES else []
-        traces = [(match, *trace_order(venue, log, settled, match.order_id, progress)) for match in shown]
+        traces = [
+            (match, *trace_order(venue, log, settled, match.order_id, progress, notices.append)) for match in shown
+        ]
+    for notice in dict.fromkeys(notices):
+        print_notice(notice)
     if not shown:
         raise UsageError([f"{identifier} matches {len(matches)} orders; repeat with an OrderID:", *map(str, matches)])
     for number, (match, traced, units) in enumerate(traces):
@@ -346,9 +352,14 @@ def _find_audited_venue(config: Path, data: Path | None, port_base: int | None) 
         if data is not None:
             raise UsageError(f"--data {data}: not allowed with the backup {config}, which has its own data; omit it")
         manifest = load_backup(config)
-        return load_venue(config / manifest.config, port_base, is_backup=True), config, manifest.has_all_history
-    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
-    return venue, data_dir, not is_backup(data_dir) or load_backup(data_dir).has_all_history
+        venue, data_dir = load_venue(config / manifest.config, port_base, is_backup=True), config
+        has_all_history = manifest.has_all_history
+    else:
+        venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+        has_all_history = not is_backup(data_dir) or load_backup(data_dir).has_all_history
+    if not has_all_history:
+        print_notice("the backup lacks old records, so only those since the latest checkpoints are checked")
+    return venue, data_dir, has_all_history
 
 
 def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: bool) -> None:

@@ -17,10 +17,12 @@ import typer
 from msgspec.structs import replace
 
 from ordinal.cli import ledger_output as output
-from ordinal.cli.parameters import Config, Data, Json, PortBase
+from ordinal.cli.parameters import All, Config, Data, Json, PortBase, print_notice
 from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.ledger.service.queries import LEDGER_PAGE_SIZE
 from ordinal.exchange.records.codec import MAX_SCALE
 from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.schemas import explain_error
 from ordinal.gateway.ledger_api import operations as api
 from ordinal.gateway.ledger_api import responses
@@ -126,8 +128,38 @@ def _show(
 ) -> None:
     result = _open_target(context, data, port_base).query(query.fetch)
     (output.print_json if as_json else query.print_text)(result)
-    if not as_json and isinstance(result, Page) and result.next:
-        print(f"for the next page, add --cursor {result.next}", file=sys.stderr)
+    if isinstance(result, Page) and result.next:
+        remedy = f"pass --all or, for the next page, add --cursor {result.next}"
+        print_notice(f"the list continues after these {len(result.items)}; {remedy}")
+
+
+def _fetch_pages(
+    method: Callable[["LedgerClient"], Callable[[str, int], Awaitable[Page[_Result]]]],
+    cursor: str,
+    limit: int,
+    is_all: bool,
+) -> Callable[["LedgerClient"], Awaitable[Page[_Result]]]:
+    """Return a query for the page at `cursor` or, if `is_all`, for all pages from there as one.
+
+    `method` selects the client's method, which takes a cursor and a limit.
+    """
+
+    async def fetch_all(ledger: "LedgerClient") -> Page[_Result]:
+        items: list[_Result] = []
+        following: str | None = cursor
+        while following is not None:
+            try:
+                page = await method(ledger)(following, LEDGER_PAGE_SIZE)
+            except ApiError as error:
+                if not items or error.code != "history_removed":
+                    raise
+                print_notice(f"only the latest {len(items)} items are left: {error}")
+                break
+            items += page.items
+            following = page.next
+        return Page(items, None)
+
+    return fetch_all if is_all else lambda ledger: method(ledger)(cursor, limit)
 
 
 def _command(
@@ -301,10 +333,13 @@ def _functions() -> _Query[list[responses.Function]]:
 
 
 @_command("state", _show, "trade_fee", _function)
-def _state(name: Name, cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.FunctionValue]]:
+def _state(
+    name: Name, cursor: Cursor = "", limit: Limit = 100, is_all: All = False
+) -> _Query[Page[responses.FunctionValue]]:
     """List a function's key-value state."""
     return _Query(
-        lambda ledger: ledger.list_function_state(name, cursor, limit), lambda it: output.print_rows(it.items)
+        _fetch_pages(lambda ledger: partial(ledger.list_function_state, name), cursor, limit, is_all),
+        lambda it: output.print_rows(it.items),
     )
 
 
@@ -340,16 +375,21 @@ def _find(reference: Annotated[str, typer.Argument(metavar="REFERENCE")]) -> _Qu
 
 
 @_command("history", _show, "ACME --limit 10")
-def _history(account: Account, cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.Transaction]]:
+def _history(
+    account: Account, cursor: Cursor = "", limit: Limit = 100, is_all: All = False
+) -> _Query[Page[responses.Transaction]]:
     """List an account's entries, newest first."""
-    return _Query(lambda ledger: ledger.list_history(account, cursor, limit), partial(output.print_history, account))
+    return _Query(
+        _fetch_pages(lambda ledger: partial(ledger.list_history, account), cursor, limit, is_all),
+        partial(output.print_history, account),
+    )
 
 
 @_command("accounts", _show)
-def _accounts(cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[str]]:
+def _accounts(cursor: Cursor = "", limit: Limit = 100, is_all: All = False) -> _Query[Page[str]]:
     """List the accounts."""
     return _Query(
-        lambda ledger: ledger.list_accounts(cursor, limit),
+        _fetch_pages(lambda ledger: ledger.list_accounts, cursor, limit, is_all),
         lambda page: output.print_rows({"account": name} for name in page.items),
     )
 
@@ -361,21 +401,34 @@ def _assets() -> _Query[list[responses.Asset]]:
 
 
 @_command("holds", _show, "ACME")
-def _holds(account: AnyAccount = "", cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.Hold]]:
+def _holds(
+    account: AnyAccount = "", cursor: Cursor = "", limit: Limit = 100, is_all: All = False
+) -> _Query[Page[responses.Hold]]:
     """List the open holds."""
-    return _Query(lambda ledger: ledger.list_holds(account, cursor, limit), lambda page: output.print_rows(page.items))
+    return _Query(
+        _fetch_pages(lambda ledger: partial(ledger.list_holds, account), cursor, limit, is_all),
+        lambda page: output.print_rows(page.items),
+    )
 
 
 @_command("overdrawn", _show)
-def _overdrawn(cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.OverdrawnAccount]]:
+def _overdrawn(
+    cursor: Cursor = "", limit: Limit = 100, is_all: All = False
+) -> _Query[Page[responses.OverdrawnAccount]]:
     """List the credit-checked participants that are blocked because they are beyond a line."""
-    return _Query(lambda ledger: ledger.list_overdrawn(cursor, limit), output.print_overdrawn)
+    return _Query(
+        _fetch_pages(lambda ledger: ledger.list_overdrawn, cursor, limit, is_all),
+        output.print_overdrawn,
+    )
 
 
 @_command("alerts", _show)
-def _alerts(cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.Transaction]]:
+def _alerts(cursor: Cursor = "", limit: Limit = 100, is_all: All = False) -> _Query[Page[responses.Transaction]]:
     """List the clearing alerts, such as overdrafts, newest first."""
-    return _Query(lambda ledger: ledger.list_alerts(cursor, limit), output.print_alerts)
+    return _Query(
+        _fetch_pages(lambda ledger: ledger.list_alerts, cursor, limit, is_all),
+        output.print_alerts,
+    )
 
 
 @_command("status", _show)
@@ -391,6 +444,7 @@ def statement(
     day: Annotated[
         datetime | None, typer.Option(formats=["%Y-%m-%d"], metavar="YYYY-MM-DD", help="A trading day. Default: today.")
     ] = None,
+    all_days: Annotated[bool, typer.Option("--all", help="Every trading day up to today, under one header.")] = False,
     data: Data = None,
     port_base: PortBase = None,
 ) -> None:
@@ -398,4 +452,6 @@ def statement(
 
     Example: ordinal ledger config/demo.toml statement ACME --day 2026-06-30
     """
-    _open_target(context, data, port_base).print_statement(day.date() if day else None, account)
+    if all_days and day is not None:
+        raise UsageError("--all: not allowed with --day, which selects one day; omit one")
+    _open_target(context, data, port_base).print_statement(day.date() if day else None, account, all_days)

@@ -11,6 +11,7 @@ from typing import TypeVar
 import uvloop
 
 from ordinal.cli.ledger_repeats import submit_once
+from ordinal.cli.parameters import print_notice
 from ordinal.client.ledger import LedgerClient, Transport
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.loader import load_venue
@@ -26,7 +27,7 @@ from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.ledger_api.operations import Submission, Wait, add_references
 from ordinal.gateway.ledger_api.responses import Outcome
 from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors
-from ordinal.gateway.ledger_api.statements import write_statement
+from ordinal.gateway.ledger_api.statements import has_entries_before, write_statement, write_statements_until
 from ordinal.history.venue_log import (
     DATA_DIR_HINT,
     fetch_partitions,
@@ -82,13 +83,17 @@ class LedgerTarget:
         with _translate_errors():
             return uvloop.run(run())
 
-    def print_statement(self, day: date | None, account: str | None) -> None:
-        """Write the statement of `day`, or of the current trading day, to stdout. Warn if it is not final."""
+    def print_statement(self, day: date | None, account: str | None, all_days: bool) -> None:
+        """Write the statement of `day`, of the current trading day, or of all days to stdout. Say what it lacks."""
         log, settled = uvloop.run(read_settled_log(self._venue, self._data_dir))
+        last, end = day or read_calendar(log).find_day(time.time_ns()), settled.get(CLEARING)
         with _translate_errors():
-            day = day or read_calendar(log).find_day(time.time_ns())
-            if not write_statement(log, day, sys.stdout, account, settled.get(CLEARING)):
-                print(f"not final: the ledger has not yet passed the end of {day}", file=sys.stderr)
+            write = write_statements_until if all_days else write_statement
+            if not write(log, last, sys.stdout, account, end):
+                print_notice(f"not final: the ledger has not yet passed the end of {last}")
+            if day is None and not all_days and has_entries_before(log, last, account):
+                remedy = "pass --all for every day, or --day for another"
+                print_notice(f"only {last} is included: the entries of earlier trading days are left out; {remedy}")
 
     async def _call_service(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
         config = peer_config(self._venue, self._data_dir, OPERATOR)

@@ -44,7 +44,14 @@ AllowDemoCredentials = Annotated[
 ]
 Node = Annotated[str | None, typer.Option("--node", metavar="NAME", help="A node of a JetStream venue, such as n1.")]
 Bots = Annotated[bool, typer.Option("--bots", help="Also start the config's trading bots.")]
+All = Annotated[bool, typer.Option("--all", help="Show everything, whatever the limit.")]
 Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
+
+
+def print_notice(text: str) -> None:
+    """Say on stderr what a command has left out, after what it has printed so far."""
+    sys.stdout.flush()
+    print(text, file=sys.stderr)
 
 
 def console() -> "Console":

@@ -14,7 +14,7 @@ import typer
 import uvloop
 
 from ordinal.cli import completion
-from ordinal.cli.parameters import Config, Data, Json, PortBase, console, progress_bars
+from ordinal.cli.parameters import Config, Data, Json, PortBase, console, print_notice, progress_bars
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir, run_dir
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
@@ -36,6 +36,7 @@ Day = Annotated[
     datetime | None,
     typer.Option(formats=["%Y-%m-%d"], metavar="YYYY-MM-DD", help="A trading day. Default: the latest in the log."),
 ]
+AllDays = Annotated[bool, typer.Option("--all", help="Every trading day in the log.")]
 After = Annotated[
     str | None,
     typer.Option(metavar="CUT", help="Start at the end cut of an earlier run. Without --day, read to the end."),
@@ -97,6 +98,7 @@ def messages(
 def export(
     config: Config,
     day: Day = None,
+    all_days: AllDays = False,
     after: After = None,
     participant: Annotated[
         str | None,
@@ -120,8 +122,8 @@ def export(
     """
     check_format(file_format)
     cut = None if after is None else parse_cut(after)
-    with _open_tape(config, data, port_base, day, cut) as tape, progress_bars() as progress:
-        label = [] if tape.day is None else [str(tape.day)]
+    with _open_tape(config, data, port_base, day, cut, all_days) as tape, progress_bars() as progress:
+        label = ["all"] if all_days else [] if tape.day is None else [str(tape.day)]
         if cut is not None:
             label += ["after", *(str(cut[partition]) for partition in sorted(cut))]
         if participant is None:
@@ -137,11 +139,14 @@ def export(
         for file in files.values():
             print(f"{file.path}: {file.rows} rows")
         _print_coverage(coverage)
+    for note in coverage.notes:
+        print_notice(note)
 
 
 def surveillance(
     config: Config,
     day: Day = None,
+    all_days: AllDays = False,
     after: After = None,
     as_json: Json = False,
     data: Data = None,
@@ -154,7 +159,7 @@ def surveillance(
     Example: ordinal surveillance config/demo.toml --day 2026-06-30
     """
     cut = None if after is None else parse_cut(after)
-    with _open_tape(config, data, port_base, day, cut) as tape, progress_bars() as progress:
+    with _open_tape(config, data, port_base, day, cut, all_days) as tape, progress_bars() as progress:
         findings = analyze_events(tape.read(progress))
     coverage = tape.describe()
     if as_json:
@@ -163,13 +168,22 @@ def surveillance(
         print_findings(findings, console())
         print()
         _print_coverage(coverage)
+    for note in coverage.notes:
+        print_notice(note)
 
 
 @contextmanager
 def _open_tape(
-    config: Path, data: Path | None, port_base: int | None, day: datetime | None, cut: Mapping[str, End] | None
+    config: Path,
+    data: Path | None,
+    port_base: int | None,
+    day: datetime | None,
+    cut: Mapping[str, End] | None,
+    all_days: bool,
 ) -> Iterator[MergedTape]:
     """Open the merged tape. If it cannot be read, here or in the block, raise CheckFailedError with the remedy."""
+    if all_days and (day is not None or cut is not None):
+        raise UsageError("--all: not allowed with --day or --after, which select a part; omit one")
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     status = uvloop.run(fetch_partitions(venue, data_dir)) or ()
     observer = observer_config(venue, data_dir)
@@ -180,7 +194,7 @@ def _open_tape(
     settled = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
     try:
         log, settled = read_log_with_ends(observer, settled)
-        yield MergedTape(log, settled, None if day is None else day.date(), cut)
+        yield MergedTape(log, settled, None if day is None else day.date(), cut, all_days)
     except HistoryRemovedError as error:
         remedy = "choose a later --day or --after, or pass a backup to --data"
         raise CheckFailedError(f"part of this range is no longer in the log: {error}; {remedy}") from error
@@ -193,6 +207,4 @@ def _open_tape(
 def _print_coverage(coverage: Coverage) -> None:
     if coverage.day is not None:
         print(f"trading day: {coverage.day} ({'complete' if coverage.complete else 'incomplete'})")
-    print(f"end cut: {coverage.end_cut}", flush=True)
-    for note in coverage.notes:
-        print(note, file=sys.stderr)
+    print(f"end cut: {coverage.end_cut}")

@@ -14,7 +14,7 @@ import typer
 import uvloop
 
 from ordinal.cli.invocation import RootGroup, invoke
-from ordinal.cli.parameters import Json, console
+from ordinal.cli.parameters import All, Json, console, print_notice
 from ordinal.client.sandbox import call_sandbox
 from ordinal.config.layouts import PORT_OFFSETS
 from ordinal.config.tables import DEFAULT_PORT_BASE
@@ -124,7 +124,7 @@ def _call(url: str | None, port_base: int | None, method: str, path: str, body: 
 
 
 @sandbox_app.command()
-def orders(port_base: _PortBase = None, url: _Url = None, as_json: Json = False) -> None:
+def orders(is_all: All = False, port_base: _PortBase = None, url: _Url = None, as_json: Json = False) -> None:
     """List the clients' open orders.
 
     Example: ordinal sandbox orders
@@ -132,7 +132,9 @@ def orders(port_base: _PortBase = None, url: _Url = None, as_json: Json = False)
     from rich.table import Table
     from rich.text import Text
 
-    listed = _call(url, port_base, "GET", "/orders")
+    listed = _call(url, port_base, "GET", "/orders", limit=10**9 if is_all else None)
+    if (shown := len(listed["orders"])) < listed["total"]:
+        print_notice(f"only {shown} of {listed['total']} orders are shown; pass --all")
     if as_json:
         print(json.dumps(listed))
         return
@@ -142,8 +144,6 @@ def orders(port_base: _PortBase = None, url: _Url = None, as_json: Json = False)
         cells = (*(order[key] or "-" for key in keys), " ".join(order["requests"]) or "-")
         table.add_row(*(Text(printable(cell)) for cell in cells))
     console().print(table)
-    if more := listed["total"] - len(listed["orders"]):
-        print(f"and {more} more")
 
 
 def _run_step(url: str | None, port_base: int | None, order: str, action: str, **keys: object) -> None:
@@ -200,6 +200,7 @@ def cancel(order: _Order, text: _Text = None, port_base: _PortBase = None, url: 
 def messages(
     session: Annotated[str | None, typer.Argument(metavar="SESSION", help="Default: all sessions.")] = None,
     last: Annotated[int, typer.Option(min=1, max=1_000, metavar="N", help="Show the last N entries.")] = 100,
+    is_all: All = False,
     follow: Annotated[bool, typer.Option(help="Keep printing new messages.")] = False,
     port_base: _PortBase = None,
     url: _Url = None,
@@ -209,15 +210,22 @@ def messages(
 
     Example: ordinal sandbox messages --follow
     """
-    after = None
+    after, is_first = 0 if is_all else None, True
     while True:
-        page = _call(url, port_base, "GET", "/messages", session=session, after=after, limit=1_000 if after else last)
+        limit = last if after is None else 1_000
+        page = _call(url, port_base, "GET", "/messages", session=session, after=after, limit=limit)
+        if after is None and page.get("omitted"):
+            print_notice(f"{page['omitted']} older entries are left out; pass --all")
+        elif is_first and page.get("has_dropped"):
+            print_notice("older entries have been dropped, because the sandbox's message log is full")
+        is_first, has_later = False, after is not None and page.get("omitted")
         for entry in page["messages"]:
             print(json.dumps(entry) if as_json else entry["line"], flush=True)
             after = entry["number"]
-        if not follow:
-            return
-        time.sleep(_FOLLOW_S)
+        if not has_later:
+            if not follow:
+                return
+            time.sleep(_FOLLOW_S)
 
 
 @sandbox_app.command()

@@ -34,6 +34,7 @@ from ordinal.client.admin_messages import (
     Keys,
     MemberTokens,
     MoveFunds,
+    OpenOrder,
     OpenOrders,
     ParticipantEntry,
     Participants,
@@ -58,6 +59,7 @@ from ordinal.exchange.records.trading.entities import Account, Instrument, Parti
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError, Error
 
+_ORDERS_PER_PAGE = 10_000
 _Response = TypeVar("_Response")
 
 
@@ -279,9 +281,22 @@ class AdminClient:
         tokens = [msgspec.structs.replace(it, shared_references=it.name in sharing) for it in listed.tokens]
         return Tokens(tokens, listed.shared_references)
 
-    async def list_orders(self, participant: str = "", symbol: str = "", limit: int = 1_000) -> OpenOrders:
-        """Return the open orders, optionally of one participant or instrument."""
-        return await self._get(OpenOrders, "/orders", participant=participant, symbol=symbol, limit=str(limit))
+    async def list_orders(self, participant: str = "", symbol: str = "", limit: int | None = 1_000) -> OpenOrders:
+        """Return the first `limit` open orders, optionally of one participant or instrument.
+
+        None returns all, sorted by `order_id`. That can take several requests, and then includes at least every order
+        that stays open meanwhile.
+        """
+        query = {"participant": participant, "symbol": symbol}
+        if limit is not None:
+            return await self._get(OpenOrders, "/orders", **query, limit=str(limit))
+        orders: list[OpenOrder] = []
+        while True:
+            after = orders[-1].order_id if orders else "0"  # sorts before every OrderID
+            page = await self._get(OpenOrders, "/orders", **query, after=after, limit=str(_ORDERS_PER_PAGE))
+            orders += page.orders
+            if len(page.orders) < _ORDERS_PER_PAGE:
+                return OpenOrders(orders, len(orders))
 
     async def list_commands(self, limit: int = 100) -> PastCommands:
         """Return the latest commands."""

@@ -274,9 +274,10 @@ class OpenOrders(Struct, frozen=True):
 
 
 class PastCommands(Struct, frozen=True):
-    """The latest commands, newest first."""
+    """The latest commands, newest first. `has_more` is set if there are older ones."""
 
     commands: list[PastCommand]
+    has_more: bool = False
 
 
 class Position(Struct, frozen=True):

@@ -7,7 +7,9 @@ A reject by the venue raises RejectError, and any other failure its base class A
 """
 
 import asyncio
+import logging
 import ssl
+import sys
 import threading
 import uuid
 import weakref
@@ -41,6 +43,7 @@ _Result = TypeVar("_Result")
 _Arguments = ParamSpec("_Arguments")
 _SILENCE_S = 15
 """Time without a message after which a WebSocket counts as lost. The venue's heartbeats come more often."""
+_DEFAULT_FILLS = 100
 _FILLS_PER_PAGE = 1_000
 _INCONCLUSIVE_CODES = ("unauthorized", "forbidden", "internal_error", "NOT_ENTITLED")
 """The errors of a retry that say nothing about the earlier attempt."""
@@ -113,6 +116,7 @@ class AsyncClient:
         self._stack = AsyncExitStack()
         self._http: aiohttp.ClientSession | None = None
         self._has_connected = False
+        self._warnings: set[str] = set()
         self._books = BookFeed(lambda: self._open_socket("/api/v1/stream"))
 
     async def __aenter__(self) -> Self:
@@ -176,17 +180,32 @@ class AsyncClient:
         """List the participant's open orders."""
         return (await self._call("GET", "orders", messages.Orders, symbol=symbol)).orders
 
-    async def list_fills(self, symbol: str | None = None, limit: int = 100) -> list[Fill]:
-        """List the participant's latest fills, corrections and busts, newest first."""
+    async def list_fills(self, symbol: str | None = None, limit: int | EllipsisType | None = ...) -> list[Fill]:
+        """List the participant's latest `limit` fills, corrections and busts, newest first. None lists them all.
+
+        The default is 100. Logs a warning, once per client, if that default or retention leaves out older fills.
+        """
+        wanted = _DEFAULT_FILLS + 1 if limit is ... else sys.maxsize if limit is None else limit
         fills: list[Fill] = []
-        cursor = None
-        while len(fills) < limit:
-            count = str(min(limit - len(fills), _FILLS_PER_PAGE))
+        cursor, is_removed = None, False
+        while len(fills) < wanted:
+            count = str(min(wanted - len(fills), _FILLS_PER_PAGE))
             page = await self._call("GET", "fills", messages.Fills, symbol=symbol, limit=count, cursor=cursor)
             fills += page.fills
+            is_removed = is_removed or page.history_removed
             if (cursor := page.next) is None:
                 break
+        if is_removed and len(fills) < wanted:
+            self._warn_once("list_fills: older fills may be missing, because the venue no longer has that history")
+        if limit is ... and len(fills) > _DEFAULT_FILLS:
+            self._warn_once(f"list_fills: only the latest {_DEFAULT_FILLS} fills are returned; pass limit=None for all")
+            del fills[_DEFAULT_FILLS:]
         return fills
+
+    def _warn_once(self, text: str) -> None:
+        if text not in self._warnings:
+            self._warnings.add(text)
+            logging.getLogger("ordinal").warning(text)
 
     async def get_balances(self) -> dict[str, Balance]:
         """Return the participant's balances, by asset. The ledger books a trade shortly after its fill."""

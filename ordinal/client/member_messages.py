@@ -163,10 +163,14 @@ class Fill(Response, frozen=True):
 
 
 class Fills(Response, frozen=True):
-    """Fills, newest first. Pass `next` as `cursor` for older ones. It is null on the last page; others may be empty."""
+    """Fills, newest first. Pass `next` as `cursor` for older ones. It is null on the last page; others may be empty.
+
+    `history_removed` is set on a page that reached reports which retention has removed, so older fills may be missing.
+    """
 
     fills: list[Fill]
     next: str | None
+    history_removed: bool = False
 
 
 # --- WebSocket

@@ -23,12 +23,19 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind, MessageLogEntry, logs_directory
+from ordinal.gateway.message_log.files import (
+    UNIDENTIFIED,
+    ChunkKind,
+    MessageLogEntry,
+    has_deleted_entries,
+    logs_directory,
+)
 from ordinal.gateway.messages.dictionary import message_table
 from ordinal.gateway.messages.dictionary.field_table import FIELDS
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.history.venue_log import DATA_DIR_HINT, find_entities
 
+DELETED_NOTICE = "older messages have been deleted, because the message log has reached its size limit"
 _WRITE_TIMEOUT_S = 20
 _POLL_S = 0.02
 _HEADER_FIELD = {
@@ -61,6 +68,8 @@ async def find_gateway_logs(venue: Venue, data_dir: Path, session: str) -> tuple
         entities = await asyncio.to_thread(find_entities, venue, data_dir)
         if session not in (names := [entry.comp_id for entry in entities.sessions]):
             raise UsageError(f"{venue.file}: no session {session}; allowed: {list_names(names)}, {UNIDENTIFIED}")
+    if has_deleted_entries(directories, session):
+        notices.append(f"{session}: {DELETED_NOTICE}")
     if not venue.message_log:
         notices.append(f"{venue.file}: venue.message_log is false, so new messages are not logged")
     if not directories and not any(run_dir(root).is_dir() for root in roots):

@@ -24,7 +24,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.history.audit.workers import Progress
-from ordinal.history.venue_log import VenueLayout
+from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice
 from ordinal.times import UtcNs
 
 _VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(0|[1-9][0-9]{0,18}))?")
@@ -43,7 +43,12 @@ class OrderMatch(NamedTuple):
 
 
 def find_orders(
-    venue: VenueLayout, log: History, settled: Mapping[str, End], identifier: str, progress: Progress
+    venue: VenueLayout,
+    log: History,
+    settled: Mapping[str, End],
+    identifier: str,
+    progress: Progress,
+    notify: Notify = ignore_notice,
 ) -> list[OrderMatch]:
     """Return the orders with an OrderID(37), an ExecID(17) or else a ClOrdID(11), oldest first.
 
@@ -77,6 +82,8 @@ def find_orders(
     if not matches:
         hint = "`ordinal messages --grep` also finds messages that never became an order"
         raise CheckFailedError(f"{identifier}: no order has this OrderID, ExecID or ClOrdID{removed}; {hint}")
+    if removed:
+        notify(f"{identifier}: older orders may have had this ClOrdID{removed}; pass a backup to --data")
     return sorted(matches.values())
 
 

@@ -18,6 +18,7 @@ from ordinal.exchange.records.positions import End, Record, StreamPosition
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.history.order_search import encode_needle
+from ordinal.history.venue_log import Notify
 from ordinal.times import UtcNs
 
 Location = tuple[str, int]
@@ -34,7 +35,7 @@ class SentReport(NamedTuple):
 
 
 def find_sent_reports(
-    log: History, locations: Collection[Location], since: UtcNs, end: End
+    log: History, locations: Collection[Location], since: UtcNs, end: End, notify: Notify
 ) -> Iterator[tuple[Location, SentReport]]:
     """Yield each message with one of the reports, which were not sent before the time `since`.
 
@@ -42,7 +43,7 @@ def find_sent_reports(
     """
     first = find_by_time(log, SESSION, since, end)
     streams = {encode_needle(stream) for stream, _ in locations}
-    with suppress(HistoryRemovedError):  # the rest of a trace is still useful
+    try:
         for record in log.search(SESSION, first, end, {encode_needle(position) for _, position in locations}):
             is_candidate = any(stream in record.payload for stream in streams)
             if is_candidate and isinstance(sent := try_decode(decode_journal_record, record.payload), MessagesSent):
@@ -50,6 +51,8 @@ def find_sent_reports(
                     if location in locations:
                         index = _read_sequence_index(log, record)
                         yield location, SentReport(record.stream, index, number, sent.sending_time)
+    except HistoryRemovedError:  # the rest of a trace is still useful
+        notify("some reports may lack their MsgSeqNums, because retention has removed part of the sessions' journals")
 
 
 def _number_reports(sent: MessagesSent) -> Iterator[tuple[Location, int]]:

@@ -22,6 +22,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.streams.search import find_first, read_last
 from ordinal.history.venue_log import (
+    Notify,
     check_partition,
     fetch_partitions,
     level_end,
@@ -52,7 +53,7 @@ class TailQuery:
 Show = Callable[[Record], None]
 
 
-async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: Show) -> None:
+async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: Show, notify: Notify) -> None:
     """Show the selected records in order. With `follow`, continue until cancelled.
 
     Raises UsageError, UnreachableError if there is no venue or it stops, and CheckFailedError if its log is damaged.
@@ -72,7 +73,7 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
             f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
         )
     if status is None:
-        _show_from_log(read_log(observer), query, None, show)
+        _show_from_log(read_log(observer), query, None, show, notify)
         return
     stop = level_end(venue, status, query.partition, query.level)
     if query.last is not None:
@@ -81,7 +82,7 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
             for record in await _fetch_last(venue, data_dir, query, query.last, level, End(end)):
                 show(record)
         except CheckFailedError:  # the sequencer refuses to read across removed history
-            _show_from_log(read_log(observer), query, stop, show)
+            _show_from_log(read_log(observer), query, stop, show, notify)
         if not query.follow:
             return
         query = replace(query, first=end, last=None)
@@ -89,7 +90,7 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
         # Records at the live edge may not be on disk yet, so read them from the sequencer.
         await _Follower(venue, data_dir, query, level, None if query.follow else stop, show).run()
     else:
-        _show_from_log(read_log(observer), query, stop, show)
+        _show_from_log(read_log(observer), query, stop, show, notify)
 
 
 async def _fetch_last(
@@ -109,7 +110,7 @@ async def _fetch_last(
         lookback *= _LOOKBACK_FACTOR
 
 
-def _read_last(log: History, query: TailQuery, last: int, end: End) -> Sequence[Record]:
+def _read_last(log: History, query: TailQuery, last: int, end: End, notify: Notify) -> Sequence[Record]:
     """Return the last selected records below `end`, or as many as retention has left.
 
     Searches backwards in growing steps, to find the latest records of a busy stream without reading all history.
@@ -120,7 +121,10 @@ def _read_last(log: History, query: TailQuery, last: int, end: End) -> Sequence[
         try:
             found = deque(_read_selected(log, window, end), maxlen=last)
         except HistoryRemovedError:
-            return deque(_read_remaining(log, query, last, end), maxlen=last)
+            found = deque(_read_remaining(log, query, last, end), maxlen=last)
+            if len(found) < last:
+                notify(f"only {len(found)} records are left after retention; pass a backup to --data for older ones")
+            return found
         if len(found) == last or window.first == query.first:
             return found
         lookback *= _LOOKBACK_FACTOR
@@ -142,14 +146,21 @@ def _read_remaining(log: History, query: TailQuery, last: int, end: End) -> Iter
     return log.records(query.partition, Position(find_first(end, is_complete_from)), end)
 
 
-def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show) -> None:
+def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show, notify: Notify) -> None:
     if query.partition not in log.partitions:
         return  # the partition is configured but still empty
     _check_stream(query, log)
     ends = (stop, query.end, log.partitions[query.partition].end)
     end = End(min(end for end in ends if end is not None))
-    for record in _read_selected(log, query, end) if query.last is None else _read_last(log, query, query.last, end):
+    if query.last is not None:
+        for record in _read_last(log, query, query.last, end, notify):
+            show(record)
+        return
+    for record in _read_selected(log, query, end):
         show(record)
+    for first, resumed in log.partitions[query.partition].lost_ranges:
+        if first < end and resumed > query.first:
+            notify(f"{query.partition}: the records from position {first} were lost in a restore or an accepted loss")
 
 
 def _read_selected(log: History, query: TailQuery, end: End) -> Iterator[Record]:

@@ -63,7 +63,7 @@ from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
 from ordinal.history.order_search import encode_needle, find_sender, unwrap_request
 from ordinal.history.sent_reports import Location, SentReport, find_sent_reports
-from ordinal.history.venue_log import VenueLayout, parse_order_id
+from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice, parse_order_id
 from ordinal.times import UtcNs
 
 _AboutOrder = OrderReport | OrderRejected | RequestRejected
@@ -160,7 +160,12 @@ class TraceEntry(NamedTuple):
 
 
 def trace_order(
-    venue: VenueLayout, log: History, settled: Mapping[str, End], order_id: str, progress: Progress
+    venue: VenueLayout,
+    log: History,
+    settled: Mapping[str, End],
+    order_id: str,
+    progress: Progress,
+    notify: Notify = ignore_notice,
 ) -> tuple[list[TraceEntry], Units | None]:
     """Return the settled records about an order, and the order's units (None if the gateway could not convert it).
 
@@ -176,7 +181,7 @@ def trace_order(
         payload = try_decode(decode_record, record.payload)
         order = unwrap_request(payload)
         if isinstance(order, NewOrder | InvalidOrder) and (
-            traced := _Search(log, partition, record, find_sender(record, payload)[0]).run(ends, progress)
+            traced := _Search(log, partition, record, find_sender(record, payload)[0]).run(ends, progress, notify)
         ):
             return traced, order.units if isinstance(order, NewOrder) else None
     raise CheckFailedError(f"{order_id}: no order has this OrderID")
@@ -205,7 +210,7 @@ class _Search:
         self._locations: dict[Location, tuple[str, int]] = {}
         """The key in `_found` of each user stream record."""
 
-    def run(self, ends: Mapping[str, End], progress: Progress) -> list[TraceEntry]:
+    def run(self, ends: Mapping[str, End], progress: Progress, notify: Notify) -> list[TraceEntry]:
         self._on_request(self._order, decode_record(self._order.payload))
         self._scan(self._partition, self._order.position, ends[self._partition], progress)
         for partition, end in ends.items():
@@ -216,7 +221,7 @@ class _Search:
         if CLEARING in ends:
             self._scan_ledger(ends[CLEARING])
         if self._locations and SESSION in ends:
-            self._scan_journals(ends[SESSION])
+            self._scan_journals(ends[SESSION], notify)
         timelines = {partition: Timeline(self._log, partition) for partition in ends}
         return sorted(
             self._found.values(),
@@ -228,9 +233,10 @@ class _Search:
         order = self._order
         return Timeline(self._log, self._partition).correct(order.position, order.sequencing_time) - CLOCK_MARGIN_NS
 
-    def _scan_journals(self, end: End) -> None:
+    def _scan_journals(self, end: End, notify: Notify) -> None:
         """Add the outbound messages to the order's reports."""
-        for location, message in find_sent_reports(self._log, self._locations, self._find_earliest_time(), end):
+        since = self._find_earliest_time()
+        for location, message in find_sent_reports(self._log, self._locations, since, end, notify):
             entry = self._found[key := self._locations[location]]
             self._found[key] = entry._replace(sent=(*entry.sent, message))
 

@@ -1,6 +1,6 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -27,6 +27,14 @@ from ordinal.polling import PartitionPoller, poll_statuses
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """The remedy in errors about a data directory that lacks what a command needs."""
+
+
+Notify = Callable[[str], None]
+"""Receives a sentence about something that a result lacks."""
+
+
+def ignore_notice(_text: str) -> None:
+    """Do nothing. This is the default for a `Notify`."""
 
 
 class VenueLayout(Protocol):

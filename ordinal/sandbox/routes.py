@@ -4,7 +4,6 @@ import asyncio
 import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from itertools import islice
 from typing import Annotated, Any, TypeVar
 
 from msgspec import Meta, Struct, field
@@ -102,9 +101,14 @@ class SandboxOrders(Struct, frozen=True):
 
 
 class LoggedMessages(Struct, frozen=True):
-    """Entries of the message log, oldest first."""
+    """Entries of the message log, oldest first.
+
+    `omitted` counts the matching entries beyond `limit`. `has_dropped` is set once the log has dropped its oldest ones.
+    """
 
     messages: list[LoggedMessage]
+    omitted: int
+    has_dropped: bool
 
 
 class PendingFaults(Struct, frozen=True):
@@ -132,7 +136,7 @@ class Reset(BookOrders, frozen=True):
 
 class _OrderQuery(Request, frozen=True):
     session: str = ""
-    limit: _Limit = 1_000
+    limit: Annotated[int, Meta(ge=1, le=10**9)] = 1_000
 
 
 class _MessageQuery(Request, frozen=True):
@@ -193,9 +197,10 @@ async def run_step(context: Context, parameters: _StepOfOrder, body: bytes) -> S
 
 async def list_messages(context: Context, parameters: _MessageQuery) -> LoggedMessages:
     """List the latest entries of the message log or, with `after`, the first ones that have a higher number."""
-    entries = context.venue.proxy.log.select(parameters.after or 0, parameters.session)
-    page = list(entries)[-parameters.limit :] if parameters.after is None else islice(entries, parameters.limit)
-    return LoggedMessages([*map(present_entry, page)])
+    log = context.venue.proxy.log
+    entries = list(log.select(parameters.after or 0, parameters.session))
+    page = entries[-parameters.limit :] if parameters.after is None else entries[: parameters.limit]
+    return LoggedMessages([*map(present_entry, page)], len(entries) - len(page), log.has_dropped)
 
 
 async def list_faults(context: Context, parameters: _BySession) -> PendingFaults:

@@ -50,6 +50,7 @@ class WireLog:
     def __init__(self) -> None:
         self._entries: deque[MessageLogEntry] = deque()
         self._bytes = 0
+        self.has_dropped = False
 
     def add(self, session: str, kind: ChunkKind, data: bytes, is_garbled: bool = False) -> None:
         """Log a message or an event."""
@@ -58,6 +59,7 @@ class WireLog:
         self._bytes += len(entry.data) + _ENTRY_BYTES
         while self._bytes > WIRE_LOG_BYTES:
             self._bytes -= len(self._entries.popleft().data) + _ENTRY_BYTES
+            self.has_dropped = True
 
     def add_event(self, session: str, text: str) -> None:
         """Log an event."""

@@ -43,7 +43,7 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
         return [tuple(member.values()) for member in json.loads(run(leaderboard))["members"]]
 
     (config,), (members,), (program,), (ranking,) = map(find_blocks, ("toml", "csv", "python", ""))
-    start, set_up, leaderboard, end = find_blocks("sh")
+    start, set_up, leaderboard, end, export = find_blocks("sh")
     assert start == "ordinal run\n" and len(set_up.splitlines()) == 3
     (tmp_path / "venue.toml").write_text(config + "[limits]\nstall_timeout_ms = 120_000\n")
     (tmp_path / "members.csv").write_text(members + "".join(f"{name},true,100000,50\n" for name in OTHERS))
@@ -78,4 +78,5 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
         lines = run("ordinal admin ranking").splitlines()
         assert [*lines[:3], lines[-2].replace("  31", "   3", 1)] == ranking.splitlines()
         assert lines[-1] == "31 of 31 members; amounts in USD"
+        assert "trades-all.csv: 1 rows" in run(export)
         assert run("ordinal ledger alerts; ordinal admin orders") == "none\n"

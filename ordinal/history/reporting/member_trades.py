@@ -75,7 +75,7 @@ class MemberTrades:
 
     def describe(self) -> Coverage:
         """Return the range that `read` has covered. It is not complete while a function fee is unknown."""
-        coverage = self._tape.describe()
+        coverage = self._tape.describe(self._participant)
         if not self._unknown_fees:
             return coverage
         note = (

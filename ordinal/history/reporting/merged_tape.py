@@ -7,7 +7,7 @@ expiries belong to the day that ends, and the request to the next.
 import re
 from collections.abc import Iterator, Mapping
 from datetime import date
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 import msgspec
@@ -24,12 +24,16 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
+    OrderRejected,
+    OrderReport,
+    RequestRejected,
     TapePayload,
+    Trade,
     decode_tape,
     find_request,
 )
 from ordinal.exchange.reference.published_calendar import read_calendar
-from ordinal.exchange.streams.api import History, HistoryRemovedError, ReadRun
+from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, ReadRun
 from ordinal.exchange.streams.merge import Merge
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
@@ -38,6 +42,8 @@ from ordinal.times import LogTimeNs, UtcNs
 
 _CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
 _PROGRESS_POSITIONS = 10_000
+EARLIER_RECORDS = 20_000
+"""The tape records of a partition that are read to count what the default day leaves out."""
 
 
 class TapeEvent(NamedTuple):
@@ -53,7 +59,8 @@ class Coverage(msgspec.Struct, frozen=True):
     """The range that a report covers. `day` is None if it starts at a cut and is not limited to a day.
 
     `start_cut` and `end_cut` are in the form of `format_cut`. `complete` is set if the day can gain no more records.
-    `held_back` counts the settled tape records of the range that follow `end_cut`. `notes` say why, for display.
+    `held_back` counts the settled tape records of the range that follow `end_cut`. `omits_earlier_days` is set if no
+    day was chosen, and an earlier one than `day` may have rows. `notes` say what is missing and why, for display.
     """
 
     day: date | None
@@ -62,6 +69,7 @@ class Coverage(msgspec.Struct, frozen=True):
     complete: bool
     held_back: int
     notes: list[str]
+    omits_earlier_days: bool
 
 
 def format_cut(cut: Mapping[str, End]) -> str:
@@ -81,13 +89,20 @@ def parse_cut(text: str) -> dict[str, End]:
 class MergedTape:
     """One pass over the merged tapes of `day`, from the cut `after`. With neither, it covers the latest day.
 
+    With `has_all_days`, it covers the whole log instead.
+
     `settled` holds the settled ends of a running venue, taken before `history` was opened, and is empty for a stopped
     one. Raises UsageError if `day` or `after` is beyond the log. Construction and reading raise LogError if records are
     removed or damaged, and CheckFailedError if one is malformed.
     """
 
     def __init__(
-        self, history: History, settled: Mapping[str, End], day: date | None, after: Mapping[str, End] | None
+        self,
+        history: History,
+        settled: Mapping[str, End],
+        day: date | None,
+        after: Mapping[str, End] | None,
+        has_all_days: bool = False,
     ) -> None:
         self.history = history
         self.settled = settled
@@ -106,7 +121,8 @@ class MergedTape:
         latest_day = self._calendar.find_day(self._latest)
         if day is not None and day > latest_day:
             raise UsageError(f"--day: {day} is not in the log; the latest trading day is {latest_day}")
-        self.day = latest_day if day is None and after is None else day
+        self._is_default_day = day is None and after is None and not has_all_days
+        self.day = latest_day if self._is_default_day else day
         if self.day is not None:
             self._limit_to_day(*self._calendar.find_span(self.day))
         self._merge = Merge(self._start)
@@ -130,9 +146,21 @@ class MergedTape:
                 self._finish_input(name)
         self._held_back = merge.buffered + sum(len(run.payloads) for runs in readers.values() for run in runs)
 
-    def describe(self) -> Coverage:
-        """Return the range that `read` has covered. Call it after reading all records."""
+    def describe(self, participant: str | None = None) -> Coverage:
+        """Return the range that `read` has covered. Call it after reading all records.
+
+        With `participant`, only its trades count as left out.
+        """
+        earlier = self._describe_earlier_days(participant) if self._is_default_day else None
         notes = []
+        if earlier is not None:
+            notes.append(f"only {self.day} is included: {earlier}")
+        for name, stop in self._stops.items():
+            for first, resumed in self.history.partitions[name].lost_ranges:
+                if first < stop.position and resumed >= self._start[name]:
+                    notes.append(
+                        f"{name}: the records from position {first} were lost in a restore or an accepted loss"
+                    )
         unfinished = [name for name, stop in self._stops.items() if not stop.is_final]
         if self.day is not None and unfinished:
             _, day_end = self._calendar.find_span(self.day)
@@ -146,7 +174,31 @@ class MergedTape:
                 "repeat the command, or continue from the end cut with --after"
             )
         cuts = format_cut(self._start), format_cut(self._merge.cut)
-        return Coverage(self.day, *cuts, not unfinished, self._held_back, notes)
+        return Coverage(self.day, *cuts, not unfinished, self._held_back, notes, earlier is not None)
+
+    def _describe_earlier_days(self, participant: str | None) -> str | None:
+        """Return what the tapes have before the start and how to get it, or None if that would give no row."""
+        trades, has_orders, is_exact = 0, False, True
+        try:
+            for name, start in self._start.items():
+                for count, record in enumerate(_read_tape_before(self.history, name, start)):
+                    if count == EARLIER_RECORDS:
+                        is_exact = False
+                        break
+                    if isinstance(record, Trade):
+                        trades += participant in (None, record.maker.participant, record.taker.participant)
+                    has_orders = has_orders or isinstance(record, OrderReport | OrderRejected | RequestRejected)
+        except HistoryRemovedError:
+            return "retention has removed records of earlier trading days; pass --day, or --all with a backup as --data"
+        except LogError:  # damage to another day must not fail the report of this one
+            is_exact = False
+        remedy = "pass --all for every day, or --day for another"
+        if trades:
+            amount = f"{'' if is_exact else 'at least '}{trades} {'trade' if trades == 1 else 'trades'}"
+            return f"{amount} of earlier trading days {'is' if trades == 1 else 'are'} left out; {remedy}"
+        if not is_exact or (has_orders and participant is None):
+            return f"the records of earlier trading days are left out; {remedy}"
+        return None
 
     def _limit_to_day(self, day_start: UtcNs, day_end: UtcNs) -> None:
         for name, end in self._ends.items():
@@ -254,6 +306,13 @@ def _read_tape(history: History, partition: str, first: Position, end: End) -> I
     for run in history.runs(partition, first, end, trade_tape.STREAM.__eq__):
         for position, payload in enumerate(run.payloads, run.position):
             yield position, decode_tape_at(partition, position, payload)
+
+
+def _read_tape_before(history: History, partition: str, end: End) -> Iterator[TapePayload | None]:
+    """Yield the tape records below `end`, oldest first, with None for a malformed one."""
+    records = history.stream_records(partition, trade_tape.STREAM) if end else ()
+    for record in takewhile(lambda record: record.position < end, records):
+        yield try_decode(decode_tape, record.payload)
 
 
 def _find_effects_end(history: History, partition: str, cause: Position) -> tuple[End, bool]:

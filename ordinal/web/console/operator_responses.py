@@ -88,10 +88,14 @@ class MessageRow(Struct, frozen=True):
 
 
 class MessageList(Struct, frozen=True):
-    """A page of FIX messages, newest first. `total` counts the matches on all pages."""
+    """A page of FIX messages, newest first. `total` counts the matches on all pages.
+
+    `notes` say which messages the log lacks.
+    """
 
     messages: list[MessageRow]
     total: int
+    notes: list[str]
 
 
 class OrderRow(Struct, frozen=True):
@@ -140,12 +144,14 @@ class Trace(Struct, frozen=True):
     """The settled records about an order, in sequencing order. `omitted` counts those after the first 1,000.
 
     If a search finds several orders, this is the latest, and `matches` has the latest 100, newest first.
+    `notes` say what else is missing.
     """
 
     order_id: str
     records: list[TraceRow]
     omitted: int
     matches: list[MatchRow]
+    notes: list[str]
 
 
 class PastBook(Struct, frozen=True):

@@ -13,6 +13,7 @@ from typing import cast
 import msgspec
 
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.record_text import UNIX_EPOCH, price_text, printable, quantity_text, time_text
@@ -30,10 +31,10 @@ from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.child_query import answer_query
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.message_log.files import logs_directory, read_session
+from ordinal.gateway.message_log.files import has_deleted_entries, logs_directory, read_session
 from ordinal.gateway.public_api.messages import Level, Status
 from ordinal.history.book import view_book
-from ordinal.history.messages import describe_entry, search_messages
+from ordinal.history.messages import DELETED_NOTICE, describe_entry, search_messages
 from ordinal.history.order_search import find_orders
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
@@ -67,10 +68,17 @@ class _SettledLog:
     ends: dict[str, End]
 
     def trace(self, query: TraceQuery) -> Trace:
-        found = find_orders(self, self.log, self.ends, query.search, _ignore_progress) if query.search else []
+        notes: list[str] = []
+        found = (
+            find_orders(self, self.log, self.ends, query.search, _ignore_progress, notes.append) if query.search else []
+        )
+        if len(found) > _LISTED_MATCHES:
+            notes.append(
+                f"only the latest {_LISTED_MATCHES} of {len(found)} orders are listed; ordinal trace lists all"
+            )
         matches = [MatchRow(it.order_id, it.session, time_text(it.time)) for it in found[::-1][:_LISTED_MATCHES]]
         order_id = query.order_id or matches[0].order_id
-        entries, units = trace_order(self, self.log, self.ends, order_id, _ignore_progress)
+        entries, units = trace_order(self, self.log, self.ends, order_id, _ignore_progress, notes.append)
         rows = [
             TraceRow(
                 partition=entry.partition,
@@ -85,7 +93,7 @@ class _SettledLog:
             )
             for entry in entries[:_TRACED_RECORDS]
         ]
-        return Trace(order_id, rows, len(entries) - len(rows), matches)
+        return Trace(order_id, rows, len(entries) - len(rows), matches, notes)
 
     def replay_book(self, query: BookQuery) -> PastBook:
         partition = find_partitions(self, self.log).get(query.symbol)
@@ -160,14 +168,18 @@ def _describe_terms(attributes: OrderAttributes, units: Units) -> str:
 
 
 def _list_messages(config: ProcessConfig, query: MessagesQuery) -> MessageList:
-    entries = read_session(sorted(logs_directory(Path(config.data_dir)).glob("*")), query.session)
+    directories = sorted(logs_directory(Path(config.data_dir)).glob("*"))
+    notes = [DELETED_NOTICE] if has_deleted_entries(directories, query.session) else []
+    if select_engine(config).is_clustered:
+        notes.append("only the gateways on this node are included; the other nodes have message logs of their own")
+    entries = read_session(directories, query.session)
     matches = search_messages(entries, query.search) if query.search else entries
     latest = deque(enumerate(matches, 1), query.offset + query.limit)
     rows = [
         MessageRow(time_text(entry.time), entry.gateway, entry.kind.name.lower(), describe_entry(entry, is_raw=False))
         for _, entry in islice(reversed(latest), query.offset, None)
     ]
-    return MessageList(rows, latest[-1][0] if latest else 0)
+    return MessageList(rows, latest[-1][0] if latest else 0, notes)
 
 
 def _ignore_progress(_partition: str, _done: int, _total: int) -> None:

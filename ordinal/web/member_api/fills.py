@@ -28,10 +28,12 @@ async def read_fills(
     positions = {name: min(end, reports.streams[name].end) for name, end in ends.items()}
     batches: dict[str, list[user_feed.UserFeedPayload]] = {name: [] for name in positions}
     fills: list[Fill] = []
+    is_removed = False
     for _ in range(MEMBER_FILL_SEARCH):
         for name, position in positions.items():
             if position and not batches[name]:
                 batches[name] = await _read_before(reports, reports.streams[name], position, take_turn)
+                is_removed = is_removed or not batches[name]
                 positions[name] = position if batches[name] else 0
                 charge(len(batches[name]) // _REPORTS_PER_REQUEST)
         unread = [name for name, batch in batches.items() if batch]
@@ -42,7 +44,7 @@ async def read_fills(
         positions[latest] -= 1
         if isinstance(record, user_feed.Fill | user_feed.FillAmended) and symbol in (None, record.attributes.symbol):
             fills.append(present_fill(latest, record))
-    return Fills(fills, format_cursor(positions) if any(positions.values()) else None)
+    return Fills(fills, format_cursor(positions) if any(positions.values()) else None, is_removed)
 
 
 async def _read_before(

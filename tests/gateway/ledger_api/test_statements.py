@@ -1,14 +1,18 @@
 """Daily statements, from a log that a real sequencer and transactor wrote over several days."""
 
+import asyncio
 import csv
 import io
 from collections.abc import AsyncIterator
 from datetime import UTC, date, datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import astuple
 
+from ordinal.cli import ledger_target
+from ordinal.cli.app import run_command
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError, NotFoundError
 from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, PlaceHold, Submission
@@ -18,6 +22,7 @@ from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.gateway.ledger_api.statements import write_statement
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
 from tests.kit.clearing_partition import TRADE
+from tests.kit.configs import LEDGER
 
 
 def set_day(venue: LedgerVenue, day: int, offset_ns: int = 0) -> None:
@@ -88,6 +93,29 @@ async def test_a_new_account_opens_at_zero_and_a_trade_has_its_fix_id(venue: Led
     assert "'@external,USD,closing,,-100.00,0.00" in rows
     with pytest.raises(NotFoundError):
         read_statement(venue, 1, "ACME")
+
+
+async def test_the_command_says_that_earlier_days_are_left_out(
+    venue: LedgerVenue, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run(*arguments: str) -> tuple[list[str], bool]:
+        """Return the date and type of each row, and whether there is a notice."""
+        capsys.readouterr()
+        command = ["ledger", str(LEDGER), "statement", *arguments, "--data", str(venue.directory)]
+        assert await asyncio.to_thread(run_command, command) == 0
+        out, err = capsys.readouterr()
+        rows = [f"{row['date']} {row['type']}" for row in csv.DictReader(io.StringIO(out)) if row["asset"] == "USD"]
+        return rows, "the entries of earlier trading days are left out; pass --all" in err
+
+    monkeypatch.setattr(ledger_target, "time", SimpleNamespace(time_ns=lambda: venue.wall_time))
+    await venue.service.submit(transfers(1))
+    second, third = ([f"2100-01-0{day} {row}" for row in ("opening", "entry", "closing")] for day in (2, 3))
+    assert await run("bob") == (second, False)
+    set_day(venue, 3)
+    await venue.service.submit(transfers(2))
+    assert await run("bob") == (third, True)
+    assert await run("bob", "--day", "2100-01-03") == (third, False)
+    assert await run("bob", "--all") == (second + third, False)
 
 
 async def test_a_bust_has_the_id_of_its_trade(venue: LedgerVenue) -> None:

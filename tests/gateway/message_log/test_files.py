@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.cli.app import run_command
 from ordinal.gateway.message_log.files import HEADER, ChunkKind, RotatingLog, list_files, read_chunks
+from tests.kit.configs import DEMO
 
 
 def chunk(time: int) -> bytearray:
@@ -25,6 +27,18 @@ def test_oldest_files_are_deleted_at_the_limit(tmp_path: Path) -> None:
         assert sum(path.stat().st_size for path in list_files(tmp_path / "log")) <= 1_600
     assert read_times(tmp_path / "log") == list(range(84, 100))
     assert {path.stat().st_mode & 0o777 for path in list_files(tmp_path / "log")} == {0o600}
+
+
+@pytest.mark.parametrize(("chunks", "is_deleted"), [(10, False), (100, True)])
+def test_the_messages_command_says_if_older_files_are_deleted(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], chunks: int, is_deleted: bool
+) -> None:
+    log = RotatingLog(tmp_path / "messages" / "gateway-1" / "sessions" / "ACME-1", 1_600)
+    for time in range(chunks):
+        log.append(chunk(time))
+    assert run_command(["messages", str(DEMO), "ACME-1", "--data", str(tmp_path)]) == 0
+    notice = "ACME-1: older messages have been deleted, because the message log has reached its size limit\n"
+    assert capsys.readouterr().err == notice * is_deleted
 
 
 @pytest.mark.parametrize("tail", [chunk(9)[:10], chunk(9)[:50], bytes(100)])

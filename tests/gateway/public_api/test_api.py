@@ -94,7 +94,9 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
         {"id": ANY, "time": ANY, "price": "100.0", "quantity": "0.001", "aggressor": "buy"},
         {"id": ANY, "time": ANY, "price": "101.0", "quantity": "0.003", "aggressor": "buy"},
     ]
-    assert await api.get("trades", symbol=symbol, limit=1) == (200, {"symbol": symbol, "trades": trades[1:]})
+    latest = {"symbol": symbol, "trades": trades[1:], "has_more": True}
+    assert await api.get("trades", symbol=symbol, limit=1) == (200, latest)
+    assert not (await api.get("trades", symbol=symbol, limit=2))[1]["has_more"]
     bids, asks = [level("99.5", "0.500", 2), level("99.0", "0.100")], [level("101.0", "0.497")]
     book = {"symbol": symbol, "book_sequence": 7, "position": ANY, "time": trades[0]["time"], "status": "continuous"}
     book |= {"stale": False, "indication": None}

@@ -1,5 +1,6 @@
 """`ordinal admin` on a running venue: its output, its effect on members and the records it writes."""
 
+import asyncio
 import io
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -42,6 +43,37 @@ async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> No
         ("instrument_halted", {"symbol": "ALFA", "who": USER, "why": ""}),
         ("instrument_resumed", {"symbol": "ALFA", "who": USER, "why": ""}),
     ]
+
+
+async def test_a_list_that_reaches_its_limit_says_so(
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def run(*arguments: str) -> tuple[list[str], str]:
+        command = ["admin", str(venue.config), *arguments, "--data", str(venue.data)]
+        assert await asyncio.to_thread(run_command, command) == 0
+        out, err = capsys.readouterr()
+        return sorted(out.splitlines()), err
+
+    client = await venue.logged_on("BOLT-1")
+    for number in range(3):
+        await client.order(f"L{number}", f"buy 1 BETA 9.9{number}")
+    await client.frames(3)
+    orders = ("orders", "--participant", "BOLT", "--symbol", "BETA")
+    complete, notice = await run(*orders)
+    assert (len(complete), notice) == (3, "")
+    assert (await run(*orders, "--limit", "2", "--json"))[1] == "only 2 of 3 open orders are shown; pass --all\n"
+    monkeypatch.setattr("ordinal.client.admin._ORDERS_PER_PAGE", 2)
+    assert await run(*orders, "--limit", "2", "--all") == (complete, "")
+    for number in range(3):
+        await client.cancel(f"X{number}", f"L{number}", symbol="BETA")
+    await client.frames(3)
+    await client.log_off()
+
+    count = len((await run("commands", "--limit", "10000"))[0])
+    assert (await run("commands", "--limit", str(count)))[1] == ""
+    lines, notice = await run("commands", "--limit", str(count - 1))
+    assert len(lines) == count - 1
+    assert notice.startswith(f"only the latest {count - 1} commands are shown; raise --limit")
 
 
 async def test_cancel_on_behalf_is_reported_to_the_member(venue: RunningVenue) -> None:

@@ -117,6 +117,8 @@ def check_digests(directory: Path, venue: RunningVenue) -> None:
 async def check_tools(venue: RunningVenue, lost_order: str, new_order: str, lost_transaction: int) -> None:
     where = ("--data", str(venue.data))
     assert "its position was lost" in ordinal("trace", str(venue.config), lost_order, *where).stderr
+    for command in (("export", "--all", "--out", str(venue.data.parent / "export")), ("tail", "sym-1")):
+        assert "were lost in a restore or an accepted loss" in venue.run(*command).stderr
     last_id = str(read_last_id(venue))
     await until_equal(lambda: venue.output("ledger", "status").count(last_id), 3)
     await until_equal(lambda: last_id in venue.output("trace", new_order, "--json"), True)

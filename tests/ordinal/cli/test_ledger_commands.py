@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.cli import ledger_commands
 from ordinal.cli.app import run_command
 from ordinal.client.ledger import connect
 from ordinal.config.loader import load_venue
@@ -49,7 +50,7 @@ async def read_total(port: int, token: str) -> str:
 
 
 @pytest.mark.long
-def test_every_command(ledger: Commands, tmp_path: Path) -> None:
+def test_every_command(ledger: Commands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pay = {"type": "transfer", "source": "a", "target": "b", "amount": "1", "asset": "GBP"}
     (tmp_path / "chain").write_text(json.dumps([pay, pay]))
     (tmp_path / "batch").write_text(json.dumps([{"operation": pay}, {"operation": pay | {"target": "nobody"}}]))
@@ -100,6 +101,11 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
             assert text in ledger.run(line)
     for line, text in expected.items():
         assert text in ledger.run(line)
+    assert len(json.loads(ledger.run("accounts --limit 2 --json"))["items"]) == 2
+    assert ledger.err.startswith("the list continues after these 2; pass --all or, for the next page, add --cursor ")
+    monkeypatch.setattr(ledger_commands, "LEDGER_PAGE_SIZE", 2)
+    assert (ledger.run("accounts --all"), ledger.err) == (expected["accounts"], "")
+    assert ledger.run("history b --all") == ledger.run("history b")
     assert ledger.run("balance nobody", 1) == "unknown_account: account 'nobody' does not exist\n"
     assert ledger.run("find nothing", 1) == "no committed transaction has the reference 'nothing'\n"
     assert ledger.run("open c", 3).startswith("no ledger service responds")

@@ -42,8 +42,14 @@ async def test_commands_list_fill_reject_and_cancel_orders(sandbox: RunningSandb
     assert control(sandbox, "fill", "B") == (1, "fill B: the order is not open\n")
     assert control(sandbox, "fill", "C") == (1, "fill C: the order is not open\n")
     assert control(sandbox, "fill", "A/1", "--quantity", "71") == (1, "fill A/1: quantity 71: only 70 is left\n")
-    assert "out ExecutionReport(8) " in (shown := control(sandbox, "messages", "OMS")[1])
+    shown = control(sandbox, "messages", "OMS")[1]
+    assert "out ExecutionReport(8) " in shown
     assert 'ClOrdID(11)=B Symbol(55)="VOD LN" Side(54)=1(BUY)' in shown
+    omitted = len(shown.splitlines()) - 1
+    assert control(sandbox, "messages", "OMS", "--last", "1")[1].endswith(
+        f"\n{omitted} older entries are left out; pass --all\n"
+    )
+    assert control(sandbox, "messages", "OMS", "--last", "1", "--all") == (0, shown)
 
 
 async def test_halt_prevents_a_fill_and_the_kill_switch_cancels(sandbox: RunningSandbox) -> None:

@@ -101,6 +101,8 @@ def test_valuation_and_ranking_commands(venue: RunningVenue) -> None:
         "total": 1,
         "currency": "USD",
     }
+    assert "members are shown; pass --all" in admin(venue, "ranking", "--limit", "1")[1]
+    assert "are shown" not in admin(venue, "ranking", "--limit", "1", "--all")[1]
     assert admin(venue, "valuation", "@fees")[0] == 2
 
 

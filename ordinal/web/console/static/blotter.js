@@ -4,6 +4,7 @@ import { ApiError, memberToken, randomId, send } from "./api.js";
 import { closeButton, openDialog } from "./dialog.js";
 import { el, patch } from "./dom.js";
 import { grouped, listAmounts, subtract, timeOfDay, toLabel } from "./format.js";
+import { KEPT_FILLS } from "./member.js";
 import { openSignIn } from "./sign-in.js";
 import { decimalInput, describeOrder, describeReject } from "./ticket.js";
 import {
@@ -123,11 +124,15 @@ function listRows({ orders, fills, valuation, mayTrade }, filter) {
     positions: () => [positionColumns(valuation.currency), valuation.positions],
   }[tab]();
   const rows = all.filter((row) => (row.symbol ?? row.asset).toLowerCase().includes(filter));
-  if (!rows.length) return notice(all.length ? "No matches" : `No ${tab === "orders" ? "open orders" : tab}`);
+  const older =
+    tab === "fills" &&
+    fills.length >= KEPT_FILLS &&
+    notice(`Only the latest ${KEPT_FILLS} fills are shown`, "The member API lists older ones.");
+  if (!rows.length) return [notice(all.length ? "No matches" : `No ${tab === "orders" ? "open orders" : tab}`), older];
   const rest =
     rows.length > SHOWN_ROWS && notice(`${grouped(rows.length - SHOWN_ROWS)} more`, "Filter by symbol to see them.");
   const keyOf = (row) => tab === "orders" && row.order_id;
-  return [table(columns, rows.slice(0, SHOWN_ROWS), "cards", keyOf), rest];
+  return [table(columns, rows.slice(0, SHOWN_ROWS), "cards", keyOf), rest, older];
 }
 
 function positionColumns(currency) {

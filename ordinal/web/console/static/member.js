@@ -2,7 +2,7 @@
 
 import { ApiError, attempt, get, memberToken, poll, sleep } from "./api.js";
 
-const KEPT_FILLS = 100;
+export const KEPT_FILLS = 100;
 const SILENCE_MS = 12_000; // the server sends a heartbeat every five seconds
 const RETRY_MS = 1000;
 const VALUATION_MS = 2000;

@@ -132,5 +132,7 @@ class Market:
     async def report(self, command: str, *options: str) -> dict[str, Any]:
         """Run a command that must succeed, and return its JSON output."""
         code, stdout, stderr = await self.run(command, "--json", *options)
-        assert (code, stderr) == (0, "")
-        return json.loads(stdout)
+        assert code == 0, stderr
+        report = json.loads(stdout)
+        assert stderr.splitlines() == report["notes"]
+        return report

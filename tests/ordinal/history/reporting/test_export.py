@@ -27,7 +27,7 @@ from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.retainer import retain
 from ordinal.exchange.streams.local.storage.segment import list_segments
 from ordinal.exchange.streams.retention import Retention
-from ordinal.history.reporting import export
+from ordinal.history.reporting import export, merged_tape
 from ordinal.history.reporting.merged_tape import MergedTape, parse_cut
 from tests.kit.records import UNITS, day_end_at
 from tests.ordinal.history.reporting.market import Market
@@ -161,6 +161,45 @@ async def test_a_day_includes_its_expiries_even_if_the_matcher_lags(market: Mark
     assert (second["day"], second["complete"]) == ("2030-01-02", False)
 
 
+async def test_the_default_day_says_what_it_leaves_out(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def trade(name: str, seller: str = "BOLT-1") -> None:
+        await market.order("ACME-1", f"{name}-buy", "BUY 1 ALFA 990")
+        await market.order(seller, f"{name}-sell", "SELL 1 ALFA 990")
+
+    async with market.running():
+        await trade("first")
+        await trade("second", "ACME-2")
+        await market.tick("2030-01-01T22:00:01")
+        await trade("third")
+    notice = (
+        "only 2030-01-02 is included: {} of earlier trading days {} left out; "
+        "pass --all for every day, or --day for another"
+    )
+    for command in ("export", "surveillance"):
+        assert (await market.run(command))[2].splitlines()[0] == notice.format("2 trades", "are")
+        assert (await market.report(command))["omits_earlier_days"]
+        assert not (await market.report(command, "--day", "2030-01-02"))["omits_earlier_days"]
+        assert (await market.report(command, "--all"))["notes"] == []
+    assert (await market.report("export", "--participant", "BOLT"))["notes"][0] == notice.format("1 trade", "is")
+    whole = await market.report("export", "--all")
+    assert Path(whole["trades"]["path"]).name == "trades-all.csv"
+    assert read_rows(whole, "buy_cl_ord_id", file="trades") == ["first-buy", "second-buy", "third-buy"]
+    assert (await market.run("export", "--all", "--day", "2030-01-01"))[0] == 2
+    monkeypatch.setattr(merged_tape, "EARLIER_RECORDS", 5)
+    assert (await market.report("export"))["notes"][0] == notice.format("at least 1 trade", "is")
+
+
+@pytest.mark.parametrize("has_order", [False, True])
+async def test_an_earlier_day_without_rows_is_not_mentioned(market: Market, has_order: bool) -> None:
+    async with market.running():
+        if has_order:
+            await market.order("ACME-1", "old", "BUY 1 ALFA 990")
+        await market.tick("2030-01-01T22:00:01")
+        await market.order("ACME-1", "new", "BUY 1 ALFA 990")
+    assert (await market.report("export"))["omits_earlier_days"] == has_order
+    assert not (await market.report("export", "--participant", "ACME"))["omits_earlier_days"]
+
+
 async def test_an_order_that_ends_the_day_belongs_to_the_next(market: Market) -> None:
     async with market.running():
         await market.order("ACME-1", "old", "BUY 1 ALFA 990")
@@ -262,7 +301,13 @@ async def test_only_a_day_with_removed_history_fails(market: Market) -> None:
     code, stdout, stderr = await market.run("export", "--day", "2030-01-01")
     assert (code, stdout, list(market.out.glob("*"))) == (1, "", [])
     assert stderr.startswith("part of this range is no longer in the log: ")
-    assert read_rows(await market.report("export"), "cl_ord_id") == ["new"]
+    latest = await market.report("export")
+    assert read_rows(latest, "cl_ord_id") == ["new"]
+    assert latest["notes"][0].startswith("only 2030-01-03 is included: retention has removed records of earlier")
+    _, stdout, stderr = await market.run("tail", "sym-1", "--stream", "tape", "--last", "100000")
+    assert stderr.startswith(f"only {len(stdout.splitlines())} records are left after retention; ")
+    assert (await market.run("tail", "sym-1", "--last", "1"))[2] == ""
+    assert (await market.run("trace", "new"))[2].startswith("new: older orders may have had this ClOrdID; sym-1 has ")
 
 
 async def test_damage_fails_the_export_and_keeps_the_previous_files(market: Market) -> None:

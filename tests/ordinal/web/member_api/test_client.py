@@ -169,3 +169,19 @@ def test_the_market_maker_quotes_against_its_position(url: str, bolt_client: Cli
         finally:
             maker.kill()
     wait_for(read_quotes, [])
+
+
+def test_the_default_limit_of_fills_is_reported_once(
+    url: str, bolt_client: Client, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ordinal.client.member._DEFAULT_FILLS", 2)
+    bolt_client.sell("DLTA", 3, "10")
+    with Client(url, "acme") as acme:
+        for _ in range(2):
+            acme.buy("DLTA", 1, "10")
+        assert (len(acme.list_fills("DLTA")), caplog.messages) == (2, [])
+        acme.buy("DLTA", 1, "10")
+        assert [len(acme.list_fills("DLTA", limit)) for limit in (1, None)] == [1, 3]
+        assert caplog.messages == []
+        assert [len(acme.list_fills("DLTA")) for _ in range(2)] == [2, 2]
+    assert caplog.messages == ["list_fills: only the latest 2 fills are returned; pass limit=None for all"]

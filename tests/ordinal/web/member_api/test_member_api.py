@@ -245,7 +245,11 @@ async def test_fills_have_fees_corrections_and_busts(
         ("fill", "BETA", "100", "-2.00"),
     ]
     assert {it["trade_id"] for it in first["fills"]} == {taken["trade_id"]}
-    assert select(await acme.expect("GET", "fills", symbol="DLTA"), "fills", "next") == ([], None)
+    assert select(await acme.expect("GET", "fills", symbol="DLTA"), "fills", "next", "history_removed") == (
+        [],
+        None,
+        False,
+    )
 
 
 async def test_a_trade_appears_in_balances_and_positions(acme: MemberClient, bolt: MemberClient) -> None:

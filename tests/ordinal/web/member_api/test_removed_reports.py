@@ -41,3 +41,4 @@ async def test_reports_are_loaded_from_after_a_gap(batch_records: int, monkeypat
         fills = await read_fills(reports, reports.ends, None, 100, lambda _: None, nullcontext)
         assert [order.cl_ord_id for order in reports.streams["sym-1"].open.values()] == ["LATEST"]
         assert ([fill.client_order_id for fill in fills.fills], fills.next) == (["LATEST"] * 39, None)
+        assert fills.history_removed

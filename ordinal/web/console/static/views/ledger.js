@@ -61,7 +61,7 @@ function showOverdrawn(signal) {
     const { items, next } = await get("operator/overdrawn", {}, signal);
     node.hidden = !items.length;
     patch(result, items.length > 0 && table(OVERDRAWN_COLUMNS, items, "cards"));
-    patch(footer, OVERDRAWN_EXPLANATION, next !== null && " There are more; `ordinal ledger overdrawn` lists all.");
+    patch(footer, OVERDRAWN_EXPLANATION, next !== null && " There are more; `ordinal ledger overdrawn --all` lists all.");
   }
 
   poll(refresh, () => {}, REFRESH_MS, signal); // the list of balances reports the same error

@@ -1,7 +1,7 @@
 // Messages: the FIX message log of one session, newest first.
 
 import { get } from "../api.js";
-import { el } from "../dom.js";
+import { el, patch } from "../dom.js";
 import { dateAndTime } from "../format.js";
 import { pagedList } from "../list.js";
 import { actionButton, notice, onAction, table, viewLink } from "../widgets.js";
@@ -16,9 +16,11 @@ const COLUMNS = [
 
 export function showMessages(root, query, signal) {
   const session = query.get("session") ?? "_unidentified";
+  const gaps = el("span");
 
   async function load(page) {
-    const { messages, total } = await get("operator/messages", { session, ...page }, signal);
+    const { messages, total, notes } = await get("operator/messages", { session, ...page }, signal);
+    patch(gaps, notes.map((note) => `Note: ${note}. `));
     return { total, content: table(COLUMNS, messages, "cards") };
   }
 
@@ -36,7 +38,7 @@ export function showMessages(root, query, signal) {
   );
   onAction(list.node, { refresh: list.refresh });
   const hint = "Search for text as it was sent, a field such as ClOrdID=7, or a message name such as Logon.";
-  root.append(list.node, el("p.hint", hint));
+  root.append(list.node, el("p.hint", gaps, hint));
 }
 
 function describeFields({ kind, text }) {

@@ -158,7 +158,8 @@ function showTrades(signal) {
     if (answer.symbol !== symbol.value.trim()) return; // the user has moved on
     shown = answer;
     const rows = shown.trades.toReversed();
-    patch(result, rows.length ? table(columns, rows, "cards", (trade) => trade.id) : notice("No trades"));
+    const rest = shown.has_more && notice("Older trades are not shown", "ordinal export --all writes them all.");
+    patch(result, rows.length ? table(columns, rows, "cards", (trade) => trade.id) : notice("No trades"), rest);
   }
 
   function bust(id) {
@@ -224,8 +225,9 @@ function showCommands(signal) {
   ];
 
   async function load() {
-    const { commands: past } = await get("admin/commands", {}, signal);
-    patch(result, past.length ? table(columns, past, "cards") : notice("No commands"));
+    const { commands: past, has_more: hasMore } = await get("admin/commands", {}, signal);
+    const rest = hasMore && notice("Older commands are not shown", "ordinal admin commands --limit 10000 lists more.");
+    patch(result, past.length ? table(columns, past, "cards") : notice("No commands"), rest);
   }
 
   attempt(load, (error) => patch(result, errorNotice(error)), signal);

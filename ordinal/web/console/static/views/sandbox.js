@@ -64,14 +64,16 @@ export function showSandbox(root, _query, signal) {
   const saveRules = () => run(rulesResult, async () => toLabel((await send("PUT", "sandbox/rules", rules.value)).message));
 
   async function refresh() {
-    const [{ orders: open }, { messages: entries }] = await Promise.all([
+    const [{ orders: open, total }, { messages: entries, omitted }] = await Promise.all([
       get("sandbox/orders", {}, signal),
       get("sandbox/messages", {}, signal),
     ]);
     const noOrders = notice("No open orders", "An order stays open if its rule does not fill it, as for the symbol PARTIAL.");
     const noMessages = notice("No messages", "Connect a FIX client with any CompIDs.");
-    patch(orders, open.length ? table(ORDER_COLUMNS, open, "cards", (order) => order.id) : noOrders);
-    patch(messages, entries.length ? table(MESSAGE_COLUMNS, entries.toReversed(), "cards") : noMessages);
+    const moreOrders = total > open.length && notice(`${total - open.length} more`, "ordinal sandbox orders --all lists them.");
+    const older = omitted > 0 && notice(`${omitted} older`, "ordinal sandbox messages --all prints them.");
+    patch(orders, open.length ? table(ORDER_COLUMNS, open, "cards", (order) => order.id) : noOrders, moreOrders);
+    patch(messages, entries.length ? table(MESSAGE_COLUMNS, entries.toReversed(), "cards") : noMessages, older);
   }
 
   orders.addEventListener("click", ({ target }) => {

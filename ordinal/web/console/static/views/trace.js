@@ -75,10 +75,11 @@ export function showTrace(root, query, signal) {
     const rest =
       trace.omitted > 0 &&
       notice(`${grouped(trace.omitted)} later records are omitted`, "ordinal trace prints them all.");
+    const notes = trace.notes.map((note) => notice("Not everything is shown", note));
     const hasOthers = trace.matches.length > 1;
     const remark = hasOthers ? `, the latest of several with the ID ${wanted}` : "";
     patch(records.querySelector("h2"), `Order ${trace.order_id} of ${first.time.slice(0, 10)}${remark}`);
-    patch(result, table(recordColumns(first), trace.records, "cards"), rest);
+    patch(result, table(recordColumns(first), trace.records, "cards"), rest, notes);
     patch(matches, panel("matches", "Orders with this ID", scroller(table(MATCH_COLUMNS, trace.matches, "cards"))));
     matches.hidden = !hasOthers;
   }
