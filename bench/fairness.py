@@ -13,7 +13,7 @@ from pathlib import Path
 
 import uvloop
 
-from bench import offender
+from bench import floods, offender
 from bench.log_cursor import LogCursor
 from bench.options import FULL, Options
 from bench.rounds import percentile_ms
@@ -35,7 +35,12 @@ _INSTRUMENTS = "".join(
 )
 
 
-def measure(options: Options, scratch: Path, behaviours: Iterable[str] = offender.BEHAVIOURS) -> list[Table]:
+def measure(options: Options, scratch: Path) -> list[Table]:
+    """Return the table of the FIX offender, and those of the HTTP floods."""
+    return [*measure_offender(options, scratch), *floods.measure(options, scratch)]
+
+
+def measure_offender(options: Options, scratch: Path, behaviours: Iterable[str] = offender.BEHAVIOURS) -> list[Table]:
     """Return a row for each behaviour. Raise LoadError if the venue stalls, or disconnects another member."""
     seconds = options.resize(SECONDS)
     rows = [uvloop.run(_measure(scratch / str(number), name, seconds)) for number, name in enumerate(behaviours)]

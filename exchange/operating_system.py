@@ -9,6 +9,7 @@ import fcntl
 import io
 import os
 import pwd
+import select
 import signal
 import socket
 import struct
@@ -113,6 +114,13 @@ def name_unix_user(uid: int) -> str:
         return f"user:{pwd.getpwuid(uid).pw_name}"
     except KeyError:
         return f"user:{uid}"
+
+
+def has_hung_up(connected: socket.socket) -> bool:
+    """Return whether the peer has closed a connection. Elsewhere than on Linux, unread input may hide that."""
+    poll = select.poll()
+    poll.register(connected, select.POLLRDHUP if USES_LINUX_CALLS else select.POLLHUP)
+    return bool(poll.poll(0))
 
 
 def set_send_timeout(listener: socket.socket, timeout_ms: int) -> None:

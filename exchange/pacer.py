@@ -3,7 +3,7 @@
 import asyncio
 import types
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from typing import Any
 
 from ordinal.times import SECOND_NS, MonotonicNs
@@ -29,15 +29,11 @@ class Pacer:
         self._counted_until = clock()
         self._owed_ns = 0
         self._turn = asyncio.Lock()
-        self._large_turn = asyncio.Lock()
 
     @asynccontextmanager
-    async def take_turn(self, is_large: bool = False, max_charge_ns: int | None = None) -> AsyncIterator[None]:
-        """Wait for earlier turns and their pause, and charge the duration of the block. Leaving it does not yield.
-
-        Only one large turn joins the queue at a time, so small ones overtake the other large ones.
-        """
-        async with self._large_turn if is_large else nullcontext(), self._turn:
+    async def take_turn(self, max_charge_ns: int | None = None) -> AsyncIterator[None]:
+        """Wait for earlier turns and their pause, and charge the duration of the block. Leaving it does not yield."""
+        async with self._turn:
             self._count_idle_time()
             if self._owed_ns >= _SHORTEST_PAUSE_NS:
                 await asyncio.sleep(self._owed_ns / SECOND_NS)

@@ -204,7 +204,7 @@ class TokenGuard:
         check_fetch_site(request.headers)
         async with attempt_secret(request, read_secret(request.headers.get("Authorization", ""))):
             token = authorize(route, request, identify)
-        renew_connection(request, is_protected=True)
+        renew_connection(request, is_protected=True, token=token)
         if self._buffered_bytes[token.name] >= self._limits.token_bytes:
             raise ApiError("overloaded", f"token {token.name} has too many unfinished requests; retry later")
         size = 0

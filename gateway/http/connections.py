@@ -1,21 +1,30 @@
-"""The open connections of an HTTP port, and the order in which they are evicted (decision 123)."""
+"""The connections of an HTTP port: who pays for each (decision 172), and which is evicted first (decision 123)."""
 
 import asyncio
 import logging
+import re
 import socket
-from contextlib import suppress
-from typing import cast
+import ssl
+from collections.abc import Callable
 
 from aiohttp import web
 
+from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits
-from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors
+from ordinal.gateway.http.tokens import Tokens, hash_token
+from ordinal.gateway.http.wrong_tokens import is_guessable
+from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
+from ordinal.gateway.transport.metered_socket import MeteredSocket
+from ordinal.gateway.transport.turns import Lane, Peer, Share, get_turns
+from ordinal.times import MonotonicSeconds
 
 _HEADER_COUNT = 32
 _READ_BYTES = 64 * 1024
 _ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}, 503: {"Retry-After": "1"}}
+_BEARER = re.compile(rb"\r\nauthorization: *bearer +([!-~]+)", re.IGNORECASE)
+_PEEK_AGAIN_S = 0.02
 _SILENT = logging.Logger("http", logging.CRITICAL)
 """aiohttp logs malformed input with a traceback, so anyone could flood the log."""
 
@@ -27,52 +36,73 @@ def error_response(error: ApiError) -> web.Response:
     return web.Response(body=error.encode(), status=status, headers=headers, content_type="application/json")
 
 
-class HttpConnection(web.RequestHandler):
+class HttpConnection(MeteredSocket):
     """An accepted socket, from before its TLS handshake until it is closed."""
 
-    def __init__(self, server: web.Server, accepted: socket.socket, address: str, table: "ConnectionTable") -> None:
-        timeout_s = table.limits.timeout_ms / 1000
+    def __init__(
+        self, server: web.Server, accepted: socket.socket, address: str, tls: ssl.SSLContext | None,
+        table: "ConnectionTable",
+    ) -> None:  # fmt: skip
+        self.address = address
+        self.table = table
+        self.origin = table.find_origin(address)
+        """Pays for the connection until a request has a valid token."""
+        self._server = server
+        super().__init__(accepted, self.origin, tls)
+
+    def create_protocol(self) -> asyncio.Protocol:
+        return _HttpProtocol(self._server, self)
+
+    def leave_crowd(self, get_tokens: Callable[[], Tokens | None], may_wait: bool = True) -> None:
+        """Let a plain request with a valid token, or for health, pass a flood of connections from its own address."""
+        if not self.is_in_crowd:
+            return
+        if not (head := self.peek()):
+            if may_wait:
+                asyncio.get_running_loop().call_later(_PEEK_AGAIN_S, self.leave_crowd, get_tokens, False)
+        elif head.startswith((b"GET /health/", b"HEAD /health/")):
+            self.share.move_to(self.origin.lane.find_peer(self.address, ("health", site_of(self.address))))
+        elif (match := _BEARER.search(head)) and not is_guessable(secret := match[1].decode()):
+            token = (get_tokens() or {}).get(hash_token(secret))
+            if token is not None:
+                self.share.move_to(_find_holder(token))
+
+    def on_tls_failed(self, reason: str) -> None:
+        self.table.disconnects.add(Disconnect.TLS_FAILED, peer=self.address, port=self.table.port, reason=reason)
+
+    def on_closed(self) -> None:
+        self.table.discard(self)
+
+
+class _HttpProtocol(web.RequestHandler):
+    def __init__(self, server: web.Server, connection: HttpConnection) -> None:
+        limits = connection.table.limits
         super().__init__(
             server,
             loop=asyncio.get_running_loop(),
             logger=_SILENT,
             access_log=_SILENT,
-            keepalive_timeout=timeout_s,
-            lingering_time=timeout_s,
+            keepalive_timeout=limits.timeout_ms / 1000,
+            lingering_time=limits.timeout_ms / 1000,
             max_headers=_HEADER_COUNT,
-            max_field_size=table.limits.header_bytes,
+            max_field_size=limits.header_bytes,
             read_bufsize=_READ_BYTES,
             auto_decompress=False,
         )
-        self.socket = accepted
-        self.address = address
-        self.table = table
-        self._open_transport: asyncio.Transport | None = None
-        """aiohttp drops its own reference when it starts to close, which a client that does not read can prolong."""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._open_transport = cast(asyncio.Transport, transport)
-        super().connection_made(transport)
-
-    def connection_lost(self, exc: BaseException | None) -> None:
-        self._open_transport = None
-        self.table.discard(self)
-        super().connection_lost(exc)
-
-    def abort(self) -> None:
-        """Close the connection, and discard unsent data."""
-        if self._open_transport is not None:
-            self._open_transport.abort()
-        else:
-            with suppress(OSError):  # this ends the TLS handshake, and the event loop then closes the socket
-                self.socket.shutdown(socket.SHUT_RDWR)
+        self.connection = connection
 
     async def start(self) -> None:
         """Serve the connection's requests, and close it if aiohttp cannot build one."""
         try:
-            await super().start()
+            await self.connection.share.meter(super().start())
         except ValueError:  # such as an invalid IDNA host in the target; no timeout would end the connection
             self.force_close()
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: MonotonicSeconds | None
+    ) -> tuple[web.StreamResponse, bool]:
+        """Write a response that its handler has only returned."""
+        return await self.connection.share.meter(super().finish_response(request, resp, start_time))
 
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
@@ -93,10 +123,20 @@ class ConnectionTable:
 
     def __init__(self, limits: ListenerLimits, port: int | None, disconnects: Disconnects) -> None:
         self.limits = limits
-        self._port = port
-        self._disconnects = disconnects
+        self.port = port
+        self.disconnects = disconnects
+        self._lane = get_turns().authenticated if port is None else Lane(get_turns(), port)
         self._anonymous: ConnectionsByAddress[HttpConnection] = ConnectionsByAddress()
         self._protected: ConnectionsByAddress[HttpConnection] = ConnectionsByAddress()
+
+    def find_origin(self, address: str) -> Peer:
+        """Return the peer of an address. Only the venue's own user can connect to a Unix socket."""
+        return self._lane.find_peer(address, site_of(address)) if address else self._lane.find_peer("Unix socket")
+
+    def abort_unopened(self) -> None:
+        """Close the connections that aiohttp does not know of yet."""
+        for connection in [each for each in self._anonymous if not each.is_open]:
+            connection.abort()
 
     def admit(self, connection: HttpConnection) -> None:
         """Register a new connection. At a limit, evict another one."""
@@ -128,10 +168,26 @@ class ConnectionTable:
         connection = candidates.next_to_evict()
         candidates.discard(connection)
         connection.abort()
-        self._disconnects.add(Disconnect.EVICTED, peer=connection.address, port=self._port, reason=reason)
+        self.disconnects.add(Disconnect.EVICTED, peer=connection.address, port=self.port, reason=reason)
 
 
-def renew_connection(request: web.BaseRequest, is_protected: bool) -> None:
-    """Record that a request has arrived on its connection, or that it protects the connection from anonymous ones."""
-    if isinstance(connection := request.protocol, HttpConnection):
+def renew_connection(request: web.BaseRequest, is_protected: bool, token: Token | None = None) -> None:
+    """Record that a request has arrived on its connection, or that it protects the connection from anonymous ones.
+
+    Until the next request, the participant of `token` pays for the connection, or else the token, or else the address.
+    """
+    if isinstance(request.protocol, _HttpProtocol):
+        connection = request.protocol.connection
         connection.table.renew(connection, is_protected)
+        connection.share.move_to(connection.origin if token is None else _find_holder(token))
+
+
+def _find_holder(token: Token) -> Peer:
+    name = f"token {token.name}" if token.participant is None else f"participant {token.participant}"
+    return get_turns().authenticated.find_peer(name)
+
+
+def get_share(request: web.BaseRequest) -> Share:
+    """Return the share of a request's connection, for work that the request's own task does not do."""
+    assert isinstance(request.protocol, _HttpProtocol)
+    return request.protocol.connection.share

@@ -6,6 +6,7 @@ The event loop's own servers accept without a limit, and report a TLS connection
 import asyncio
 import socket
 import ssl
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -14,9 +15,11 @@ from aiohttp import web
 
 from ordinal.exchange.operating_system import set_send_timeout, unix_address
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.connections import ConnectionTable, HttpConnection, renew_connection
+from ordinal.gateway.http.connections import ConnectionTable, HttpConnection, get_share, renew_connection
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
+from ordinal.gateway.http.tokens import Tokens
+from ordinal.gateway.transport.turns import Stopwatch, get_turns
 
 _RETRY_S = 0.02
 _SHUTDOWN_S = 1.0
@@ -26,6 +29,8 @@ _BATCHES = 16
 
 That empties the backlog even if the loop is busy, and leaves each connection several turns before a flood can evict it.
 """
+_BATCH_NS = 2_000_000
+"""A batch also ends after this much CPU time."""
 
 
 def bind_tcp(host: str, port: int, limits: ListenerLimits) -> socket.socket:
@@ -49,7 +54,10 @@ def bind_unix(path: Path) -> socket.socket:
 
 
 class HttpListener:
-    """Serves an application on a listening socket. At a limit, a new connection evicts another one."""
+    """Serves an application on a listening socket. At a limit, a new connection evicts another one.
+
+    `get_tokens` only decides which new connections go first. The application checks the tokens itself.
+    """
 
     def __init__(
         self,
@@ -58,23 +66,23 @@ class HttpListener:
         limits: ListenerLimits,
         tls: ssl.SSLContext | None = None,
         disconnects: Disconnects | None = None,
+        get_tokens: Callable[[], Tokens | None] = lambda: None,
     ) -> None:
+        self._get_tokens = get_tokens
         self._listening = listening
         self._runner = web.AppRunner(application, shutdown_timeout=_SHUTDOWN_S)
         self._limits = limits
         self._tls = tls
         port = None if listening.family == socket.AF_UNIX else listening.getsockname()[1]
         self._table = ConnectionTable(limits, port, disconnects or Disconnects())
-        self._handshakes: set[asyncio.Task[None]] = set()
         listening.setblocking(False)
         self._accepting = asyncio.create_task(self._accept_forever())
 
     async def close(self) -> None:
         """Stop accepting, and close each connection after a short time for its response."""
-        tasks = (self._accepting, *self._handshakes)
-        for task in tasks:
-            task.cancel()
-        await asyncio.wait(tasks)
+        self._accepting.cancel()
+        await asyncio.wait([self._accepting])
+        self._table.abort_unopened()
         self._listening.close()
         await self._runner.cleanup()
 
@@ -86,7 +94,10 @@ class HttpListener:
         while True:
             try:
                 self._admit(server, *await asyncio.get_running_loop().sock_accept(self._listening))
+                batch_ends_ns = time.thread_time_ns() + _BATCH_NS
                 for _ in range(self._limits.connections // _BATCHES):
+                    if time.thread_time_ns() > batch_ends_ns:
+                        break
                     self._admit(server, *self._listening.accept())
             except (BlockingIOError, ConnectionError):  # the backlog is empty, or the peer is gone
                 pass
@@ -96,29 +107,26 @@ class HttpListener:
             await asyncio.sleep(0)
 
     def _admit(self, server: web.Server, accepted: socket.socket, peer: tuple[str, int] | str) -> None:
+        """Accepting needs no turn, because all addresses share the backlog. It does cost the peer its place."""
+        stopwatch = Stopwatch()
         address = peer[0] if isinstance(peer, tuple) else ""  # the clients of a Unix socket have no address
-        connection = HttpConnection(server, accepted, address, self._table)
+        connection = HttpConnection(server, accepted, address, self._tls, self._table)
         self._table.admit(connection)
-        handshake = asyncio.create_task(self._connect(connection))
-        self._handshakes.add(handshake)
-        handshake.add_done_callback(self._handshakes.discard)
-
-    async def _connect(self, connection: HttpConnection) -> None:
-        timeout_s = None if self._tls is None else self._limits.timeout_ms / 1000
-        try:
-            await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: connection,
-                connection.socket,
-                ssl=self._tls,
-                ssl_handshake_timeout=timeout_s,
-                ssl_shutdown_timeout=timeout_s,
-            )
-        except OSError:  # the loop closes the socket after a failed handshake
-            self._table.discard(connection)
+        connection.open()
+        if self._tls is None:
+            connection.leave_crowd(self._get_tokens)
+        get_turns().charge(connection.origin, stopwatch.read())
 
 
 async def _handle_request(
     handler: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]], request: web.BaseRequest
 ) -> web.StreamResponse:
-    renew_connection(request, is_protected=False)  # a reverse proxy uses one connection for several clients
-    return await handler(request)
+    async def handle_in_turn() -> web.StreamResponse:
+        await share.wait_for_turn()
+        if request.transport is None and request.method in ("GET", "HEAD"):  # closed, so it has had no turn
+            return web.Response()
+        renew_connection(request, is_protected=False)  # a reverse proxy uses one connection for several clients
+        return await handler(request)
+
+    share = get_share(request)
+    return await share.meter(handle_in_turn())

@@ -66,7 +66,7 @@ def protect_site(application: web.Application, site: Site) -> None:
     async def add_headers(request: web.Request, response: web.StreamResponse) -> None:
         response.headers.update(_HEADERS)
         # A browser revalidates the console's files, so that it never mixes those of two releases.
-        response.headers["Cache-Control"] = "no-cache" if isinstance(response, web.FileResponse) else "no-store"
+        response.headers["Cache-Control"] = "no-cache" if "ETag" in response.headers else "no-store"
         if site.origins:
             response.headers.add("Vary", "Origin")
             origin = request.headers.get("Origin")

@@ -25,6 +25,11 @@ _NO_SESSION = ""
 """A wrong token names no session, so all those of an address count together."""
 
 
+def is_guessable(secret: str) -> bool:
+    """Return whether checks of a secret have to be limited: it is short, and not one of the published ones."""
+    return len(secret) < SHORT_TOKEN_CHARACTERS and secret not in (DEMO, *DEMO_MEMBERS)
+
+
 class WrongTokens:
     """Watches the secrets that one server's clients present. `count` is the number of wrong ones."""
 
@@ -45,7 +50,7 @@ class WrongTokens:
     ) -> AsyncIterator[None]:
         """Admit a block that checks `secret` before it awaits anything, and raises `unauthorized` if it is wrong."""
         key = None
-        if len(secret) < SHORT_TOKEN_CHARACTERS and secret not in (DEMO, *DEMO_MEMBERS):
+        if is_guessable(secret):
             key = site_of(address), hash_token(secret)
             if key not in self._verified and self._is_limited(address):
                 await self._wait_for_check(address, is_connected)

@@ -81,7 +81,8 @@ class ApiServer:
         application = self._create_application(self._authenticate, Defences(site, self.wrong_tokens))
         application.on_response_prepare.append(_close_if_anonymous)
         context = None if entry.tls is None else server_context(entry.tls)
-        self._listeners.append(HttpListener(listening, application, self._limits, context, self.disconnects))
+        listener = HttpListener(listening, application, self._limits, context, self.disconnects, lambda: self._tokens)
+        self._listeners.append(listener)
         return int(listening.getsockname()[1])
 
     def listen_unix(self, path: Path) -> None:

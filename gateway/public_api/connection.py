@@ -9,13 +9,11 @@ from contextlib import suppress
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from ordinal.exchange.operating_system import set_send_timeout
-from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.http.connections import renew_connection
+from ordinal.gateway.http.connections import get_share, renew_connection
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.public_api.messages import is_full_depth
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, parse_message
 
@@ -39,13 +37,13 @@ class WebSocketConnection:
     """Serves one client. The feed never waits for it: messages are queued, and a full queue closes the connection."""
 
     def __init__(
-        self, request: web.Request, source: MarketDataSource, pacer: Pacer, limits: HttpLimits, disconnects: Disconnects
+        self, request: web.Request, source: MarketDataSource, limits: HttpLimits, disconnects: Disconnects
     ) -> None:
         self.address = request.remote or ""
         self._disconnects = disconnects
         self._request = request
         self._source = source
-        self._pacer = pacer
+        self._share = get_share(request)
         self._limits = limits
         self._timeout_s = limits.http_client_timeout_ms / 1000
         # Compression would run once per connection. aiohttp's size limit is exclusive.
@@ -110,7 +108,8 @@ class WebSocketConnection:
 
     async def _exchange_messages(self) -> tuple[int, str]:
         """Run until the connection must close, and return the close code and reason."""
-        tasks = (asyncio.create_task(self._read()), asyncio.create_task(self._write()))
+        # Updates are not metered: the venue's trading causes them, and they must not use up the address's share.
+        tasks = (asyncio.create_task(self._share.meter(self._read())), asyncio.create_task(self._write()))
         try:
             await asyncio.wait((self._closing, *tasks), return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -143,12 +142,11 @@ class WebSocketConnection:
 
     async def _answer(self, text: str) -> None:
         """Reply to a message, and wait until the reply is written, so that the queue holds at most one snapshot."""
-        request = parse_message(text)
-        async with self._pacer.take_turn(is_full_depth(request)):
-            if self._closing.done():  # the feed may have ended
-                return
-            self._reply = self.subscriber.handle(request, self._source.get_market())
-            self._queue.append(self._reply)
+        await self._share.wait_for_turn()
+        if self._closing.done():  # the feed may have ended
+            return
+        self._reply = self.subscriber.handle(parse_message(text), self._source.get_market())
+        self._queue.append(self._reply)
         self._has_messages.set()
         self._reply_sent.clear()
         await self._reply_sent.wait()

@@ -5,7 +5,6 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from ordinal.exchange.market_data.state import FULL_DEPTH
 from ordinal.gateway.http.schemas import Request
 
 Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An exact decimal number.")]
@@ -240,8 +239,3 @@ class Reject(Response, frozen=True, tag="error"):
 ClientMessage = Subscribe | Unsubscribe
 ServerMessage = Snapshot | Update | Heartbeat | Unsubscribed | Reject
 """These are encoded once for all recipients. Each connection then inserts its own sequence numbers."""
-
-
-def is_full_depth(request: object) -> bool:
-    """Return whether a query or message asks for a whole book, whose size has no limit."""
-    return getattr(request, "depth", None) == FULL_DEPTH

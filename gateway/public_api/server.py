@@ -7,7 +7,6 @@ import asyncio
 import time
 from collections.abc import Mapping
 from typing import Annotated, Literal
-from weakref import WeakValueDictionary
 
 import msgspec
 from aiohttp import WSCloseCode, web
@@ -15,7 +14,6 @@ from msgspec import Meta
 
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.pacer import Pacer
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.errors import ApiError
@@ -25,19 +23,16 @@ from ordinal.gateway.http.schemas import Request, decode_parameters
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.public_api import messages
 from ordinal.gateway.public_api.connection import WebSocketConnection
-from ordinal.gateway.public_api.messages import Depth, Interval, Symbol, is_full_depth
+from ordinal.gateway.public_api.messages import Depth, Interval, Symbol
 from ordinal.gateway.public_api.presenter import MarketPresenter
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
-from ordinal.gateway.transport.eviction import ConnectionsByAddress, site_of
-from ordinal.times import MonotonicNs
+from ordinal.gateway.transport.eviction import ConnectionsByAddress
 
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
 HTTP_RESPONSE_BYTES = 32 * 1024 * 1024
 """Size of the unsent market data responses at which further REST requests are rejected."""
-_SMALL_PAGE = 100
-"""A longer list of instruments is paced like a whole book."""
 
 
 class _InstrumentsQuery(Search, frozen=True, kw_only=True):
@@ -96,9 +91,6 @@ ROUTES = (
 
 _HEARTBEAT_S = 1.0
 
-_LOOP_PERCENT = 50
-"""The share of the event loop for anonymous requests. A health check waits for about one of them."""
-
 
 class PublicApi:
     """The handlers of the public API, and its open WebSockets."""
@@ -107,9 +99,6 @@ class PublicApi:
         self._disconnects = disconnects
         self._source = source
         self._limits = limits
-        self._pacer = Pacer(_LOOP_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
-        self._address_turns: WeakValueDictionary[tuple[str | int, bool], asyncio.Lock] = WeakValueDictionary()
-        """Lets each address have only one small and one large request ahead of those of other addresses."""
         self._unsent_bytes = 0
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._admitted: ConnectionsByAddress[WebSocketConnection] = ConnectionsByAddress()
@@ -128,14 +117,9 @@ class PublicApi:
             query = decode_parameters(list_parameters(request), route.parameters, route.remedies)
         except ApiError as error:
             raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
-        is_large = is_full_depth(query) or (isinstance(query, Search) and query.limit > _SMALL_PAGE)
-        own_turn = self._address_turns.setdefault((site_of(request.remote or ""), is_large), asyncio.Lock())
-        async with own_turn, self._pacer.take_turn(is_large):
-            if request.transport is None:  # the client has left, and no longer counts as a connection
-                return web.Response()
-            if self._unsent_bytes >= HTTP_RESPONSE_BYTES:
-                raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
-            body = msgspec.json.encode(route.handler(self._source.get_market(), query))
+        if self._unsent_bytes >= HTTP_RESPONSE_BYTES:
+            raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
+        body = msgspec.json.encode(route.handler(self._source.get_market(), query))
         self._unsent_bytes += len(body)
         try:
             return await send_result(request, body, self._limits.http_client_timeout_ms)
@@ -146,7 +130,7 @@ class PublicApi:
         self._source.get_market()
         if request.query:
             raise ApiError("invalid_request", f"{STREAM_PATH} takes no parameters; send a `subscribe` message")
-        connection = WebSocketConnection(request, self._source, self._pacer, self._limits, self._disconnects)
+        connection = WebSocketConnection(request, self._source, self._limits, self._disconnects)
         connection.check_handshake()
         self._admit(connection)
         self._connections[connection.subscriber] = connection

@@ -20,6 +20,7 @@ from ordinal.web.access import is_local_demo
 from ordinal.web.openapi import build_document, build_public_document
 
 _STATIC = Path(__file__).with_name("console") / "static"
+_CONTENT_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 
 
 def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route, ...] = ()) -> web.Application:
@@ -60,8 +61,14 @@ def _list_static_routes() -> list[web.RouteDef]:
     return [web.get(f"/static/{file.relative_to(_STATIC)}", partial(_serve_file, file)) for file in files]
 
 
-async def _serve_file(file: Path, _request: web.Request) -> web.FileResponse:
-    return web.FileResponse(file)
+async def _serve_file(file: Path, request: web.Request) -> web.Response:
+    """Send a small file. aiohttp's FileResponse would read it in threads, whose time no peer pays for."""
+    status = file.stat()
+    headers = {"ETag": f'"{status.st_mtime_ns:x}-{status.st_size:x}"'}
+    if headers["ETag"] in request.headers.get("If-None-Match", ""):
+        return web.Response(status=304, headers=headers)
+    content_type = _CONTENT_TYPES.get(file.suffix, "text/plain")
+    return web.Response(body=file.read_bytes(), headers=headers, content_type=content_type)
 
 
 async def _serve_metrics(monitor: Monitor, request: web.Request) -> web.Response:

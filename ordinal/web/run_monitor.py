@@ -1,7 +1,6 @@
 """The monitor service, which also serves the operator API."""
 
 import asyncio
-import ssl
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
@@ -15,10 +14,9 @@ from ordinal.config.deployment import admin_socket, deployment_path, load_deploy
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.hosting.status_client import open_status_client
-from ordinal.exchange.streams.tls import TlsEntry, server_context, watch_handshakes
+from ordinal.exchange.streams.tls import TlsEntry, server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.application import add_open_routes, create_application, serve_with_context
-from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.gateway.http.routes import Route
@@ -107,8 +105,11 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
             except OSError as error:
                 log.error("cannot listen on port", port=port, reason=error.strerror)
                 return 1
-            context = None if tls is None else _create_context(tls, monitor.disconnects)
-            stack.push_async_callback(HttpListener(listening, application, limits, context, monitor.disconnects).close)
+            context = None if tls is None else server_context(tls)
+            listener = HttpListener(
+                listening, application, limits, context, monitor.disconnects, lambda: monitor.tokens
+            )
+            stack.push_async_callback(listener.close)
         path = admin_socket(Path(config.data_dir), config.name)
         stack.push_async_callback(HttpListener(bind_unix(path), local, limits, None, monitor.disconnects).close)
         stack.callback(path.unlink, missing_ok=True)
@@ -133,9 +134,3 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
 def _for_operators(tls: TlsEntry | None) -> TlsEntry | None:
     """Return the settings that verify clients against the operator CAs if configured, else the client CAs."""
     return tls and replace(tls, client_authorities=tls.operator_authorities or tls.client_authorities)
-
-
-def _create_context(tls: TlsEntry, disconnects: Disconnects) -> ssl.SSLContext:
-    context = server_context(tls)
-    watch_handshakes(context, lambda reason: disconnects.add(Disconnect.TLS_FAILED, reason=reason))
-    return context

@@ -53,16 +53,16 @@ async def test_cancellation_reaches_the_replay() -> None:
     await Pacer(50, lambda: 0).meter(replay())
 
 
-async def test_small_work_and_other_tasks_pass_queued_large_work() -> None:
+async def test_other_tasks_pass_queued_work() -> None:
     pacer, order = Pacer(50, time.monotonic_ns), []
 
-    async def work(name: str, is_large: bool) -> None:
-        async with pacer.take_turn(is_large):
+    async def work(name: str) -> None:
+        async with pacer.take_turn():
             time.sleep(0.006)  # noqa: ASYNC251
             order.append(name)
 
     async def check_health() -> None:
         order.append("health")
 
-    await asyncio.gather(*(work(f"large {number}", True) for number in range(4)), work("small", False), check_health())
-    assert order == ["large 0", "health", "large 1", "small", "large 2", "large 3"]
+    await asyncio.gather(*(work(f"work {number}") for number in range(3)), check_health())
+    assert order == ["work 0", "health", "work 1", "work 2"]

@@ -19,7 +19,7 @@ from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.user_feed import NotDelivered, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.gateway.http.application import attempt_secret, to_api_error
-from ordinal.gateway.http.connections import renew_connection
+from ordinal.gateway.http.connections import get_share, renew_connection
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.http.schemas import decode_body
 from ordinal.gateway.http.tokens import check_role, name_holder
@@ -118,7 +118,7 @@ class MemberConnection:
             self._ended.set_result(error)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work)
+        task = asyncio.create_task(get_share(self._request).meter(work))
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
 
@@ -151,7 +151,7 @@ class MemberConnection:
             raise ApiError("overloaded", f"token {access.token.name} has {MEMBER_SOCKETS} WebSockets; close one")
         access.sockets.add(self._end)
         try:
-            renew_connection(self._request, is_protected=True)
+            renew_connection(self._request, is_protected=True, token=access.token)
             desk = access.open_desk(_CONNECT_COST)
             self._positions = await desk.run(partial(_find_start, desk, hello.cursor))
             member = msgspec.structs.asdict(present_member(access.token))
@@ -198,7 +198,7 @@ class MemberConnection:
             await asyncio.sleep(HEARTBEAT_S)
             if not self._access.reports.reader.client.connected:
                 raise ApiError("not_ready", "the venue's log cannot be reached; reconnect with the last cursor")
-            renew_connection(self._request, is_protected=True)
+            renew_connection(self._request, is_protected=True, token=self._access.token)
             await self._send(messages.StreamHeartbeat(format_cursor(self._positions)))
 
     async def _send_events(self) -> None:

@@ -1,0 +1,245 @@
+"""An accepted socket whose input is read, decrypted and parsed in small slices, each in a turn (decision 172).
+
+The event loop's own TLS would decrypt all that has arrived at once, and do so before its time could be measured.
+"""
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, cast
+
+from ordinal.exchange.operating_system import has_hung_up
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
+from ordinal.gateway.transport.turns import Peer, Share
+
+SLICE_BYTES = 4_096
+"""The input of one turn. Even as one-byte chunks or TLS records, it takes only about a millisecond."""
+_RECORD_BYTES = 16 * 1024
+_HANDSHAKE_TURNS = 4
+"""For opening the transport, the client's two flights of messages, and the read that follows them."""
+_CROWD = 32
+"""The number of a peer's waiting connections above which it is taken to be flooding."""
+
+log = logger()
+_opening: set[asyncio.Task[None]] = set()
+"""The loop holds tasks only weakly."""
+
+
+class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
+    """The protocol of a TCP or Unix transport, and the transport of the protocol that `create_protocol` returns.
+
+    The protocol starts before the TLS handshake, so its timeout must also end a handshake that stalls.
+    """
+
+    def __init__(self, accepted: socket.socket, peer: Peer, tls: ssl.SSLContext | None) -> None:
+        asyncio.Transport.__init__(self)
+        self.share = Share(peer)
+        self._socket = accepted
+        self._context = tls
+        self._tls: ssl.SSLObject | None = None
+        self._is_negotiating = tls is not None
+        self._raw: asyncio.Transport | None = None
+        self._protocol: asyncio.Protocol | None = None
+        self._slice = bytearray()
+        self._held_bytes = 0
+        """The size of the input that waits for a turn. The socket is not read meanwhile."""
+        self._is_paused = False
+        self._is_opening = False
+        self._is_closing = False
+
+    # --- for a subclass
+
+    def create_protocol(self) -> asyncio.Protocol:
+        """Return the protocol. This is called in the first turn, so that a connection costs little until then."""
+        raise NotImplementedError
+
+    def on_tls_failed(self, reason: str) -> None:
+        """Handle a failed handshake. The connection is then closed."""
+
+    def on_closed(self) -> None:
+        """Handle the end of the connection."""
+
+    # --- opening and closing
+
+    def open(self) -> None:
+        """Start to serve the socket, in its first turn."""
+        self.share.setup_turns = 2 if self._context is None else _HANDSHAKE_TURNS
+        self.share.run_in_turn(self._start_opening)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the protocol has started, and the connection has not ended."""
+        return self._protocol is not None
+
+    @property
+    def is_in_crowd(self) -> bool:
+        """Whether the connection waits for its first turn, among many others of its peer."""
+        return not (self._is_opening or self._is_closing) and len(self.share.peer.waiting) > _CROWD
+
+    def peek(self) -> bytes:
+        """Return the start of the input, without consuming it. Call it only while `is_in_crowd`."""
+        try:
+            return self._socket.recv(SLICE_BYTES, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        except OSError:
+            return b""
+
+    def _start_opening(self) -> None:
+        if self.is_in_crowd and has_hung_up(self._socket):  # nobody would read the response
+            self.abort()
+            return
+        self._is_opening = True
+        task = asyncio.create_task(self.share.meter(self._open_transport()))
+        _opening.add(task)
+        task.add_done_callback(_opening.discard)
+
+    async def _open_transport(self) -> None:
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(lambda: self, self._socket)
+        except OSError:
+            self._socket.close()
+            self.connection_lost(None)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._raw = cast(asyncio.Transport, transport)
+        if self._is_closing:
+            self._raw.abort()
+        else:
+            self.share.measure(self._start_protocol)
+
+    def _start_protocol(self) -> None:
+        self._slice = bytearray(SLICE_BYTES)
+        if self._context is not None:
+            self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+            self._tls = self._context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._protocol = self.create_protocol()
+        self._protocol.connection_made(self)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        protocol, self._protocol, self._raw, self._tls = self._protocol, None, None, None
+        self._is_closing = True
+        self.on_closed()
+        if protocol is not None:
+            self.share.measure(protocol.connection_lost, error)
+        self.share.close()
+
+    def is_closing(self) -> bool:
+        return self._is_closing or (self._raw is not None and self._raw.is_closing())
+
+    def close(self) -> None:
+        """Close the connection once its output is sent."""
+        if self._raw is None:
+            self.abort()
+        elif not self.is_closing():
+            if self._tls is not None and not self._is_negotiating:
+                with suppress(ssl.SSLError):  # the peer's close_notify is not awaited
+                    self._tls.unwrap()
+                self._flush()
+            self._is_closing = True
+            self._raw.close()
+
+    def abort(self) -> None:
+        """Close the connection, and discard unsent data."""
+        self._is_closing = True
+        if self._raw is not None:
+            self._raw.abort()
+        elif not self._is_opening:
+            self._socket.close()
+            self.connection_lost(None)
+
+    # --- input
+
+    def get_buffer(self, sizehint: int) -> bytearray:
+        return self._slice
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._held_bytes = nbytes
+        if not self.share.run_in_turn(self._process_slice) and self._raw is not None:
+            self._raw.pause_reading()
+
+    def _process_slice(self) -> None:
+        data, self._held_bytes = bytes(self._slice[: self._held_bytes]), 0
+        if self._protocol is None or self.is_closing():
+            return
+        try:
+            if self._tls is None:
+                self._protocol.data_received(data)
+            else:
+                self._decrypt(self._tls, data, self._protocol.data_received)
+        except Exception as error:
+            reason, location = kind_and_reason(error), location_of(error)
+            log.error("connection aborted after an internal error", reason=reason, location=location)
+            self.abort()
+        self._resume_if_ready()
+
+    def _decrypt(self, tls: ssl.SSLObject, data: bytes, receive: Callable[[bytes], None]) -> None:
+        self._incoming.write(data)
+        records, has_ended = [], True
+        try:
+            if self._is_negotiating:
+                tls.do_handshake()
+                self._is_negotiating = False
+            while record := tls.read(_RECORD_BYTES):
+                records.append(record)
+        except ssl.SSLWantReadError:
+            has_ended = False
+        except ssl.SSLError as error:
+            if self._is_negotiating:
+                self.on_tls_failed(error.reason or reason_of(error))
+        self._flush()
+        if records:
+            receive(b"".join(records))
+        if has_ended:
+            self.close()
+
+    def pause_reading(self) -> None:
+        self._is_paused = True
+        if self._raw is not None:
+            self._raw.pause_reading()
+
+    def resume_reading(self) -> None:
+        self._is_paused = False
+        self._resume_if_ready()
+
+    def _resume_if_ready(self) -> None:
+        if self._raw is not None and not (self._is_paused or self._held_bytes or self.is_closing()):
+            self._raw.resume_reading()
+
+    # --- output
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        if self._raw is None or self.is_closing():
+            return
+        if self._tls is None:
+            self._raw.write(data)
+        elif data:
+            try:
+                self._tls.write(data)
+            except ssl.SSLError:
+                self.abort()
+            self._flush()
+
+    def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
+        self.write(b"".join(list_of_data))
+
+    def _flush(self) -> None:
+        if self._raw is not None and self._outgoing.pending and not self.is_closing():
+            self._raw.write(self._outgoing.read())
+
+    def pause_writing(self) -> None:
+        if self._protocol is not None:
+            self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        if self._protocol is not None:
+            self._protocol.resume_writing()
+
+    def get_write_buffer_size(self) -> int:
+        return 0 if self._raw is None else self._raw.get_write_buffer_size()
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        if self._tls is not None and name in ("sslcontext", "ssl_object"):
+            return self._context if name == "sslcontext" else self._tls
+        return default if self._raw is None else self._raw.get_extra_info(name, default)

@@ -1,0 +1,430 @@
+"""Shares an event loop fairly between the peers of its ports, by the CPU time that is spent on each (decision 172).
+
+Work for a connection starts only in a *turn*, and is short. One iteration of the loop has a *round* of turns, so that
+orders and operator commands wait for one round at most. The next turn goes to the next lane, to the peer in it that has
+used the least time, and to the connection of that peer that has used the least.
+"""
+
+import asyncio
+import heapq
+import itertools
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Generic, NamedTuple, TypeVar, cast
+from weakref import WeakKeyDictionary, WeakValueDictionary
+
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.transport.allowance import Allowance
+from ordinal.times import SECOND_NS, MonotonicNs
+
+ANONYMOUS_PERCENT = 50
+"""The share of the loop's time for the peers of one port that have not authenticated."""
+AUTHENTICATED_PERCENT = 80
+"""The share for all that have. A command needs many iterations of the loop, and they are quick during the pauses."""
+_BURST_NS = 100_000_000
+_PREEMPTION_NS = 20_000_000
+"""The most time off the CPU that counts for one piece of work. More means that the process was suspended."""
+
+_ROUND_NS, _LONGEST_ROUND_NS = 1_000_000, 20_000_000
+"""A round lasts as long as the loop's other work since the last one, within these bounds."""
+_MIN_TURN_NS = 200_000
+"""The part of a round that a turn takes at least. The request that it has read runs in a later iteration."""
+_OVERHEAD_NS = 20_000
+"""Charged for each turn, for the system calls that the loop makes before and after it."""
+_HEAD_START_NS = 4_000_000
+"""The time that a new or quiet peer or connection may use before it has to take turns with the busy ones."""
+
+_BUSY_PERCENT = 25
+"""The log names the busiest peer of a second in which turns were delayed, and all peers used this share of the loop."""
+_LINE_NS = 10 * SECOND_NS
+
+log = logger()
+_Result = TypeVar("_Result")
+
+
+class Cost(NamedTuple):
+    """The CPU time of some work, which decides who goes first, and the time for which it held the loop."""
+
+    cpu_ns: int
+    held_ns: int
+
+
+class Stopwatch:
+    """Measures the work from its creation."""
+
+    def __init__(self) -> None:
+        self._cpu_ns, self._began_ns = time.thread_time_ns(), time.monotonic_ns()
+
+    def read(self, overhead_ns: int = 0) -> Cost:
+        """Return the cost so far, plus `overhead_ns`."""
+        cpu_ns = time.thread_time_ns() - self._cpu_ns
+        held_ns = min(time.monotonic_ns() - self._began_ns, cpu_ns + _PREEMPTION_NS)
+        return Cost(cpu_ns + overhead_ns, held_ns + overhead_ns)
+
+
+class _Entrant:
+    """A peer or a connection. `place` grows with the time that it uses, and the lowest goes first."""
+
+    place = 0
+
+
+_Waiting = TypeVar("_Waiting", bound=_Entrant)
+
+
+class _FairQueue(Generic[_Waiting]):
+    """Start-time fair queueing, with a head start for those that have used less than their share."""
+
+    def __init__(self) -> None:
+        self._waiting: dict[int, _Waiting] = {}
+        self._heap: list[tuple[int, int]] = []
+        self._tickets = itertools.count()
+        self._fair_place = _HEAD_START_NS
+        """The place that the busy ones have reached."""
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def catch_up(self, entrant: _Waiting) -> None:
+        """Limit what an entrant has saved up while it was idle."""
+        entrant.place = max(entrant.place, self._fair_place - _HEAD_START_NS)
+
+    def move(self, entrant: _Waiting, other: "_FairQueue[_Waiting]") -> None:
+        """Give an entrant a place in another queue that is as far from the fair one."""
+        entrant.place += other._fair_place - self._fair_place
+
+    def add(self, entrant: _Waiting) -> int:
+        ticket = next(self._tickets)
+        self._waiting[ticket] = entrant
+        heapq.heappush(self._heap, (entrant.place, ticket))
+        return ticket
+
+    def remove(self, ticket: int) -> None:
+        del self._waiting[ticket]
+        if len(self._heap) > 2 * len(self._waiting):
+            self._heap = sorted(each for each in self._heap if each[1] in self._waiting)
+
+    def pop(self) -> _Waiting:
+        while True:
+            place, ticket = heapq.heappop(self._heap)
+            if ticket in self._waiting:
+                self._fair_place = max(self._fair_place, place)
+                return self._waiting.pop(ticket)
+
+    def charge(self, entrant: _Waiting, cost_ns: int) -> None:
+        entrant.place += cost_ns
+        if self._waiting:
+            # Slower than the places of the busy ones, so that they lose their head start. It must not stand still,
+            # or a flood of new ones would always be ahead of them.
+            self._fair_place += cost_ns // (2 * len(self._waiting) + 2)
+        else:
+            self._fair_place = max(self._fair_place, entrant.place)
+
+
+class Peer(_Entrant):
+    """An address, or whoever has authenticated, with the connections that wait for a turn."""
+
+    def __init__(self, lane: "Lane", name: str) -> None:
+        self.lane = lane
+        self.name = name
+        self.waiting: _FairQueue[Share] = _FairQueue()
+        self.is_queued = False
+
+
+class Lane:
+    """The anonymous peers of one port or, without a port, all that have authenticated."""
+
+    def __init__(self, turns: "Turns", port: int | None) -> None:
+        self.turns = turns
+        self.port = port
+        self.waiting: _FairQueue[Peer] = _FairQueue()
+        self.allowance = Allowance(AUTHENTICATED_PERCENT if port is None else ANONYMOUS_PERCENT, 100, _BURST_NS)
+        self._peers: WeakValueDictionary[object, Peer] = WeakValueDictionary()
+
+    def find_peer(self, name: str, key: object = None) -> Peer:
+        """Return the peer that `key`, or else `name`, identifies. The log uses `name`."""
+        key = name if key is None else key
+        if (peer := self._peers.get(key)) is None:
+            peer = self._peers[key] = Peer(self, name)
+            self.waiting.catch_up(peer)
+        return peer
+
+    def wait_ns(self) -> int:
+        """Return how long the lane must pause because it has used up its share, or 0."""
+        return self.allowance.wait_ns(MonotonicNs(time.monotonic_ns()))
+
+
+class Turns:
+    """Gives out the turns of one event loop. Use `get_turns`."""
+
+    def __init__(self) -> None:
+        self.authenticated = Lane(self, None)
+        self.is_measuring = False
+        self._lanes: deque[Lane] = deque()
+        """Those in which a peer waits."""
+        self._left_ns = self._left_to_start_ns = _ROUND_NS
+        self._has_next_round = False
+        self._wake_up: asyncio.TimerHandle | None = None
+        self._round_began_ns = 0
+        self._charged_in_round_ns = 0
+        self._second_ends_ns = 0
+        self._used_in_second: Counter[tuple[str, int | None]] = Counter()
+        self._was_delayed = False
+        self._lines = Allowance(1, _LINE_NS, 0)
+
+    def try_turn(self, lane: Lane) -> bool:
+        """Take a turn at once, unless that would pass another peer of the lane or exceed a limit."""
+        if lane.waiting or self._left_ns <= 0 or lane.wait_ns():
+            return False
+        self._left_ns -= _MIN_TURN_NS
+        self._request_round()
+        return True
+
+    def may_start(self) -> bool:
+        """Return whether a task may use its turn. It has to wait again if those before it were costly."""
+        return self._left_to_start_ns > 0
+
+    def enqueue(self, peer: Peer) -> None:
+        """Note that a connection of a peer waits."""
+        self._was_delayed = True
+        if not peer.is_queued:
+            peer.is_queued = True
+            peer.lane.waiting.catch_up(peer)
+            peer.lane.waiting.add(peer)
+            if peer.lane not in self._lanes:
+                self._lanes.append(peer.lane)
+                self._request_round()
+
+    def charge(self, peer: Peer, cost: Cost, is_start: bool = False) -> None:
+        """Count time that was spent on a peer. `is_start` says that a task has used it for its turn."""
+        peer.lane.waiting.charge(peer, cost.cpu_ns)
+        self._charged_in_round_ns += cost.cpu_ns
+        if is_start:
+            self._left_to_start_ns -= cost.cpu_ns
+            self._request_round()
+        if (now := MonotonicNs(time.monotonic_ns())) >= self._second_ends_ns:
+            self._end_second(now)
+        self._used_in_second[peer.name, peer.lane.port] += cost.held_ns
+
+    def extend_turn(self, cost_ns: int) -> None:
+        """Take the time that a turn has used from the round."""
+        self._left_ns -= max(cost_ns - _MIN_TURN_NS, 0)
+
+    def _request_round(self) -> None:
+        if not self._has_next_round:
+            self._has_next_round = True
+            self._round_began_ns, self._charged_in_round_ns = time.thread_time_ns(), 0
+            asyncio.get_running_loop().call_soon(self._run_round)
+
+    def _run_round(self) -> None:
+        other_work_ns = time.thread_time_ns() - self._round_began_ns - self._charged_in_round_ns
+        self._left_ns = self._left_to_start_ns = min(max(other_work_ns, _ROUND_NS), _LONGEST_ROUND_NS)
+        began_ns, self._charged_in_round_ns = time.thread_time_ns(), 0
+        paused: list[Lane] = []
+        has_served = False
+        while self._lanes and self._left_ns > 0:
+            lane = self._lanes[0]
+            if not lane.waiting:
+                self._lanes.popleft()
+            elif lane in paused:
+                if len(paused) == len(self._lanes):
+                    break
+                self._lanes.rotate(-1)
+            elif lane.wait_ns():
+                paused.append(lane)
+            else:
+                self._lanes.rotate(-1)
+                self._serve(lane)
+                has_served = True
+        # After the tasks that the turns have woken, so that the first of them always finds time to start.
+        loop = asyncio.get_running_loop()
+        if has_served:
+            self._round_began_ns = began_ns
+            loop.call_soon(self._run_round)
+            return
+        self._has_next_round = False
+        if self._wake_up is not None:
+            self._wake_up.cancel()
+        wait_ns = min((lane.wait_ns() for lane in paused), default=None)
+        self._wake_up = None if wait_ns is None else loop.call_later(wait_ns / SECOND_NS + 0.001, self._request_round)
+
+    def _serve(self, lane: Lane) -> None:
+        peer = lane.waiting.pop()
+        if peer.waiting:
+            self._left_ns -= _MIN_TURN_NS
+            peer.waiting.pop().use_turn()
+        peer.is_queued = bool(peer.waiting)
+        if peer.is_queued:
+            lane.waiting.add(peer)
+
+    def _end_second(self, now: MonotonicNs) -> None:
+        used, was_delayed = self._used_in_second, self._was_delayed
+        self._used_in_second, self._was_delayed, self._second_ends_ns = Counter(), False, now + SECOND_NS
+        if was_delayed and used.total() * 100 >= _BUSY_PERCENT * SECOND_NS and not self._lines.wait_ns(now):
+            self._lines.charge(1, now)
+            (name, port), used_ns = used.most_common(1)[0]
+            percent = used_ns * 100 // SECOND_NS
+            log.warning("busy peer slowed down", peer=name, port=port, loop_percent=percent, peers=len(used))
+
+
+_turns: WeakKeyDictionary[asyncio.AbstractEventLoop, Turns] = WeakKeyDictionary()
+
+
+def get_turns() -> Turns:
+    """Return the turns of the running loop, which the ports of all its services share."""
+    loop = asyncio.get_running_loop()
+    if loop not in _turns:
+        _turns[loop] = Turns()
+    return _turns[loop]
+
+
+class Share(_Entrant):
+    """One connection's part in the turns: the work that it has waiting, and the peer that pays for it."""
+
+    def __init__(self, peer: Peer) -> None:
+        self.peer = peer
+        self.setup_turns = 0
+        """The number of further turns for which the connection keeps its place.
+
+        A flood of new connections would otherwise let every TLS handshake begin, and none end.
+        """
+        self._turns = peer.lane.turns
+        self._work: deque[Callable[[], object]] = deque()
+        self._ticket: int | None = None
+        self._has_turn = False
+        """Whether a task may start. The turn in which a request is read also pays for starting it."""
+        self._granted: asyncio.Future[None] | None = None
+        self._starter: Peer | None = None
+        """Set during the step in which a task uses a turn: the peer whose turn it was."""
+        self._is_closed = False
+        peer.waiting.catch_up(self)
+
+    def move_to(self, peer: Peer) -> None:
+        """Have another peer pay from now on."""
+        if peer is not self.peer:
+            self._leave_queue()
+            self.peer.waiting.move(self, peer.waiting)
+            self.peer = peer
+            self._join_queue()
+
+    def run_in_turn(self, work: Callable[[], object]) -> bool:
+        """Call `work` in a turn, and return whether that was at once. It must not raise."""
+        if self._is_closed:
+            return False
+        if not self._work and self._turns.try_turn(self.peer.lane):
+            self._catch_up()
+            self._run(work)
+            return True
+        self._work.append(work)
+        self._join_queue()
+        return False
+
+    async def wait_for_turn(self) -> None:
+        """Wait until a task may do its next piece of work. Call it inside `meter`. It returns once closed, too."""
+        while not (self._is_closed or (self._has_turn and self._turns.may_start())):
+            granted = self._granted = asyncio.get_running_loop().create_future()
+            if self._turns.may_start():
+                self.run_in_turn(self._grant)
+            else:
+                self._work.append(self._grant)
+                self._join_queue()
+            await granted
+        self._has_turn, self._starter = False, self.peer
+
+    def meter(self, work: Coroutine[Any, Any, _Result]) -> Coroutine[Any, Any, _Result]:
+        """Return a coroutine that runs `work`, and charges the time for which that holds the loop."""
+        return _Metered(work, self)
+
+    def measure(self, work: Callable[..., _Result], *arguments: object) -> _Result:
+        """Call `work`, and charge its time unless an outer call does."""
+        turns = self._turns
+        if turns.is_measuring:
+            return work(*arguments)
+        turns.is_measuring, stopwatch = True, Stopwatch()
+        try:
+            return work(*arguments)
+        finally:
+            turns.is_measuring = False
+            del arguments  # a thrown exception refers to this frame through its traceback
+            self._charge(stopwatch.read())
+
+    def close(self) -> None:
+        """Drop the waiting work, and wake the waiting task."""
+        self._is_closed = True
+        self._work.clear()
+        self._leave_queue()
+        self._grant()
+
+    def use_turn(self) -> None:
+        """Do the oldest waiting work. Only `Turns` calls this."""
+        self._ticket = None
+        self._run(self._work.popleft())
+        self._join_queue()
+
+    def _grant(self) -> None:
+        if self._granted is not None and not self._granted.done():
+            self._granted.set_result(None)
+
+    def _run(self, work: Callable[[], object]) -> None:
+        self._has_turn, stopwatch = True, Stopwatch()
+        was_measuring, self._turns.is_measuring = self._turns.is_measuring, True
+        try:
+            work()
+        finally:
+            self._turns.is_measuring = was_measuring
+        cost = stopwatch.read(_OVERHEAD_NS)
+        self._turns.extend_turn(cost.cpu_ns)
+        if not was_measuring:
+            self._charge(cost)
+        self.setup_turns = max(self.setup_turns - 1, 0)
+
+    def _charge(self, cost: Cost) -> None:
+        peer, place, starter, self._starter = self.peer, self.place, self._starter, None
+        peer.waiting.charge(self, cost.cpu_ns)
+        if self.setup_turns:
+            self.place = place
+        if starter is not None and peer.lane is not self._turns.authenticated:
+            peer = starter  # or a member could use its own turns to run up the debt of the anonymous peers
+        peer.lane.allowance.charge(cost.held_ns, MonotonicNs(time.monotonic_ns()))
+        self._turns.charge(peer, cost, is_start=starter is not None)
+
+    def _catch_up(self) -> None:
+        if not self.setup_turns:
+            self.peer.waiting.catch_up(self)
+
+    def _join_queue(self) -> None:
+        if self._work and self._ticket is None:
+            self._catch_up()
+            self._ticket = self.peer.waiting.add(self)
+            self._turns.enqueue(self.peer)
+
+    def _leave_queue(self) -> None:
+        if self._ticket is not None:
+            self.peer.waiting.remove(self._ticket)
+            self._ticket = None
+
+
+class _Metered(Coroutine[Any, Any, _Result]):
+    """A coroutine whose steps are charged to a connection. Its waits are free."""
+
+    def __init__(self, work: Coroutine[Any, Any, _Result], share: Share) -> None:
+        self._work = work
+        self._share = share
+
+    def __await__(self) -> Generator[Any, Any, _Result]:
+        return cast(Generator[Any, Any, _Result], self)
+
+    def __next__(self) -> Any:
+        return self._share.measure(self._work.send, None)
+
+    def send(self, value: Any) -> Any:
+        return self._share.measure(self._work.send, value)
+
+    def throw(self, *error: Any) -> Any:
+        try:
+            return self._share.measure(self._work.throw, *error)
+        finally:
+            del error  # it refers to this frame through its traceback
+
+    def close(self) -> None:
+        self._work.close()

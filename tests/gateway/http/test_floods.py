@@ -1,0 +1,175 @@
+"""A request overtakes the work that a flood has sent before it, whatever form that has, even from the same address."""
+
+import asyncio
+import socket
+import ssl
+import time
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field
+
+import pytest
+import structlog
+import trustme
+from aiohttp import web
+
+from ordinal.exchange.records.trading.entities import Token
+from ordinal.gateway.http.connections import renew_connection
+from ordinal.gateway.http.disconnects import Disconnects
+from ordinal.gateway.http.limits import ListenerLimits
+from ordinal.gateway.http.listener import HttpListener, bind_tcp
+from ordinal.gateway.http.tokens import hash_token, read_secret
+from tests.kit.load.http_flood import create_client_context, request
+from tests.kit.ports import HOST
+from tests.kit.waiting import DEADLINE_S
+
+LIMITS = ListenerLimits(connections=512, timeout_ms=60_000, header_bytes=1_024)
+TOKENS = {hash_token(name): Token(name=name, role="trader", participant=name.upper()) for name in ("acme", "bolt")}
+ACME, BOLT = (f"Authorization: Bearer {name}\r\n" for name in ("acme", "bolt"))
+CHUNKED = "Transfer-Encoding: chunked\r\n"
+UPGRADE = (
+    "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: "
+    + "A" * 22
+    + "==\r\n"
+)
+CONNECTIONS = 10
+
+
+@dataclass
+class Server:
+    """`done` counts the chunks, messages and costly requests that it has processed, by address."""
+
+    stack: AsyncExitStack
+    tls: ssl.SSLContext | None
+    port: int = 0
+    done: Counter[str] = field(default_factory=Counter)
+    disconnects: Disconnects = field(default_factory=Disconnects)
+
+    async def handle(self, received: web.Request) -> web.StreamResponse:
+        token, address = TOKENS.get(hash_token(read_secret(received.headers.get("Authorization", "")))), received.remote
+        assert address is not None
+        if token is not None:
+            renew_connection(received, is_protected=True, token=token)
+        if received.path == "/costly":
+            end = time.thread_time() + 0.002
+            while time.thread_time() < end:
+                pass
+            self.done[address] += 1
+        elif received.path == "/socket":
+            await (stream := web.WebSocketResponse()).prepare(received)
+            async for _ in stream:
+                self.done[address] += 1
+            return stream
+        while chunk := await received.content.readany():
+            self.done[address] += len(chunk)
+        return web.Response(headers={"Done": str(self.done.total())})
+
+    async def connect(self, address: str = HOST) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        reader, writer = await asyncio.open_connection(HOST, self.port, ssl=self.tls, local_addr=(address, 0))
+        self.stack.callback(writer.transport.abort)
+        return reader, writer
+
+    async def probe(self, path: str = "/", headers: str = "") -> int:
+        """Return how much of the flood was done when a request on a new connection was answered."""
+        reader, writer = await self.connect()
+        writer.write(request(path, headers))
+        return int((await reader.readuntil(b"\r\n\r\n")).partition(b"Done: ")[2].split()[0])
+
+    def pile_up(self, count: int, data: bytes, address: str = HOST) -> list[socket.socket]:
+        """Open connections and send on them, while the server's loop stands still."""
+        opened = [socket.create_connection((HOST, self.port), source_address=(address, 0)) for _ in range(count)]
+        for connection in opened:
+            self.stack.enter_context(connection).sendall(data)
+        return opened
+
+
+@asynccontextmanager
+async def serve(has_tls: bool = False) -> AsyncIterator[Server]:
+    context = None
+    if has_tls:
+        trustme.CA().issue_cert(HOST).configure_cert(context := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+    async with asyncio.timeout(DEADLINE_S), AsyncExitStack() as stack:
+        listening, application = bind_tcp(HOST, 0, LIMITS), web.Application()
+        server = Server(stack, create_client_context() if has_tls else None, listening.getsockname()[1])
+        application.router.add_route("*", "/{path:.*}", server.handle)
+        listener = HttpListener(listening, application, LIMITS, context, server.disconnects, lambda: TOKENS)
+        stack.push_async_callback(listener.close)
+        yield server
+
+
+@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize(
+    ("first", "repeated", "count"),
+    [
+        pytest.param(request("/", CHUNKED, "POST"), b"1\r\nx\r\n", 60_000, id="one-byte chunks"),
+        pytest.param(request("/", CHUNKED + BOLT, "POST"), b"1\r\nx\r\n", 60_000, id="chunks with a token"),
+        pytest.param(request("/socket", UPGRADE), b"\x81\x80\0\0\0\0", 60_000, id="empty messages"),
+        pytest.param(request("/", BOLT), request("/costly"), 8, id="pipelined requests after one with a token"),
+    ],
+)
+async def test_request_overtakes_a_flood(first: bytes, repeated: bytes, count: int, has_tls: bool) -> None:
+    async with serve(has_tls) as server:
+        writers = [(await server.connect())[1] for _ in range(CONNECTIONS)]
+        for writer in writers:
+            writer.write(first)
+        await server.probe()
+        for writer in writers:
+            writer.write(repeated * count)
+        assert await server.probe() < CONNECTIONS * count / 2
+
+
+async def test_request_overtakes_one_byte_tls_records() -> None:
+    async with serve(has_tls=True) as server:
+        _, writer = await server.connect()
+        writer.write(request("/", "Content-Length: 20000\r\n", "POST"))
+        for _ in range(20_000):
+            writer.write(b"x")
+        assert await server.probe() < 10_000
+        while server.done.total() < 20_000:  # nothing is lost
+            await server.probe()
+
+
+@pytest.mark.parametrize(
+    ("address", "path", "headers"), [("127.0.0.2", "/", ""), (HOST, "/", ACME), (HOST, "/health/ready", "")]
+)
+async def test_request_overtakes_a_flood_of_new_connections(address: str, path: str, headers: str) -> None:
+    async with serve() as server:
+        server.pile_up(200, request("/costly"), address)
+        assert await server.probe(path, headers) < 100
+
+
+async def test_flood_of_closed_connections_is_not_served() -> None:
+    async with serve() as server:
+        for connection in server.pile_up(200, request("/costly")):
+            connection.close()
+        assert await server.probe() < 100
+
+
+async def test_address_gets_no_more_time_for_more_connections() -> None:
+    async with serve() as server:
+        server.pile_up(30, request("/costly") * 100, "127.0.0.2")
+        server.pile_up(3, request("/costly") * 100, "127.0.0.3")
+        while await server.probe() < 100:
+            pass
+        assert server.done["127.0.0.3"] > 30
+
+
+@pytest.mark.parametrize(("headers", "peer"), [("", "127.0.0.2"), (BOLT, "participant BOLT")])
+async def test_log_names_the_flooding_peer(headers: str, peer: str) -> None:
+    with structlog.testing.capture_logs() as lines:
+        async with serve() as server:
+            server.pile_up(30, request("/costly", headers) * 200, "127.0.0.2")
+            while not lines:
+                await asyncio.sleep(0.05)
+                await server.probe()
+    assert (lines[0]["event"], lines[0]["peer"]) == ("busy peer slowed down", peer)
+
+
+async def test_failed_handshake_is_counted() -> None:
+    async with serve(has_tls=True) as server:
+        server.tls = None
+        reader, writer = await server.connect()
+        writer.write(request("/"))
+        assert b"HTTP" not in await reader.read()
+        assert server.disconnects.counts["tls_failed"] == 1
