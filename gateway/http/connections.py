@@ -13,7 +13,7 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits
-from ordinal.gateway.http.tokens import Tokens, hash_token
+from ordinal.gateway.http.tokens import Tokens, hash_token, name_holder
 from ordinal.gateway.http.wrong_tokens import is_guessable
 from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
 from ordinal.gateway.transport.metered_socket import MeteredSocket
@@ -118,7 +118,8 @@ class ConnectionTable:
     """Makes room for every new connection, so that a health probe gets through even from an attacker's address.
 
     A connection is protected if its latest request had a valid token or opened a WebSocket, and otherwise anonymous.
-    Its age is the time since that request.
+    Its age is the time since that request. Those with a token are grouped by its holder, so that one member cannot
+    evict the others behind the same address.
     """
 
     def __init__(self, limits: ListenerLimits, port: int | None, disconnects: Disconnects) -> None:
@@ -155,10 +156,10 @@ class ConnectionTable:
         if candidates:
             self._evict(candidates, reason)
 
-    def renew(self, connection: HttpConnection, is_protected: bool) -> None:
-        """Make a connection the newest of its address, unless it has been closed."""
+    def renew(self, connection: HttpConnection, is_protected: bool, holder: str | None) -> None:
+        """Make a connection the newest of its token's holder or else of its address, unless it has been closed."""
         if self.discard(connection):
-            (self._protected if is_protected else self._anonymous).add(connection, connection.address)
+            (self._protected if is_protected else self._anonymous).add(connection, holder or connection.address)
 
     def discard(self, connection: HttpConnection) -> bool:
         """Remove a connection, and return whether it was registered."""
@@ -178,7 +179,7 @@ def renew_connection(request: web.BaseRequest, is_protected: bool, token: Token 
     """
     if isinstance(request.protocol, _HttpProtocol):
         connection = request.protocol.connection
-        connection.table.renew(connection, is_protected)
+        connection.table.renew(connection, is_protected, None if token is None else name_holder(token))
         connection.share.move_to(connection.origin if token is None else _find_holder(token))
 
 

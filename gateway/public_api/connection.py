@@ -14,8 +14,8 @@ from ordinal.gateway.http.connections import get_share, renew_connection
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, parse_message
+from ordinal.gateway.public_api.whole_books import WholeBooks
 
 WEBSOCKET_MESSAGE_BYTES = 1_024
 """Size of a client's message. A larger one closes the connection."""
@@ -36,13 +36,11 @@ _SOCKET_BUFFER_BYTES = 64 * 1024
 class WebSocketConnection:
     """Serves one client. The feed never waits for it: messages are queued, and a full queue closes the connection."""
 
-    def __init__(
-        self, request: web.Request, source: MarketDataSource, limits: HttpLimits, disconnects: Disconnects
-    ) -> None:
+    def __init__(self, request: web.Request, books: WholeBooks, limits: HttpLimits, disconnects: Disconnects) -> None:
         self.address = request.remote or ""
         self._disconnects = disconnects
         self._request = request
-        self._source = source
+        self._books = books
         self._share = get_share(request)
         self._limits = limits
         self._timeout_s = limits.http_client_timeout_ms / 1000
@@ -54,7 +52,8 @@ class WebSocketConnection:
             max_msg_size=WEBSOCKET_MESSAGE_BYTES + 1,
             writer_limit=_SOCKET_BUFFER_BYTES,
         )
-        self._queue: deque[bytes] = deque()
+        self._queue: deque[bytes | None] = deque()
+        """None stands for the reply. Updates wait behind it until it is complete."""
         self._queued_bytes = 0
         self._reply: bytes | None = None
         """The reply in the queue. It is not counted, because a snapshot can be larger than the limit."""
@@ -145,8 +144,11 @@ class WebSocketConnection:
         await self._share.wait_for_turn()
         if self._closing.done():  # the feed may have ended
             return
-        self._reply = self.subscriber.handle(parse_message(text), self._source.get_market())
-        self._queue.append(self._reply)
+        request = parse_message(text)
+        async with self._books.open_market(request, self.address, self._share) as market:
+            encode_reply = self.subscriber.handle(request, market)
+            self._queue.append(None)
+        self._reply = encode_reply()
         self._has_messages.set()
         self._reply_sent.clear()
         await self._reply_sent.wait()
@@ -171,8 +173,8 @@ class WebSocketConnection:
     async def _write(self) -> None:
         while await self._has_messages.wait():
             self._has_messages.clear()
-            while self._queue:
-                message = self._queue.popleft()
+            while self._queue and (message := self._queue[0] or self._reply) is not None:
+                self._queue.popleft()
                 self._write_deadline = time.monotonic() + self._timeout_s
                 await self._socket.send_frame(message, WSMsgType.TEXT)
                 self._write_deadline = None

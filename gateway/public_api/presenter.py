@@ -1,6 +1,7 @@
 """Converts the feed's state, which is in ticks, lots and nanoseconds, to the JSON types of the public API. Sans-I/O."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
 from itertools import groupby
 from typing import NamedTuple, cast
 
@@ -16,8 +17,14 @@ from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.routes import encode_slice
 from ordinal.gateway.public_api import messages
 from ordinal.times import SECOND_NS
+
+SLICE_LEVELS = 1_000
+"""The most price levels of one side that are presented at once."""
+Step = Callable[[], None]
+"""Adds the next levels to a book that has been presented."""
 
 _SNAPSHOT_TRADES = 50
 _INTERVALS = {"1s": (1, 1), "5s": (5, 1), "1m": (60, 60), "5m": (300, 60), "1h": (3_600, 3_600)}
@@ -33,13 +40,15 @@ _ACTIONS: Mapping[UpdateAction, messages.Action] = {
 class MarketPresenter(NamedTuple):
     """The feed's state at one moment: instruments by symbol, and partitions by name.
 
-    `delisted` is reference data by symbol, which has the settlement prices.
+    `delisted` is reference data by symbol, which has the settlement prices. With `later`, a book lacks its levels until
+    the steps that it adds to that list have run.
     """
 
     instruments: Mapping[str, InstrumentState]
     partitions: Mapping[str, MarketState]
     stale_partitions: Collection[str]
     delisted: Mapping[str, InstrumentDelisted] = {}
+    later: list[Step] | None = None
 
     def get_presenter(self, symbol: str) -> "InstrumentPresenter":
         """Return the presenter of an instrument. Raise ApiError if there is no such symbol."""
@@ -47,7 +56,9 @@ class MarketPresenter(NamedTuple):
         if instrument is None:
             raise ApiError("unknown_symbol", f"no instrument {symbol!r}; GET /api/v1/instruments lists the symbols")
         partition = instrument.partition
-        return InstrumentPresenter(instrument, self.partitions[partition], partition in self.stale_partitions)
+        return InstrumentPresenter(
+            instrument, self.partitions[partition], partition in self.stale_partitions, self.later
+        )
 
     def list_stale_symbols(self) -> list[str]:
         """Return the symbols whose books may be out of date."""
@@ -57,7 +68,10 @@ class MarketPresenter(NamedTuple):
 class InstrumentPresenter:
     """Presents one instrument."""
 
-    def __init__(self, instrument: InstrumentState, partition: MarketState, is_stale: bool) -> None:
+    def __init__(
+        self, instrument: InstrumentState, partition: MarketState, is_stale: bool, later: list[Step] | None
+    ) -> None:
+        self._later = later
         self._instrument = instrument
         self._summary = instrument.summary
         self._partition = partition
@@ -100,8 +114,8 @@ class InstrumentPresenter:
             time=time_text(self._instrument.time or self._partition.time),
             status=self._status,
             stale=self._is_stale,
-            bids=list(map(self._present_level, self._instrument.bids.top(depth))),
-            asks=list(map(self._present_level, self._instrument.asks.top(depth))),
+            bids=self._present_side(self._instrument.bids.top(depth)),
+            asks=self._present_side(self._instrument.asks.top(depth)),
             indication=self._present_indication(),
         )
 
@@ -156,6 +170,17 @@ class InstrumentPresenter:
             previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
         )
+
+    def _present_side(self, levels: list[DisplayedLevel]) -> list[messages.Level]:
+        if self._later is None:
+            return list(map(self._present_level, levels))
+        side: list[messages.Level] = []
+
+        def add_slice(first: int) -> None:
+            side.extend(encode_slice(list(map(self._present_level, levels[first : first + SLICE_LEVELS]))))
+
+        self._later += (partial(add_slice, first) for first in range(0, len(levels), SLICE_LEVELS))
+        return side
 
     def _format_level(self, level: DisplayedLevel) -> tuple[str, str, int]:
         return price_text(level.price, self._units), quantity_text(level.quantity, self._units), level.orders

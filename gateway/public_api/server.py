@@ -15,6 +15,7 @@ from msgspec import Meta
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
+from ordinal.gateway.http.connections import get_share
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
@@ -27,6 +28,7 @@ from ordinal.gateway.public_api.messages import Depth, Interval, Symbol
 from ordinal.gateway.public_api.presenter import MarketPresenter
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
+from ordinal.gateway.public_api.whole_books import WholeBooks
 from ordinal.gateway.transport.eviction import ConnectionsByAddress
 
 STREAM_PATH = "/api/v1/stream"
@@ -98,6 +100,7 @@ class PublicApi:
     def __init__(self, source: MarketDataSource, limits: HttpLimits, disconnects: Disconnects) -> None:
         self._disconnects = disconnects
         self._source = source
+        self._books = WholeBooks(source.get_market)
         self._limits = limits
         self._unsent_bytes = 0
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
@@ -117,9 +120,13 @@ class PublicApi:
             query = decode_parameters(list_parameters(request), route.parameters, route.remedies)
         except ApiError as error:
             raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
-        if self._unsent_bytes >= HTTP_RESPONSE_BYTES:
-            raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
-        body = msgspec.json.encode(route.handler(self._source.get_market(), query))
+        async with self._books.open_market(query, request.remote or "", get_share(request)) as market:
+            if request.transport is None:  # the client has left while it waited
+                return web.Response()
+            if self._unsent_bytes >= HTTP_RESPONSE_BYTES:
+                raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
+            result = route.handler(market, query)
+        body = msgspec.json.encode(result)
         self._unsent_bytes += len(body)
         try:
             return await send_result(request, body, self._limits.http_client_timeout_ms)
@@ -130,7 +137,7 @@ class PublicApi:
         self._source.get_market()
         if request.query:
             raise ApiError("invalid_request", f"{STREAM_PATH} takes no parameters; send a `subscribe` message")
-        connection = WebSocketConnection(request, self._source, self._limits, self._disconnects)
+        connection = WebSocketConnection(request, self._books, self._limits, self._disconnects)
         connection.check_handshake()
         self._admit(connection)
         self._connections[connection.subscriber] = connection

@@ -41,17 +41,18 @@ class WebSocketSubscriber:
         self._sequence = 0
         self.subscriptions: dict[str, _BookSubscription] = {}
 
-    def handle(self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter) -> bytes:
-        """Execute the result of `parse_message`, and return the reply. Queue it before the next update."""
-        return self._number(_encode_fields(self._execute(request, market)))
+    def handle(self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter) -> Callable[[], bytes]:
+        """Execute the result of `parse_message`, and return what encodes the reply. Queue it before the next update."""
+        reply, sequence = self._execute(request, market), self._take_sequence()
+        return lambda: _add_sequence(sequence, _encode_fields(reply))
 
     def send(self, fields: bytes) -> None:
         """Send the output of `_encode_fields` as the connection's next message."""
-        self._send(self._number(fields))
+        self._send(_add_sequence(self._take_sequence(), fields))
 
-    def _number(self, fields: bytes) -> bytes:
+    def _take_sequence(self) -> int:
         self._sequence += 1
-        return b'{"sequence":%d,%b}' % (self._sequence, fields)
+        return self._sequence
 
     def _execute(
         self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter
@@ -105,6 +106,10 @@ def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPr
     fields = _encode_fields(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
     for subscriber in subscribers:
         subscriber.send(fields)
+
+
+def _add_sequence(sequence: int, fields: bytes) -> bytes:
+    return b'{"sequence":%d,%b}' % (sequence, fields)
 
 
 def _encode_fields(message: messages.ServerMessage) -> bytes:

@@ -162,6 +162,19 @@ async def test_token_cannot_take_the_memory_of_another(api: Api) -> None:
     assert (await api.request("/v1/status", token="write"))[0] == 200
 
 
+async def test_token_evicts_its_own_connections_before_those_of_its_neighbours(api: Api) -> None:
+    api.start(ledger_connections=4)
+    request = b"GET /v1/assets HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %b\r\n\r\n"
+    connections = []
+    for token in (b"admin", b"bob", b"bob-2", b"bob", b"bob-2"):
+        connections.append(await api.send(request % token))
+        await connections[-1][0].readuntil(b"]")
+    (reader, writer), (first_of_member, _) = connections[:2]
+    writer.write(request % b"admin")
+    await reader.readuntil(b"200 OK")
+    await wait_closed(first_of_member)
+
+
 async def test_member_cannot_keep_statements_from_the_operator(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """The member's statements do not end until the operator has its own."""
     run_child, may_end = child_query._run_child, asyncio.Event()

@@ -1,11 +1,12 @@
 """Candles of the intervals that the feed does not store, and the encoding of updates."""
 
+import asyncio
 import json
 from typing import get_args
 
 from msgspec.structs import astuple
 
-from ordinal.exchange.market_data.state import MarketState
+from ordinal.exchange.market_data.state import DisplayedLevel, MarketState
 from ordinal.exchange.market_data.updates import apply_records
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
@@ -21,6 +22,8 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.gateway.public_api.messages import Status, Subscribe
 from ordinal.gateway.public_api.presenter import MarketPresenter, present_phase
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_updates
+from ordinal.gateway.public_api.whole_books import WholeBooks
+from ordinal.gateway.transport.turns import Share, get_turns
 
 UNITS = (1, 0, 1, 0)
 
@@ -58,7 +61,7 @@ def test_candles_ahead_of_the_last_trade_are_omitted() -> None:
 def test_instrument_snapshot_and_update_have_the_closing_prices() -> None:
     market, sent = build_market(trade(5, 10), TradingDayStarted(6 * 10**9), trade(7, 11)), []
     session = WebSocketSubscriber(sent.append, 1)
-    snapshot = json.loads(session.handle(Subscribe("ALFA"), market))
+    snapshot = json.loads(session.handle(Subscribe("ALFA"), market)())
     assert (snapshot["previous_close"], snapshot["close"]) == ("10", None)
     closed = PhaseChanged("ALFA", 8, 0, TradingPhase.CLOSED)
     send_updates([session], apply_records(market.partitions["sym-1"], [closed]), market)
@@ -70,7 +73,7 @@ def test_instrument_snapshot_and_update_have_the_closing_prices() -> None:
 def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
     market, sent = build_market(trade(5, 10)), []
     session = WebSocketSubscriber(sent.append, 1)
-    assert json.loads(session.handle(Subscribe("ALFA"), market))["statistics"]["last"] == "10"
+    assert json.loads(session.handle(Subscribe("ALFA"), market)())["statistics"]["last"] == "10"
     send_updates([session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market)
     assert list(map(json.loads, sent)) == [
         {
@@ -102,3 +105,17 @@ def test_update_has_the_phase_the_indication_and_busted_trades() -> None:
 
 def test_every_phase_is_a_documented_status() -> None:
     assert set(map(present_phase, TradingPhase)) == set(get_args(Status))
+
+
+async def test_whole_book_is_presented_in_slices_as_of_one_moment() -> None:
+    market, session = build_market(), WebSocketSubscriber(print, 1)
+    asks, request = market.instruments["ALFA"].asks, Subscribe("ALFA", 0)
+    for price in range(1, 2_501):
+        asks.set(DisplayedLevel(price, 1, 1))
+    share = Share(get_turns().authenticated.find_peer("ana"))
+    async with WholeBooks(lambda: market).open_market(request, "127.0.0.1", share) as opened:
+        encode_reply = session.handle(request, opened)
+        assert json.loads(encode_reply())["asks"] == []
+        asyncio.get_running_loop().call_soon(asks.set, DisplayedLevel(2_500, 0, 0))
+    assert len(asks.prices) == 2_499
+    assert [int(level["price"]) for level in json.loads(encode_reply())["asks"]] == [*range(1, 2_501)]
