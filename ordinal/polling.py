@@ -37,6 +37,9 @@ _Status = TypeVar("_Status", bound=ProcessStatus)
 
 NO_LEADER = "cannot reach a leader: an election is in progress, or a quorum of NATS servers is out of reach"
 NO_INDEXER = "no indexer responds"
+NOT_RUNNING = "is not running"
+_HEAD_START_S = 0.25
+"""How long an indexer is waited for before the next one is asked as well."""
 _RUNBOOK = "docs/operators/cluster.md"
 
 
@@ -128,7 +131,7 @@ def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return f"did not answer within {TIMEOUT_S:g} s"
     if isinstance(error, FileNotFoundError | ConnectionError):
-        return "is not running"
+        return NOT_RUNNING
     if isinstance(error, ValueError):
         return f"sent a malformed status document ({error}): check that all processes run the same release"
     return f"does not answer: {reason_of(error)}"
@@ -257,14 +260,24 @@ class PartitionPoller:
         return [entry for status in statuses.values() for entry in status.partitions]
 
     async def _poll_indexers(self) -> list[PartitionStatus] | None:
-        """Ask one indexer after another, until one reaches every leader."""
+        """Ask one indexer after another, until one reaches every leader. A silent one does not hold up the next."""
         reason, self.is_running = NO_INDEXER, False
-        for name in list_indexers(self._config):
-            for status in (await poll_statuses(self._client, (name,), IndexerStatus)).values():
-                reason, self.is_running = NO_LEADER, True
-                if status.ready and status.sequencers[JETSTREAM].connected:
-                    self.reasons = {JETSTREAM: ""}
-                    return status.partitions
+        unasked = list_indexers(self._config)
+        polls: set[asyncio.Task[dict[str, IndexerStatus]]] = set()
+        try:
+            while unasked or polls:
+                if unasked:
+                    polls.add(asyncio.create_task(poll_statuses(self._client, (unasked.pop(0),), IndexerStatus)))
+                timeout_s = _HEAD_START_S if unasked else None
+                done, polls = await asyncio.wait(polls, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+                for status in (status for poll in done for status in poll.result().values()):
+                    reason, self.is_running = NO_LEADER, True
+                    if status.ready and status.sequencers[JETSTREAM].connected:
+                        self.reasons = {JETSTREAM: ""}
+                        return status.partitions
+        finally:
+            for poll in polls:
+                poll.cancel()
         self.reasons = {JETSTREAM: reason}
         return None
 

@@ -102,6 +102,19 @@ class StatusClient:
                     statuses[name] = decode_status(document)
         return statuses
 
+    async def is_absent(self, name: str) -> bool:
+        """Return whether it is certain that nothing listens for a process's status. A silent process is not absent."""
+        node, socket_name = self.find_other_node(name), self._locate(name)[1]
+        try:
+            if node is None:
+                await read_status(self._run_dir / f"{socket_name}.sock", _PROMPT_S)
+            else:
+                await self._request(node, _StatusRequest(socket_name), 0)
+        except (OSError, ValueError) as error:
+            cause = error.__cause__ if isinstance(error, NodeUnreachableError) else error
+            return isinstance(cause, ConnectionRefusedError | FileNotFoundError | NotADirectoryError)
+        return False
+
     async def request_book(self, process: str, partition: str, symbol: str) -> bytes:
         """Return the reply of a matcher's book socket. Raises OSError, or ValueError if it is too large to relay."""
         request = _BookRequest(process, partition, symbol)

@@ -28,6 +28,7 @@ class JetStreamAddress:
 
     The user name is the process name. With `authorities`, the path of the PEM certificates that sign the servers'
     certificates, connections require TLS. `replicas` is the number of servers that store each partition.
+    A server counts as working if the leaders of `partitions`, those that the process may use, answer through it.
     """
 
     venue: str
@@ -35,3 +36,4 @@ class JetStreamAddress:
     password: str | None = None
     authorities: str | None = None
     replicas: int = 3
+    partitions: tuple[str, ...] = ()

@@ -12,7 +12,7 @@ from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
 from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.history.venue_log import fetch_partitions, name_venue, partitions_changed_error
+from ordinal.history.venue_log import explain_silence, fetch_partitions, partitions_changed_error
 from ordinal.monitor.health import read_clock
 
 _NEXT_TICK_S = 1.5 * max(TICK_INTERVALS_MS) / 1000
@@ -44,7 +44,7 @@ async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -
 async def _fetch_clocks(venue: Venue, data_dir: Path) -> dict[str, VenueClock]:
     status = await fetch_partitions(venue, data_dir)
     if status is None:
-        raise UnreachableError(f"{name_venue(venue, data_dir)}: the venue is not running; start it, then repeat this")
+        raise UnreachableError(f"{await explain_silence(venue, data_dir)}; repeat this once the venue runs")
     if {partition.name for partition in status} != set(venue.partitions):
         raise partitions_changed_error(venue, status)
     return {partition.name: read_clock(partition) for partition in status}

@@ -278,7 +278,10 @@ async def accept_damage(context: Context, parameters: Request, body: AcceptDamag
 
 
 URGENT_HANDLERS = (halt_instrument, kill_session, kill_participant, kill_venue, cancel_order)
-"""Those that stop trading. They never read the log, and an author's other requests do not count against them."""
+"""Those that stop trading. They never read the log, and an author's other requests do not count against them.
+
+Repeating one does no harm, so they run even if their idempotency key cannot be stored.
+"""
 
 COMMAND_ROUTES = (
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/halt", halt_instrument, "market_operator"),

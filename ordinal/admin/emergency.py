@@ -1,6 +1,6 @@
 """Sends kill switches and halts on the emergency streams (decisions 81 and 122).
 
-No step waits for all partitions or for another writer, so neither a stalled partition nor a hung command delays it.
+No step waits for all partitions, for another writer or for a status, so a fault of any of them does not delay it.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
-from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.operator_commands import (
@@ -32,7 +32,7 @@ from ordinal.exchange.streams.api import (
     LogError,
     retry_until_connected,
 )
-from ordinal.history.venue_log import connect_status, name_venue
+from ordinal.history.venue_log import explain_stop, name_venue
 from ordinal.polling import PartitionPoller
 
 EmergencyCommand = KillSwitchSet | InstrumentHalted
@@ -44,6 +44,10 @@ _SPARE_STREAMS = tuple(f"{_STREAM}/{number}" for number in range(2, 9))
 """A hung command keeps the stream that it has opened."""
 _PATIENCE_S = 0.5
 """How long a command waits for a session's home partition before it asks another."""
+_CONNECTING_S = 0.25
+"""How long a command tries to connect before it also checks whether the venue is stopped."""
+_LISTING_S = 1.0
+"""How long the reply to a kill switch, which is in effect by then, waits for the list of partitions."""
 
 
 async def run_emergency_command(deployment: Deployment, command: EmergencyCommand) -> str:
@@ -54,15 +58,22 @@ async def run_emergency_command(deployment: Deployment, command: EmergencyComman
     venue = deployment.venue
     if not venue.symbol_partitions:
         raise UsageError(f"{venue.file}: has no symbol partition, and so no orders to block")
-    sending = asyncio.ensure_future(_send_to_partitions(deployment, command))
+    # Each partition gets its own connection, so that the failure of one cannot affect the others.
+    peers = {name: OperatorPeer(venue, deployment.data_dir) for name in venue.symbol_partitions}
+    sending = asyncio.ensure_future(_send_to_partitions(peers, command))
+    watching = asyncio.ensure_future(_wait_for_stop(deployment, peers))
+    listing = asyncio.ensure_future(_list_running_partitions(deployment, command))
     try:
-        running = await _list_running_partitions(deployment.observer)
-        if running is None and not sending.done():
-            raise UnreachableError(f"{name_venue(venue, deployment.data_dir)}: the venue is not running")
+        await asyncio.wait((sending, watching), return_when=asyncio.FIRST_COMPLETED)
+        if not sending.done() and (reason := watching.result()):
+            raise UnreachableError(reason)
         outcomes = await sending
+        await asyncio.wait((listing,), timeout=_LISTING_S)
+        running = listing.result() if listing.done() else []
     finally:
-        sending.cancel()
-        await asyncio.gather(sending, return_exceptions=True)
+        for task in (sending, watching, listing):
+            task.cancel()
+        await asyncio.gather(sending, watching, listing, return_exceptions=True)
     if isinstance(command, InstrumentHalted):
         (outcome,) = outcomes.values()
         if isinstance(outcome, CommandError):
@@ -70,23 +81,37 @@ async def run_emergency_command(deployment: Deployment, command: EmergencyComman
         if outcome.rejection:
             raise RejectedError(outcome.rejection)
         return f"{command.symbol} halted: {outcome.location}"
-    for name in PartitionKind.SYMBOL.select(running or ()):
+    for name in PartitionKind.SYMBOL.select(running):
         outcomes.setdefault(name, UnreachableError(f"{name}: is running, but missing from {venue.file}; restore it"))
     return _summarize_kill_switch(command, outcomes)
 
 
-async def _list_running_partitions(observer: ProcessConfig) -> list[str] | None:
-    """Return the venue's partitions, an empty list if only a part of it responds, or None if it is not running."""
-    async with connect_status(observer) as client:
-        poller = PartitionPoller(client, observer)
-        partitions = await poller.poll()
-    return [partition.name for partition in partitions or ()] if poller.is_running else None
+async def _wait_for_stop(deployment: Deployment, peers: Mapping[str, OperatorPeer]) -> str:
+    """Return why the peers certainly cannot connect, or "". This only saves waiting for their timeouts."""
+
+    def has_connected() -> bool:
+        return any(peer.client(name).epoch(name) is not None for name, peer in peers.items())
+
+    venue, data_dir = deployment.venue, deployment.data_dir
+    await asyncio.sleep(_CONNECTING_S)
+    try:
+        reason = "" if has_connected() else await explain_stop(venue, data_dir)
+    except UnreachableError as error:
+        return "" if has_connected() else str(error)
+    # A cluster's servers store a command even while no node runs, and a node may only be unable to say that it does.
+    return f"{name_venue(venue, data_dir)}: {reason}" if reason and not venue.nodes and not has_connected() else ""
 
 
-async def _send_to_partitions(deployment: Deployment, command: EmergencyCommand) -> dict[str, _Outcome]:
-    payload, partitions = encode_checked(command), deployment.venue.symbol_partitions
-    # Each partition gets its own connection, so that the failure of one cannot affect the others.
-    peers = {name: OperatorPeer(deployment.venue, deployment.data_dir) for name in partitions}
+async def _list_running_partitions(deployment: Deployment, command: EmergencyCommand) -> list[str]:
+    """Return the venue's partitions if a status has them, to notice any that an outdated config lacks."""
+    if isinstance(command, InstrumentHalted):
+        return []
+    async with open_status_client(deployment.observer) as client:
+        return [partition.name for partition in await PartitionPoller(client, deployment.observer).poll() or ()]
+
+
+async def _send_to_partitions(peers: Mapping[str, OperatorPeer], command: EmergencyCommand) -> dict[str, _Outcome]:
+    payload, partitions = encode_checked(command), tuple(peers)
     async with AsyncExitStack() as stack:
         for name, peer in peers.items():
             peer.start([name])
@@ -130,7 +155,8 @@ def _summarize_kill_switch(command: KillSwitchSet, outcomes: Mapping[str, _Outco
                 failed.append(partition)
     if failed:
         heading = f"kill switch of {command.target} NOT CONFIRMED in {', '.join(failed)}; repeat the command"
-        raise CheckFailedError((heading, *lines))
+        is_unsent = all(isinstance(outcome, UnreachableError) for outcome in outcomes.values())
+        raise (UnreachableError if is_unsent else CheckFailedError)((heading, *lines))
     if not command.active and not canceled:
         raise RejectedError(f"no kill switch of {command.target} is active; ordinal status lists those that are")
     return "\n".join((f"kill switch of {command.target} {describe(sum(canceled))}", *lines))

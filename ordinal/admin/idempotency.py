@@ -25,6 +25,10 @@ _REMEMBERED_REQUESTS = 10_000
 _STORED_CHARACTERS = 2_000
 _FINAL_CODES = ("rejected", "outcome_unknown", "internal_error")
 """The errors of a request that may have been recorded. Any other has changed nothing."""
+_URGENT_S = 1.0
+"""How long an urgent command waits for its key, and then for its outcome, to be stored."""
+
+_Run = Callable[[], Awaitable[bytes]]
 
 
 class RequestJournal:
@@ -36,30 +40,57 @@ class RequestJournal:
         """The digest and the outcome of each request, by author and key."""
         self._queue = FairQueue()
 
-    async def run_once(self, context: Context, call: AdminCall, run: Callable[[], Awaitable[bytes]]) -> bytes:
-        """Return the response of `run`, or that of the first request with the same key. Raises ApiError."""
+    async def run_once(self, context: Context, call: AdminCall, run: _Run, is_urgent: bool = False) -> bytes:
+        """Return the response of `run`, or that of the first request with the same key. Raises ApiError.
+
+        An urgent command only stops trading, so running it twice is safer than not running it. It runs unless the
+        journal promptly shows a definite outcome.
+        """
         who, key = context.who, call.idempotency_key
         if not _KEY.fullmatch(key):
             raise ApiError(
                 "invalid_request", f"{KEY_HEADER}: not allowed; allowed: 1 to 128 ASCII characters, no spaces"
             )
+        starting = asyncio.ensure_future(self._start(context, call, is_urgent))
+        try:
+            await asyncio.wait((starting,), timeout=_URGENT_S if is_urgent else None)
+            is_bypassed = is_urgent and (not starting.done() or isinstance(starting.exception(), CommandError))
+            if not is_bypassed and (first_response := starting.result()) is not None:
+                return first_response
+
+            async def store(code: str, text: str | None) -> None:
+                if starting.done() and starting.exception() is None and starting.result() is None:
+                    timeout_s = _URGENT_S if is_urgent else TIMEOUT_S
+                    await self._store(context, RequestEnded(who, key, code, text), timeout_s)
+
+            try:
+                response = await run()
+            except ApiError as error:
+                await store(error.code, error.message[:_STORED_CHARACTERS] if error.code in _FINAL_CODES else None)
+                raise
+            await store("", _shorten(response))
+            return response
+        finally:
+            starting.cancel()
+            await asyncio.gather(starting, return_exceptions=True)
+
+    async def _start(self, context: Context, call: AdminCall, is_urgent: bool) -> bytes | None:
+        """Return the response of an earlier request with the key, or store the key. Raises ApiError or CommandError."""
+        who, key = context.who, call.idempotency_key
         digest = await _digest(context, call)
         try:
             async with self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
                 await self._claim(peer)
-                if (who, key) in self._requests:
-                    return _replay(digest, *self._requests[who, key])
-                await peer.publish(COMMAND, REQUESTS, [encode(RequestStarted(who, key, digest))])
+                if (who, key) not in self._requests:
+                    await peer.publish(COMMAND, REQUESTS, [encode(RequestStarted(who, key, digest))])
+                    return None
+                first_digest, outcome = self._requests[who, key]
         except CommandError as error:
             raise UnreachableError(f"{KEY_HEADER}: cannot be stored, so the request has not run: {error}") from error
-        try:
-            response = await run()
-        except ApiError as error:
-            text = error.message[:_STORED_CHARACTERS] if error.code in _FINAL_CODES else None
-            await self._store(context, RequestEnded(who, key, error.code, text))
-            raise
-        await self._store(context, RequestEnded(who, key, "", _shorten(response)))
-        return response
+        is_unknown = outcome is None or outcome.code not in ("", "rejected")
+        if is_urgent and is_unknown and digest == first_digest:
+            return None
+        return _replay(digest, first_digest, outcome)
 
     async def _claim(self, peer: OperatorPeer) -> None:
         """Own the stream and read its new records. All of them are settled, so a later epoch has them too."""
@@ -87,9 +118,9 @@ class RequestJournal:
                 who = max(keys, key=lambda each: len(keys[each]))
                 del self._requests[who, keys[who].popleft()]
 
-    async def _store(self, context: Context, outcome: RequestEnded) -> None:
+    async def _store(self, context: Context, outcome: RequestEnded, timeout_s: float) -> None:
         with suppress(CommandError, TimeoutError):  # the client still gets the outcome; only a retry will not
-            async with asyncio.timeout(TIMEOUT_S), self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
+            async with asyncio.timeout(timeout_s), self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
                 await peer.claim(COMMAND, REQUESTS)
                 await peer.publish(COMMAND, REQUESTS, [encode(outcome)])
 

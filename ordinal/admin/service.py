@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from ordinal.admin.command_routes import COMMAND_ROUTES
+from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
 from ordinal.admin.entity_routes import ENTITY_ROUTES
 from ordinal.admin.idempotency import RequestJournal
@@ -75,7 +75,7 @@ class OperatorService:
         if call.method == "GET" or not call.idempotency_key:
             return await run()
         with _convert_errors(call):
-            return await self._journal.run_once(context, call, run)
+            return await self._journal.run_once(context, call, run, route.handler in URGENT_HANDLERS)
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""

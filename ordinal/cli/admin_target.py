@@ -39,11 +39,13 @@ from ordinal.exchange.streams.tls import client_context
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.errors import ApiError
-from ordinal.history.venue_log import fetch_partitions, name_venue
+from ordinal.history.venue_log import explain_stop, name_venue
 
 TOKEN_VARIABLE = "ORDINAL_TOKEN"
 _AUTHORITIES_VARIABLE = "ORDINAL_AUTHORITIES"
 _CERTIFICATE_VARIABLE = "ORDINAL_CERTIFICATE"
+_PROBE_S, _LONG_PROBE_S = 1.0, 10.0
+"""How long a monitor may take to show that it responds, if this process can run the command instead and if not."""
 
 By = Annotated[
     str | None, typer.Option("--by", metavar="NAME", help="A name to add to the reason. It is only a comment.")
@@ -91,7 +93,7 @@ class AdminTarget:
     ) -> _Response:
         """Return the response to a request. Raises CommandError; `source` is put before each problem of its input.
 
-        Without a URL, this process runs the request itself if `is_direct`, or if no operator service is running.
+        Without a URL, this process runs the request itself if `is_direct`, or if no operator service responds.
         """
         set_up_logging("admin", "critical")
         try:
@@ -114,20 +116,31 @@ class AdminTarget:
         deployment = find_deployment(self.config, self.data, self.port_base)
         venue, data_dir = deployment.venue, deployment.data_dir
         if not is_direct:
+            needs_monitor = not call.path.startswith(PREFIX)  # for its market data
             for monitor in venue.processes_running("monitor"):
+                socket = admin_socket(data_dir, monitor.name)
                 try:
-                    async with connect_admin(admin_socket(data_dir, monitor.name)) as admin:
-                        return await admin.send(call)
+                    if await _is_responsive(socket, _LONG_PROBE_S if needs_monitor else _PROBE_S):
+                        async with connect_admin(socket) as admin:
+                            return await admin.send(call)
                 except ApiError as error:
                     if error.code != "unreachable":
                         raise
-            if not call.path.startswith(PREFIX):  # it needs the monitor's market data
-                raise UnreachableError(f"{name_venue(venue, data_dir)}: no monitor responds; start the venue")
-            if await fetch_partitions(venue, data_dir) is None:
-                raise UnreachableError(
-                    f"{name_venue(venue, data_dir)}: the venue is not running; nothing was published"
-                )
+            if needs_monitor:
+                raise UnreachableError(f"{name_venue(venue, data_dir)}: no monitor responds; see ordinal status")
+            if reason := await explain_stop(venue, data_dir):
+                raise UnreachableError(f"{name_venue(venue, data_dir)}: {reason}; nothing was published")
         return await OperatorService(deployment).call(name_unix_user(os.geteuid()), call)
+
+
+async def _is_responsive(socket: Path, timeout_s: float) -> bool:
+    """Return whether a monitor answers. A hung one accepts a command too, whose outcome would then be unknown."""
+    try:
+        async with connect_admin(socket, timeout_s=timeout_s) as admin:
+            await admin.send(AdminCall("GET", f"{PREFIX}/", {}))  # no route has this path, so it costs nothing
+    except ApiError as error:
+        return error.code != "unreachable"
+    return True
 
 
 def _load_tls() -> ssl.SSLContext:

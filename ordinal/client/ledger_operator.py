@@ -81,7 +81,9 @@ class LedgerConnections:
             if service not in self._sessions:
                 path = Path(self._config.run_dir) / f"{service}.ledger"
                 self._sessions[service] = await self._stack.enter_async_context(open_http(path, "", None))
-            return HttpTransport(*self._sessions[service], self._timeout_s)
+        if len(self._services) > 1:  # a hung service accepts a submission too, whose outcome would then be unknown
+            await HttpTransport(*self._sessions[service], _PROBE_TIMEOUT_S).send(LedgerCall("/v1/status"))
+        return HttpTransport(*self._sessions[service], self._timeout_s)
 
 
 class _RelayTransport(RetryingTransport):

@@ -1,7 +1,11 @@
 """Derives one ProcessConfig per process from a Venue, in start order."""
 
 import hmac
+import ipaddress
+import os
+import socket
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from ordinal.config.ports import PURPOSES
@@ -93,7 +97,10 @@ def plan_processes(venue: Venue, data_dir: Path, node: str | None = None) -> dic
 
 
 def peer_config(venue: Venue, data_dir: Path, peer: str, node: str | None = None) -> ProcessConfig:
-    """Return the config of a peer that is not a venue process: OPERATOR or OBSERVER. It prefers `node`'s server."""
+    """Return the config of a peer that is not a venue process: OPERATOR or OBSERVER.
+
+    It prefers the NATS server of `node`, which by default is the node on which it runs, if any.
+    """
     data_dir = data_dir.resolve()
     process = Process(peer, (), {}, "unix", node=node)
     return _process_config(venue, process, data_dir, access_table(venue))
@@ -235,7 +242,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         },
         market_data_partitions=venue.market_data_partitions,
         projections=dict(venue.projections),
-        jetstream=_jetstream_address(venue, process),
+        jetstream=_jetstream_address(venue, process, data_dir, access),
         node=process.node,
         nats_store=str(nats_store_dir(data_dir)) if process.node in venue.server_nodes else None,
         nodes=_node_entries(venue) if needs_nodes else {},
@@ -251,14 +258,40 @@ def _node_entries(venue: Venue) -> dict[str, NodeEntry]:
     }
 
 
-def _jetstream_address(venue: Venue, process: Process) -> JetStreamAddress | None:
+def _jetstream_address(
+    venue: Venue, process: Process, data_dir: Path, access: Iterable[Access]
+) -> JetStreamAddress | None:
     settings = venue.jetstream
     if settings is None:
         return None
-    own_first = sorted(venue.server_nodes.items(), key=lambda item: item[0] != process.node)
+    own = process.node or _find_own_node(venue, data_dir)
+    own_first = sorted(venue.server_nodes.items(), key=lambda item: item[0] != own)
     servers = settings.servers or [f"nats://{join_address(node.host, node.nats_port)}" for _, node in own_first]
     password = nats_password(venue, process.name)
-    return JetStreamAddress(venue.name, tuple(servers), password, settings.authorities, settings.replicas)
+    partitions = tuple(row.partition for row in access if row.process == process.name)
+    return JetStreamAddress(venue.name, tuple(servers), password, settings.authorities, settings.replicas, partitions)
+
+
+def _find_own_node(venue: Venue, data_dir: Path) -> str | None:
+    """Return the node on which a command runs: the one that was started in `data_dir`, or else one at this host."""
+    for indexer in venue.processes_running(INDEXER):
+        directories = (data_dir, data_dir / str(indexer.node))
+        if any(map(os.path.exists, (run_dir(each) / f"{indexer.name}.json" for each in directories))):
+            return indexer.node
+    return next((name for name, node in venue.nodes.items() if _is_this_host(node.host)), None)
+
+
+def _is_this_host(host: str) -> bool:
+    """Return whether a host is an address or the name of this machine. It avoids DNS, which could block."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host.partition(".")[0].lower() == socket.gethostname().partition(".")[0].lower()
+    family = socket.AF_INET6 if address.version == 6 else socket.AF_INET
+    with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+        probe.bind((host, 0))
+        return True
+    return False
 
 
 def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, SequencerAddress]:

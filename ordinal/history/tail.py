@@ -24,6 +24,7 @@ from ordinal.exchange.streams.search import find_first, read_last
 from ordinal.history.venue_log import (
     Notify,
     check_partition,
+    explain_silence,
     fetch_partitions,
     level_end,
     name_venue,
@@ -69,9 +70,7 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
     needs_status = query.follow or not select_engine(observer).stores_only_settled
     status = await fetch_partitions(venue, data_dir) if needs_status else None
     if status is None and query.follow:
-        raise UnreachableError(
-            f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
-        )
+        raise UnreachableError(f"{await explain_silence(venue, data_dir)}, so there is nothing to follow")
     if status is None:
         _show_from_log(read_log(observer), query, None, show, notify)
         return

@@ -1,5 +1,6 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -23,7 +24,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import PartitionStatus, ProcessStatus
-from ordinal.polling import PartitionPoller, poll_statuses
+from ordinal.polling import NO_INDEXER, PartitionPoller, list_supervisors, poll_statuses
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """The remedy in errors about a data directory that lacks what a command needs."""
@@ -66,6 +67,32 @@ async def connect_status(config: ProcessConfig) -> AsyncIterator[StatusClient]:
         if client.reason:
             raise UnreachableError(client.reason)
         yield client
+
+
+async def explain_stop(venue: Venue, data_dir: Path) -> str:
+    """Return why a venue certainly cannot run a command, or "" if it may be running. No process needs to respond.
+
+    Raises UnreachableError if no NATS server of a cluster accepts a connection.
+    """
+    config = observer_config(venue, data_dir)
+    async with connect_status(config) as client:
+        names = list_supervisors(config) if venue.nodes else (NODE, *venue.processes)
+        checks = [asyncio.ensure_future(client.is_absent(name)) for name in names]
+        try:
+            for check in asyncio.as_completed(checks):
+                if not await check:
+                    return ""
+        finally:
+            for task in checks:
+                task.cancel()
+    # A node that is cut off looks like one that has stopped.
+    return "no node is connected to the NATS cluster" if venue.nodes else "the venue is not running"
+
+
+async def explain_silence(venue: Venue, data_dir: Path) -> str:
+    """Return the start of an error for a venue whose partitions have no status. Raises as `explain_stop` does."""
+    silent = NO_INDEXER if venue.nodes else "no sequencer responds"
+    return f"{name_venue(venue, data_dir)}: {await explain_stop(venue, data_dir) or silent}"
 
 
 def read_log(config: ProcessConfig) -> History:
@@ -114,7 +141,7 @@ def read_log_with_ends(config: ProcessConfig, polled: dict[str, End]) -> tuple[H
 async def fetch_partitions(venue: Venue, data_dir: Path) -> list[PartitionStatus] | None:
     """Fetch the status of every partition.
 
-    Returns None if the venue is not running. Raises UnreachableError if it is, but a partition's ends are unknown.
+    Returns None if no sequencer or indexer responds. Raises UnreachableError if one does, but some ends are unknown.
     """
     config = observer_config(venue, data_dir)
     async with connect_status(config) as client:

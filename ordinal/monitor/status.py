@@ -45,6 +45,7 @@ from ordinal.exchange.telemetry.status import (
 )
 from ordinal.history.venue_log import connect_status, read_log
 from ordinal.polling import (
+    NOT_RUNNING,
     PollResult,
     StatusPoller,
     group_rejected_logons,
@@ -235,12 +236,18 @@ def _combine(
             if (retention := status.retention) is not None
         ],
         rejected_logons=[logon for gateway in gateways for logon in gateway.rejected_logons],
-        health=_health(deployment, polled) if any_running else UnknownHealth(reason="the venue is not running"),
+        health=_health(deployment, polled) if any_running else UnknownHealth(reason=_explain_silence(polled)),
         ledgers=[
             LedgerRow(name, ledger.indexes, ledger.in_flight, ledger.accounts, ledger.alerts)
             for name, ledger in select_statuses(polled, LedgerStatus).items()
         ],
     )
+
+
+def _explain_silence(polled: Mapping[str, PollResult]) -> str:
+    """Return the reason for a venue of which no process has responded. One that is hung or cut off may still run."""
+    is_stopped = all(result.reason == NOT_RUNNING for result in polled.values())
+    return "the venue is not running" if is_stopped else "no process responds"
 
 
 def _list_installed_versions(deployment: Deployment) -> dict[str, str]:

@@ -9,7 +9,7 @@ from tests.kit.fix_client import FixClient, numbers, utc_now, values
 SESSION = "CRUX-2"
 STALE_ORDER = "STALE"
 """The ClOrdID prefix of the orders that are sent to the old owner. None may be sequenced."""
-_LOGON = "98=0|108=300|554=demo|"
+LOGON = "98=0|108=300|554=demo|"
 
 
 class StaleConnection:
@@ -22,12 +22,12 @@ class StaleConnection:
     @classmethod
     async def open(cls, node: Node, label: int) -> "StaleConnection":
         """Log on at the node that is about to fail. `label` makes the ClOrdIDs unique."""
-        return cls(await _log_on(node, 1, f"{_LOGON}141=Y|"), label)
+        return cls(await log_on(node, SESSION, 1, f"{LOGON}141=Y|"), label)
 
     async def take_over(self, node: Node) -> None:
         """Log on at a healthy node, and enter an order whose report the old owner will also read."""
         await self._old.order(f"{STALE_ORDER}-{self._label}-before", "buy 1 BETA 1.00")
-        new = self._new = await _log_on(node, self._old.number, _LOGON)
+        new = self._new = await log_on(node, SESSION, self._old.number, LOGON)
         frames = await new.until("35=2|")  # the old owner never sequenced the order
         self._first_new_seq_num = numbers(frames)[0]
         next_number, new.number = new.number, int(values(frames, 7)[0])
@@ -47,11 +47,11 @@ class StaleConnection:
         await self._new.log_off()
 
 
-async def _log_on(node: Node, number: int, body: str) -> FixClient:
+async def log_on(node: Node, session: str, number: int, body: str) -> FixClient:
     """Retry until the gateway answers. Without a reset, each attempt uses a new MsgSeqNum, as an engine would."""
     async with asyncio.timeout(RECOVERY_S):
         while True:
-            client = await FixClient.connect(node.ports["order_entry"], SESSION, number, None, "", node.host.address)
+            client = await FixClient.connect(node.ports["order_entry"], session, number, None, "", node.host.address)
             await client.log_on(body)
             with suppress(ConnectionResetError):
                 if reply := await client.first_frame():

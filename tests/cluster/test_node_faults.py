@@ -1,5 +1,7 @@
 """Whole nodes of a JetStream venue are killed, paused and partitioned while stock FIX clients trade.
 
+During each fault, a kill switch must work on every node that trades.
+
 ACME's sessions have a short HeartBtInt, so they fail over quickly. BOLT-1 has the usual one and cancel on disconnect:
 it must stay connected unless its own gateway is lost. The environment variable FAULTS sets the number of node faults.
 """
@@ -12,25 +14,33 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Literal
 
 import pytest
 
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.records.positions import Record
 from tests.cluster import checks
+from tests.cluster.emergencies import KILLED_SESSION, Operator
 from tests.cluster.members import FailoverClient, OrderFlow
 from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection
 from tests.kit.cluster import Cluster, Node, running_cluster, until_clear
-from tests.kit.hosts import find_missing_feature
+from tests.kit.hosts import Loss, find_missing_feature
 from tests.kit.program import assert_audit_passes
 from tests.processes.logged_reports import expected_drop_copies, expected_reports, render_reports
 
-ROUND = (
-    ("kill", "n1"), ("pause", "n2"), ("partition", "n1"),
-    ("kill", "n3"), ("partition", "n2"), ("pause", "n3"),
-    ("pause", "n1"), ("partition", "n3"), ("kill", "n2"),
+Fault = Literal["kill", "pause", "hang"] | Loss
+"""`hang` stops only the node's NATS server, and `pause` all of its processes."""
+
+ROUND: tuple[tuple[Fault, str], ...] = (
+    ("kill", "n1"), ("pause", "n2"), ("all", "n1"), ("large", "n1"), ("inbound", "n2"),
+    ("outbound", "n1"), ("hang", "n2"),
+    ("kill", "n3"), ("all", "n2"), ("pause", "n3"), ("large", "n2"), ("inbound", "n3"), ("outbound", "n2"),
+    ("pause", "n1"), ("all", "n3"), ("kill", "n2"), ("large", "n3"), ("inbound", "n1"), ("outbound", "n3"),
+    ("hang", "n1"), ("hang", "n3"),
 )  # fmt: skip
-"""Each fault on each node. The first three are on the nodes with gateways."""
+"""Each fault on each node. The first five are on the nodes with gateways. A command without a node tries n1 first."""
+_FIRST_PARTITION = ROUND.index(("all", "n1"))
 CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
 CHECKPOINTS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\n\n[partition.sym-1]")
 """Restarted decoders then restore a checkpoint."""
@@ -46,7 +56,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [3, pytest.param(50, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("count", [5, pytest.param(50, marks=pytest.mark.soak)])
 async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_path: Path, count: int) -> None:
     await cluster.wait_until_healthy()
     order_entry, drop_copy = cluster.list_addresses("order_entry"), cluster.list_addresses("drop_copy")
@@ -88,7 +98,12 @@ class FaultInjector:
             fault, name = ROUND[number % len(ROUND)]
             node = self._cluster.nodes[name]
             async with self._check_isolation(f"{number + 1}: {fault} {name}", node, is_restarted=fault == "kill"):
-                await (self._kill(node) if fault == "kill" else self._cut_off(node, fault == "pause", number))
+                if fault == "kill":
+                    await self._kill(node)
+                elif fault == "hang":
+                    await self._hang_server(node)
+                else:
+                    await self._cut_off(node, fault, number)
 
     async def _replace_leader(self, partition: str, number: signal.Signals) -> None:
         node = await self._cluster.find_leader(partition)
@@ -102,26 +117,45 @@ class FaultInjector:
     async def _kill(self, node: Node) -> None:
         node.kill()
         await self._flow.wait_until_trading(self._flow.clients)
+        await Operator(self._cluster, self._list_others(node)).check_kill_switches()
         node.start()
 
-    async def _cut_off(self, node: Node, is_paused: bool, number: int) -> None:
+    async def _hang_server(self, node: Node) -> None:
+        """The node's processes use the other servers, so all three nodes trade."""
+        node.server.send_signal(signal.SIGSTOP)
+        await node.wait_for_health("degraded", "failed")
+        await self._flow.wait_until_trading(self._flow.clients)
+        await node.wait_for_health("degraded")
+        operator = Operator(self._cluster, [node, *self._list_others(node)])
+        await operator.check_kill_switches()
+        await operator.check_other_commands(node)
+        node.server.send_signal(signal.SIGCONT)
+
+    def _list_others(self, node: Node) -> list[Node]:
+        return [other for other in self._cluster.nodes.values() if other is not node]
+
+    async def _cut_off(self, node: Node, fault: Literal["pause"] | Loss, number: int) -> None:
         """Pause or partition a node until the others trade, and have taken over its sessions."""
-        others = [other for other in self._cluster.nodes.values() if other is not node]
+        others, is_paused = self._list_others(node), fault == "pause"
         stale = await StaleConnection.open(node, number) if "order_entry" in node.ports else None
         clients = list(self._flow.clients)
-        # Its HeartBtInt outlasts the fault. Only the first round waits for a gateway in the minority to disconnect it.
-        if (is_paused or number >= len(ROUND)) and self._steady.comp_id in await node.fetch_sessions():
+        # Its HeartBtInt outlasts the fault. Only one partition waits for a gateway in the minority to disconnect it.
+        if (is_paused or number > _FIRST_PARTITION) and self._steady.comp_id in await node.fetch_sessions():
             clients.remove(self._steady)
-        if is_paused:
+        if fault == "pause":
             node.host.signal_all(signal.SIGSTOP)
         else:
-            node.host.partition()
+            node.host.partition(fault)
             await node.wait_for_health("failed")
         if stale is not None:
             await stale.take_over(next(other for other in others if "order_entry" in other.ports))
         await self._flow.wait_until_trading(clients)
         for other in others:
             await other.wait_for_health("degraded")
+        operator = Operator(self._cluster, others)
+        await operator.check_kill_switches()
+        if fault == "large":
+            await operator.check_other_commands(others[0] if number < len(ROUND) else None)
         if is_paused:
             node.host.signal_all(signal.SIGCONT)
         else:
@@ -164,6 +198,7 @@ async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:
     records = await asyncio.to_thread(read_partitions, cluster)
     market = [record for name in cluster.venue.symbol_partitions for record in records[name]]
     orders = checks.list_sequenced_orders(market)
+    del orders[KILLED_SESSION]
     assert [cl_ord_id for cl_ord_id in orders.pop(SESSION, ()) if cl_ord_id.startswith(STALE_ORDER)] == []
     assert {session: sorted(ids, key=int) for session, ids in orders.items()} == flow.sent
     reports = [report for name in cluster.venue.user_partitions for report in render_reports(records[name])]

@@ -12,6 +12,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import Literal
 
 _CLONE_NEWNET = 0x40000000
 _SUBNET = "198.18.0"
@@ -23,12 +24,24 @@ _PROGRAMS = {
     "setpriv": "util-linux",
     "unshare": "util-linux",
 }
-_PARTITION_RULES = f"""
-table ip partition {{
-    chain input {{ type filter hook input priority 0; iif lo accept; ip saddr != {_CLIENTS} drop; }}
-    chain output {{ type filter hook output priority 0; oif lo accept; ip daddr != {_CLIENTS} drop; }}
-}}
-"""
+Loss = Literal["all", "large", "inbound", "outbound"]
+"""The packets between a host and the others that are lost."""
+_LOST_PACKETS: dict[Loss, tuple[str, str]] = {
+    "all": ("drop", "drop"),
+    "large": ("meta length > 1000 drop", "meta length > 1000 drop"),
+    "inbound": ("drop", "accept"),
+    "outbound": ("accept", "drop"),
+}
+
+
+def _format_rules(loss: Loss) -> str:
+    inbound, outbound = _LOST_PACKETS[loss]
+    return f"""
+    table ip partition {{
+        chain input {{ type filter hook input priority 0; iif lo accept; ip saddr != {_CLIENTS} {inbound}; }}
+        chain output {{ type filter hook output priority 0; oif lo accept; ip daddr != {_CLIENTS} {outbound}; }}
+    }}
+    """
 
 
 def find_missing_feature() -> str:
@@ -38,7 +51,11 @@ def find_missing_feature() -> str:
             return f"{program} is not on PATH (install {package})"
     script = "ip link add bridge0 type bridge && ip link add type veth && nft -f -"
     probe = subprocess.run(
-        ["unshare", "--net", "sh", "-c", script], input=_PARTITION_RULES, capture_output=True, text=True, check=False
+        ["unshare", "--net", "sh", "-c", script],
+        input=_format_rules("large"),
+        capture_output=True,
+        text=True,
+        check=False,
     )
     return f"network namespaces are unavailable (run as root): {probe.stderr.strip()}" if probe.returncode else ""
 
@@ -72,9 +89,9 @@ class Host:
                     os.kill(pid, number)
             signalled |= pids
 
-    def partition(self) -> None:
-        """Drop all packets between this host and the others. Clients can still reach it."""
-        subprocess.run(self.wrap_command("nft", "-f", "-"), input=_PARTITION_RULES, text=True, check=True)
+    def partition(self, loss: Loss = "all") -> None:
+        """Drop packets between this host and the others. Clients can still reach it."""
+        subprocess.run(self.wrap_command("nft", "-f", "-"), input=_format_rules(loss), text=True, check=True)
 
     def heal(self) -> None:
         """End the partition."""

@@ -61,7 +61,7 @@ class NatsCluster:
     def address(self, venue: str = "test", first: str = "n0") -> JetStreamAddress:
         """Return the address of a venue for a client that prefers the server `first`."""
         servers = tuple(dict.fromkeys((self.urls[first], *self.urls.values())))
-        return JetStreamAddress(venue, servers, PASSWORD, replicas=len(self.names))
+        return JetStreamAddress(venue, servers, PASSWORD, replicas=len(self.names), partitions=("sym-1",))
 
     def start(self, name: str) -> None:
         """Start a server. It keeps what it has stored before."""

@@ -5,33 +5,41 @@ Messages that are in flight during a failover are lost. Every user of the connec
 """
 
 import asyncio
-import gc
 import itertools
 import logging
 import secrets
-import ssl
-import threading
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
 import msgspec
 
-from ordinal.exchange.streams.address import OLDEST_SERVER, JetStreamAddress
-from ordinal.exchange.streams.api import StreamClientError
-from ordinal.exchange.streams.jetstream.nats_library import Client, Msg, NatsError, NoServersError
+from ordinal.exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.jetstream.nats_library import Client, Msg, NatsError
+from ordinal.exchange.streams.jetstream.servers import (
+    CLOSE_TIMEOUT_S,
+    PING_INTERVAL_S,
+    ServerChooser,
+    ServerLink,
+    collect_clients,
+)
 from ordinal.exchange.streams.jetstream.subjects import Subjects
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 
-_CONNECT_TIMEOUT_S = 2
 _RETRY_S = 0.1
-_PING_INTERVAL_S, _MISSED_PINGS = 0.5, 3
 _BEAT_S = 0.5
 """The interval of the periodic checks of all logs. They share one timer, because a wake-up costs more than a check."""
-_CLOSE_TIMEOUT_S = 1.0
-_FAIL_BACK_S = 2.0
-"""The interval between attempts to return to the preferred server."""
+_REVIEW_PAUSE_S = 1.0
+"""The least time between two searches for a better server."""
+_QUIET_S = 5.0
+"""Without a failed request, a search starts at this interval if nothing has arrived or the server is a substitute."""
+_EARLY_RESENDS_S, _LOSSY_S = (0.02, 0.02, 0.04), 10.0
+"""After a repeatable request was lost, the next ones are also repeated after these waits, for this long.
+
+While a route keeps failing and reconnecting, a share of all reads is lost, and a command makes dozens in a row.
+"""
 _PENDING_BYTES = 64 * 1024 * 1024
 """Received bytes that may wait for one subscription's handler. Further messages are dropped."""
 log = logger()
@@ -42,7 +50,7 @@ Headers = dict[str, str] | None
 MessageHandler = Callable[[Msg], Awaitable[None]]
 
 
-class NoRespondersError(ConnectionError):
+class NoRespondersError(ConnectionRefusedError):
     """Nothing is subscribed to the subject of a request."""
 
 
@@ -96,6 +104,8 @@ class Connection:
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.reason = "not connected yet"
         """The reason that there is no connection, or ""."""
+        self.is_cluster_unreachable = False
+        """Whether an attempt to connect has failed at every server since the last connection."""
         self.generation = 0
         """The number of connections made so far."""
         self.max_payload = 0
@@ -110,9 +120,11 @@ class Connection:
         self._outgoing: list[tuple[str, bytes, str, Headers]] = []
         self._has_work = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._socket_error: OSError | None = None
-        self._failures: dict[str, str] = {}
-        """By URL, why each server that was tried since the last connection is unreachable."""
+        self._chooser = ServerChooser(address, process, self.inbox, self._has_work.set, self.fail)
+        self._lossy_until = float("-inf")
+        self._is_doubted = asyncio.Event()
+        self._better: ServerLink | None = None
+        """The server to which the connection is about to move."""
         self._closing = False
         self._connecting: asyncio.Task[None] | None = None
 
@@ -120,11 +132,6 @@ class Connection:
     def connected(self) -> bool:
         """Whether a server is connected. It may not have a quorum."""
         return not self.reason
-
-    @property
-    def is_cluster_unreachable(self) -> bool:
-        """Whether an attempt to connect has failed at every server since the last connection."""
-        return self._failures.keys() == set(self.address.servers)
 
     @property
     def is_stopped(self) -> bool:
@@ -141,11 +148,13 @@ class Connection:
         self._closing = True
         self._has_work.set()
         if self._connecting is not None and self.connected:
-            await asyncio.wait((self._connecting,), timeout=2 * _CLOSE_TIMEOUT_S)
+            await asyncio.wait((self._connecting,), timeout=2 * CLOSE_TIMEOUT_S)
         while self._tasks:  # nats-py swallows a cancellation in several places
             for task in self._tasks:
                 task.cancel()
             await asyncio.wait(self._tasks, timeout=_RETRY_S)
+        if self._better is not None:
+            await self._better.close()
         self.reason = "closed"
         if self.failed.done() and not self.failed.cancelled():
             self.failed.exception()  # otherwise asyncio prints a traceback for a failure that no user awaited
@@ -217,23 +226,36 @@ class Connection:
         if self.reason:
             raise ConnectionError(self.reason)
         request, inboxes, silent_intervals = _Request(is_last), [], 0
+
+        def send() -> None:
+            inboxes.append(inbox := f"{self.inbox}.{next(self._request_ids)}")
+            self._requests[inbox] = request
+            self.publish(subject, payload, inbox, headers)
+
+        early_waits_s = _EARLY_RESENDS_S if max_sends > 1 and time.monotonic() < self._lossy_until else ()
         try:
+            for wait_s in early_waits_s:
+                if not request.replies and not request.complete.done():
+                    send()
+                    await asyncio.wait((request.complete,), timeout=wait_s)
             while silent_intervals < max_sends and not request.complete.done():
                 received = len(request.replies)
                 if not received:
-                    inboxes.append(inbox := f"{self.inbox}.{next(self._request_ids)}")
-                    self._requests[inbox] = request
-                    self.publish(subject, payload, inbox, headers)
+                    send()
                 await asyncio.wait((request.complete,), timeout=timeout_s / max_sends)
                 silent_intervals = 0 if len(request.replies) > received else silent_intervals + 1
+            if request.replies and inboxes.index(request.replies[0].subject) > len(early_waits_s):
+                self._lossy_until = time.monotonic() + _LOSSY_S
         finally:
             for inbox in inboxes:
                 del self._requests[inbox]
         if not request.complete.done():
+            self.doubt_server()
             raise _NoReplyError(f"no reply within {timeout_s:g} s")
         if not request.complete.result():
             raise ConnectionError("connection lost")
         if status_of(request.replies[-1]) == "503":
+            self.doubt_server()
             raise NoRespondersError("no responders")
         return request.replies
 
@@ -275,123 +297,79 @@ class Connection:
             for callback in self.on_beat:
                 callback()
 
+    def doubt_server(self) -> None:
+        """Report that a request has failed. If the server is the cause, the connection moves to another."""
+        self._is_doubted.set()
+
     async def _stay_connected(self) -> None:
-        servers, logged = self.address.servers, ""
-        urls = itertools.cycle(servers)
-        while True:
-            client, url = Client(), next(urls)
+        lost, logged = None, ""
+        while not self.is_stopped:
+            link, self._better = self._better, None
             try:
-                await self._connect(client, url)
-                self._failures, logged = {}, ""
-                if await self._use(client, url):
-                    urls = itertools.cycle(servers)
-            except (OSError, NatsError, TimeoutError) as error:
-                self._failures[url] = self._explain_failure(url, error)
-                self.reason = f"no NATS server is reachable: {', '.join(self._failures.values())}"
-            finally:
-                await _disconnect(client)
-            if self.is_stopped:
-                return
-            if self.is_cluster_unreachable and url == servers[-1]:
+                link = link or await self._chooser.connect(lost)
+            except ConnectionError as error:
+                self.is_cluster_unreachable, self.reason = True, reason_of(error)
                 if self.reason != logged:
                     log.warning("NATS unreachable", reason=self.reason)
                     logged = self.reason
-                del client
-                _collect_clients()
+            if link is None:
+                collect_clients()
                 await asyncio.sleep(_RETRY_S)
+                continue
+            if lost is not None:
+                self.doubt_server()  # it may be one that has not been surveyed
+            self.is_cluster_unreachable, lost, logged = False, link.url, ""
+            try:
+                await self._use(link)
+            finally:
+                await link.close()
 
-    def _explain_failure(self, url: str, error: Exception) -> str:
-        """Describe a failure to connect. Raises StreamClientError if retrying cannot succeed."""
-        if isinstance(error, NoServersError) and self._socket_error is not None:
-            error, self._socket_error = self._socket_error, None
-        if "authorization violation" in reason_of(error).lower():
-            raise StreamClientError(
-                f"{url} rejected this process: process {self.process!r} is not configured, or has another password; "
-                "generate the server's config from the venue's config and credentials"
-            ) from error
-        if isinstance(error, ssl.SSLCertVerificationError):
-            raise StreamClientError(
-                f"{url}: certificate not trusted: {error.verify_message}; check jetstream.authorities"
-            ) from error
-        return f"{url} ({'connection refused' if isinstance(error, ConnectionRefusedError) else reason_of(error)})"
-
-    async def _connect(self, client: Client, url: str) -> None:
-        address = self.address
-
-        async def wake() -> None:
-            self._has_work.set()
-
-        # Rebuilt for each connection, to pick up renewed certificates.
-        tls = None if address.authorities is None else ssl.create_default_context(cafile=address.authorities)
-        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-            await client.connect(
-                url, self._on_error, closed_cb=wake, name=self.process, allow_reconnect=False, tls=tls,
-                max_reconnect_attempts=1, reconnect_time_wait=0, ping_interval=_PING_INTERVAL_S,  # type: ignore[arg-type]
-                max_outstanding_pings=_MISSED_PINGS, user=self.process, password=address.password or "",
-                skip_subject_validation=True,
-            )  # fmt: skip
-        version = client.connected_server_version
-        if (version.major, version.minor) < OLDEST_SERVER:
-            raise StreamClientError(
-                f"{url} runs nats-server {version.major}.{version.minor}.{version.patch}; "
-                f"upgrade it to {OLDEST_SERVER[0]}.{OLDEST_SERVER[1]} or newer"
-            )
-
-    async def _on_error(self, error: Exception) -> None:
-        if isinstance(error, OSError):
-            self._socket_error = error
-        elif f'publish to "{self.subjects.root}.inbox.'.lower() in reason_of(error).lower():
-            # A server permits a reply only on the connection that received the request, and for a limited time.
-            log.warning("reply rejected by the server", reason=reason_of(error))
-        elif "permissions violation" in reason_of(error):
-            violation, remedy = reason_of(error).removeprefix("nats: "), "generate the server's config again"
-            self.fail(StreamClientError(f"NATS user {self.process}: {violation}; {remedy}"))
-
-    async def _use(self, client: Client, url: str) -> bool:
-        """Send through a connected client until it is lost. Return True if it is to fail back instead."""
+    async def _use(self, link: ServerLink) -> None:
+        """Send through a connected server until it is lost, or a better one has been found."""
+        client = link.client
         self.reason, self.max_payload = "", client.max_payload
         self.generation += 1
-        log.info("NATS connected", server=url)
-        sending = self.spawn(self._send(client))
-        tasks = [sending] if url == self.address.servers[0] else [sending, self.spawn(self._wait_for_preferred())]
+        log.info("NATS connected", server=link.url)
+        tasks = [self.spawn(self._send(client))]
+        if len(self.address.servers) > 1:
+            tasks.append(self.spawn(self._review_server(link)))
         try:
             # The client reports no event for a connection whose send buffer does not drain.
             while client.is_connected and not any(task.done() for task in tasks):
-                await asyncio.wait(tasks, timeout=_PING_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED)
-            is_failing_back = client.is_connected and not sending.done()
+                await asyncio.wait(tasks, timeout=PING_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED)
         finally:
             for task in tasks:
                 task.cancel()
-            self.reason = self.reason or f"connection to {url} lost"
+            self.reason = self.reason or f"connection to {link.url} lost"
             self._outgoing = []
             for request in self._requests.values():
                 if not request.complete.done():
                     request.complete.set_result(False)
-        if not self.is_stopped and not is_failing_back:
+        if not self.is_stopped and self._better is None:
             log.warning("NATS disconnected", reason=self.reason)
-        return is_failing_back
 
-    async def _wait_for_preferred(self) -> None:
-        """Wait until the first server is up and has a route from the current one.
+    async def _review_server(self, link: ServerLink) -> None:
+        """Return once `_better` is set.
 
-        A process that stayed on another node's server would also be interrupted by the loss of that node.
+        A process also leaves another node's server when its own works again. Otherwise the loss of that other node
+        would interrupt it.
         """
-        subject = self.subjects.owner(self.process, f"{self.instance}-route")
         while not _is_cancelled():
-            await asyncio.sleep(_FAIL_BACK_S)
-            client = Client()
-            try:
-                with suppress(OSError, NatsError, TimeoutError, StreamClientError):
-                    await self._connect(client, self.address.servers[0])
-                    subscription = await client.subscribe(subject)
-                    await asyncio.sleep(_RETRY_S)  # for the subscription to reach the current server
-                    self.publish(subject, b"")
-                    await subscription.next_msg(_PING_INTERVAL_S)
+            received = link.client.stats["in_msgs"]
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_QUIET_S):
+                    await self._is_doubted.wait()
+            is_substitute = link.url != self.address.servers[0]
+            if self._is_doubted.is_set() or is_substitute or link.client.stats["in_msgs"] == received:
+                self._is_doubted.clear()
+                if better := await self._chooser.find_better(link):
+                    if _is_cancelled():
+                        await better.close()
+                    else:
+                        self._better = better
                     return
-            finally:
-                await _disconnect(client)
-            del client
-            _collect_clients()
+                collect_clients()
+                await asyncio.sleep(_REVIEW_PAUSE_S)
 
     async def _send(self, client: Client) -> None:
         subscribed: set[str] = set()
@@ -420,27 +398,6 @@ def _is_cancelled() -> bool:
     return task is not None and task.cancelling() > 0
 
 
-def _collect_clients() -> None:
-    """Free discarded clients, which are reference cycles, in a process that has disabled the garbage collector."""
-    # On another thread, the collector could finalize objects of the main event loop.
-    if not gc.isenabled() and threading.current_thread() is threading.main_thread():
-        gc.collect(0)
-
-
 def status_of(message: Msg) -> str:
     """Return the code of a status message from the server, such as "404", or "" for any other message."""
     return message.headers.get("Status", "") if message.headers else ""
-
-
-async def _disconnect(client: Client) -> None:
-    """Close a client, discarding what it cannot send in time."""
-    try:
-        with suppress(OSError, NatsError, TimeoutError):
-            async with asyncio.timeout(_CLOSE_TIMEOUT_S):
-                await client.close()
-    finally:
-        # nats-py has no public way to abort, and leaves the socket open after some failures.
-        writer = getattr(client._transport, "_io_writer", None)
-        if writer is not None:
-            with suppress(AttributeError):  # Python 3.11 raises it for a TLS transport that was closed twice
-                writer.transport.abort()

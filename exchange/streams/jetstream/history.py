@@ -20,7 +20,8 @@ from ordinal.exchange.streams.api import LogError, LogNotFoundError, ReadRun, St
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold
 from ordinal.exchange.streams.jetstream.log_admin import deleted_log_error, list_created_partitions
-from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, NatsLogReader
+from ordinal.exchange.streams.jetstream.log_info import LogInfo
+from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogMissingError, NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.reasons import reason_of

@@ -10,14 +10,8 @@ from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
-from ordinal.exchange.streams.jetstream.log_reader import (
-    LogInfo,
-    LogMissingError,
-    NatsApiError,
-    NatsLogReader,
-    decode_api_error,
-    log_metadata,
-)
+from ordinal.exchange.streams.jetstream.log_info import LogInfo, NatsApiError, decode_api_error
+from ordinal.exchange.streams.jetstream.log_reader import LogMissingError, NatsLogReader, log_metadata
 from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
 from ordinal.exchange.streams.jetstream.subjects import Subjects
 from ordinal.exchange.telemetry.reasons import reason_of

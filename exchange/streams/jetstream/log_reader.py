@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache, partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 import zstandard
@@ -26,6 +26,7 @@ from ordinal.exchange.streams.jetstream.fold import (
     decode_index_entry,
     place_records,
 )
+from ordinal.exchange.streams.jetstream.log_info import INFO_API, LEASE_S, LogInfo
 from ordinal.exchange.streams.jetstream.messages import FORMAT, Append, NatsLogEntry, decode_attempt
 from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
@@ -44,10 +45,7 @@ _READ_SENDS = 12
 """A direct get goes to a random server, which may be on a host whose failure the others have not noticed yet."""
 _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
 """A follower applies a message shortly after the leader has announced it."""
-_LEASE_S = 3.0
-"""How long a leader may hear from no quorum and still be the only one. Followers call an election after 4 s or more."""
 _FLOOR_RETRIES = 20
-_STREAM_NOT_FOUND = 10059
 _CACHED_SUBJECTS = 4096
 log = logger()
 
@@ -58,65 +56,6 @@ class LogMissingError(ConnectionError):
 
 class NothingFoundError(ConnectionError):
     """The servers that answered have no message at or after a sequence number."""
-
-
-class NatsApiError(msgspec.Struct):
-    """The error in a response of the JetStream API. `code` is an HTTP status, and `err_code` identifies the error."""
-
-    description: str = ""
-    code: int = 0
-    err_code: int = 0
-
-
-class _Response(msgspec.Struct):
-    error: NatsApiError | None = None
-
-
-def decode_api_error(response: bytes) -> NatsApiError | None:
-    """Return the error in a response of the JetStream API or in a publish acknowledgement, if there is one."""
-    return msgspec.json.decode(response, type=_Response).error
-
-
-class _State(msgspec.Struct):
-    first_seq: int = 0
-    last_seq: int = 0
-    messages: int = 0
-    bytes: int = 0
-
-
-class _Follower(msgspec.Struct):
-    name: str
-    current: bool
-    active: int = 0
-    """Nanoseconds since the leader last heard from this follower, or 0 if it never has."""
-
-
-class _Cluster(msgspec.Struct):
-    leader: str | None = None
-    followers: list[_Follower] = msgspec.field(default=[], name="replicas")
-    """The servers other than the one that answers."""
-
-    @property
-    def is_from_leader(self) -> bool:
-        return bool(self.leader) and all(follower.name != self.leader for follower in self.followers)
-
-
-class LogInfo(msgspec.Struct):
-    """The fields of JetStream's stream info response that the engine uses."""
-
-    config: dict[str, Any] = {}
-    state: _State = msgspec.field(default_factory=_State)
-    cluster: _Cluster | None = None
-    error: NatsApiError | None = None
-
-    def is_leader_isolated(self, silence_s: float) -> bool:
-        """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
-        return self.cluster is not None and 2 * self.count_active_followers(silence_s) < len(self.cluster.followers)
-
-    def count_active_followers(self, silence_s: float) -> int:
-        """Return the number of followers that the leader has heard from in the last `silence_s`."""
-        followers = [] if self.cluster is None else self.cluster.followers
-        return sum(0 < follower.active < silence_s * SECOND_NS for follower in followers)
 
 
 def log_metadata(venue: str, partition: str) -> dict[str, str]:
@@ -183,14 +122,15 @@ class NatsLogReader:
     async def fetch_info(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
         """Ask the leader for the log's state. Raises LogError if the JetStream stream is not this partition's log."""
         try:
-            reply = await self._connection.request(f"$JS.API.STREAM.INFO.{self.name}", b"", timeout_s)
+            reply = await self._connection.request(f"{INFO_API}.{self.name}", b"", timeout_s)
         except ConnectionError as error:
             raise ConnectionError(self._connection.reason or f"{self.partition} has no reachable leader") from error
         info = msgspec.json.decode(reply, type=LogInfo)
-        if info.error is not None and info.error.err_code == _STREAM_NOT_FOUND:
+        if not info.shows_quorum:
+            self._connection.doubt_server()
+        if info.is_missing:
             raise LogMissingError(f"JetStream stream {self.name} does not exist")
-        # A follower answers, with its own state, if it knows of no leader or has only just learned of one.
-        if info.error is not None or (info.cluster is not None and not info.cluster.is_from_leader):
+        if not info.is_from_leader:
             raise ConnectionError(f"{self.partition} has no reachable leader")
         for key, expected in log_metadata(self._connection.address.venue, self.partition).items():
             if (found := info.config.get("metadata", {}).get(key)) != expected:
@@ -202,7 +142,7 @@ class NatsLogReader:
 
     def check_current(self, info: LogInfo) -> None:
         """Raise ConnectionError if another leader may have committed messages beyond the end in `info`."""
-        if info.is_leader_isolated(_LEASE_S):
+        if info.is_leader_isolated(LEASE_S):
             raise ConnectionError(f"{self.partition} has no reachable leader")
 
     def parse(self, message: Msg) -> NatsLogEntry:
@@ -262,7 +202,7 @@ class NatsLogReader:
         A server's checksum does not cover where the subject ends, so damage there makes a message look malformed. Such
         a message is left out unless another server agrees.
         """
-        running = 1 + (await self.fetch_info()).count_active_followers(_LEASE_S)
+        running = 1 + (await self.fetch_info()).count_active_followers(LEASE_S)
         batches: dict[str, list[NatsLogEntry]] = {}
 
         async def add_sample() -> None:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from ordinal.exchange.streams.api import ReadRun, StreamClientError
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_reader import decode_api_error
+from ordinal.exchange.streams.jetstream.log_info import decode_api_error
 from ordinal.exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
 from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.publication import JetStreamPublication

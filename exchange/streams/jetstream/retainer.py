@@ -14,11 +14,11 @@ from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
 from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
+from ordinal.exchange.streams.jetstream.log_info import decode_api_error
 from ordinal.exchange.streams.jetstream.log_reader import (
     Floor,
     NatsLogReader,
     StreamCursor,
-    decode_api_error,
     encode_floor,
 )
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader

@@ -21,7 +21,8 @@ import msgspec
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
 from ordinal.exchange.streams.jetstream.log_admin import call_api
-from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES, LogInfo
+from ordinal.exchange.streams.jetstream.log_info import LogInfo
+from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LogDamage, StoreStatus

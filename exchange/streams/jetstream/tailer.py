@@ -14,7 +14,8 @@ from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
-from ordinal.exchange.streams.jetstream.log_reader import LogInfo, NatsLogReader
+from ordinal.exchange.streams.jetstream.log_info import LogInfo
+from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream

@@ -33,8 +33,8 @@ from ordinal.history.audit.replay import (
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import (
     check_partition,
+    explain_silence,
     fetch_partitions,
-    name_venue,
     observer_config,
 )
 
@@ -168,9 +168,7 @@ def follow_audit(
                 audit.advance(merge_settled_ends(*status, venue.settle_level), progress)
                 last_response = time.monotonic()
             elif time.monotonic() - last_response > select_engine(config).failover_s:
-                raise UnreachableError(
-                    f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
-                )
+                raise UnreachableError(f"{uvloop.run(explain_silence(venue, data_dir))}, so there is nothing to follow")
             for difference in audit.differences.values():
                 raise difference
             for reason in audit.stopped.values():

@@ -11,6 +11,7 @@ from ordinal.config.process_plan import access_table
 from ordinal.errors import UsageError
 from ordinal.gateway.ledger_api.operations import Deposit, OpenAccount
 from tests.kit.configs import LEDGER, demo_venue, write_demo
+from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import until_equal
 
@@ -56,3 +57,6 @@ async def test_a_retry_fails_over_to_a_second_service(tmp_path: Path) -> None:
         assert [row["indexes"] for row in json.loads(venue.output("status", "--json"))["ledgers"]] == [indexes] * 2
         sample = 'ordinal_ledger_transactions_total{process="ledger-2",status="duplicate"} 1.0'
         await until_equal(lambda: sample in venue.http("/metrics")[1], True)
+        with venue.paused("ledger"):
+            done = ordinal("ledger", str(config), "freeze", "alice", "--data", str(venue.data))
+        assert (done.returncode, done.stderr) == (0, "")

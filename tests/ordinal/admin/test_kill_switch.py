@@ -3,16 +3,23 @@
 import asyncio
 import re
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from ordinal.admin import operator_peer as peers
+from ordinal.admin.attribution import Attribution
+from ordinal.admin.clock import accept_clock
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.operator_peer import operator_peer
+from ordinal.admin.service import OperatorService
+from ordinal.client import ApiError
+from ordinal.client.admin import AdminClient
 from ordinal.config.deployment import resolve_deployment
 from ordinal.config.loader import load_venue
-from ordinal.errors import CheckFailedError
+from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.hosting import status_client
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from tests.kit.configs import DISTANT_DAY_END, SYM_3, write_demo
@@ -52,6 +59,31 @@ async def test_unconfirmed_partition_fails_the_command(venue: RunningVenue, monk
     assert re.fullmatch(r"  sym-1 position \d+: active, canceled orders: 0", confirmed)
     assert stalled.startswith("  sym-2: the sequencer is not responding")
     assert admin(venue, "unkill", "participant", "BOLT")[0] == 0
+
+
+async def test_silent_venue_is_not_called_stopped(venue: RunningVenue, monkeypatch: pytest.MonkeyPatch) -> None:
+    deployment = resolve_deployment(load_venue(venue.config), venue.data)
+    monkeypatch.setattr(peers, "TIMEOUT_S", 1.0)
+    monkeypatch.setattr(status_client, "TIMEOUT_S", 0.1)
+    with venue.paused("sequencer", "sequencer-2"):
+        with pytest.raises(UnreachableError) as raised:
+            await run_emergency_command(deployment, KillSwitchSet(KillScope.VENUE, "", True, "ana", ""))
+        with pytest.raises(UnreachableError, match=": no sequencer responds; repeat this once the venue runs"):
+            await accept_clock(deployment.venue, venue.data, Attribution("ana", ""))
+    assert raised.value.lines[0] == "kill switch of the venue NOT CONFIRMED in sym-1, sym-2; repeat the command"
+
+
+async def test_retry_with_the_same_key_completes_a_kill_switch(
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    service = OperatorService(resolve_deployment(load_venue(venue.config), venue.data))
+    client = AdminClient(partial(service.call, USER), "retried")
+    with venue.paused("sequencer-2"), monkeypatch.context() as patch:
+        patch.setattr(peers, "TIMEOUT_S", 1.0)
+        with pytest.raises(ApiError, match="NOT CONFIRMED"):
+            await client.set_kill_switch("venue", "", True)
+    assert (await client.set_kill_switch("venue", "", True)).message.startswith("kill switch of the venue active")
+    assert admin(venue, "unkill", "venue")[0] == 0
 
 
 def test_mistakes_are_reported(venue: RunningVenue) -> None:

@@ -25,6 +25,7 @@ import asyncio, pathlib, sys
 from ordinal.config.deployment import load_deployment
 from ordinal.config.process_plan import OPERATOR, peer_config
 from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.records.trading.plans import REQUESTS
 from ordinal.exchange.telemetry.log import set_up_logging
 
 async def hold():
@@ -35,6 +36,7 @@ async def hold():
     for partition in ("sym-1", "sym-2"):
         for stream in ("operator", "refdata", "emergency/operator"):
             await clients[partition].publication(partition, stream, None, from_end=True).wait_open()
+    await clients["command"].publication("command", REQUESTS, None, from_end=True).wait_open()
     print("held", flush=True)
     await asyncio.Future()
 
@@ -58,7 +60,7 @@ def venue(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 @contextmanager
 def hung_command(venue: RunningVenue) -> Iterator[None]:
-    """Stop a process that holds the streams of ordinary commands, and the first emergency stream."""
+    """Stop a process that holds the streams of ordinary commands and of their keys, and the first emergency stream."""
     with subprocess.Popen([sys.executable, "-c", HOLD_STREAMS, venue.data], stdout=subprocess.PIPE) as holder:
         try:
             assert holder.stdout.readline() == b"held\n"
@@ -75,7 +77,7 @@ async def test_commands_work_while_another_one_hangs(venue: RunningVenue, monkey
     await client.order("A1", "buy 10 ALFA 9.90")
     assert summarize_reports(await client.frames(1)) == [("0", "")]
     with hung_command(venue):
-        assert admin(venue, "kill", "session", "ACME-1", "--why", "runaway", "--by", "ana") == (
+        assert admin(venue, "kill", "session", "ACME-1", "--why", "runaway", "--by", "ana", "--key", "k1") == (
             0,
             "kill switch of session ACME-1 active, canceled orders: 1\n"
             "  sym-1 position N: active, canceled orders: 1\n"
@@ -91,6 +93,13 @@ async def test_commands_work_while_another_one_hangs(venue: RunningVenue, monkey
     await client.order("A2", "buy 10 GAMA 9.90")
     assert summarize_reports((await client.until("|11=A2|"))[-1:]) == [("8", "INSTRUMENT_HALTED")]
     await client.log_off()
+
+
+def test_commands_work_while_the_monitors_hang(venue: RunningVenue) -> None:
+    with venue.paused(*(name for name in venue.pids() if name.startswith("monitor"))):
+        assert admin(venue, "kill", "participant", "BOLT")[0] == 0
+        assert admin(venue, "session", "disable", "BOLT-1")[0] == 0
+    assert admin(venue, "unkill", "participant", "BOLT")[0] == 0
 
 
 def test_venue_is_found_by_its_config_or_its_data_directory(

@@ -8,6 +8,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.nats_config import format_server_config, user_permissions
 from ordinal.config.process_plan import peer_config, plan_processes
 from ordinal.errors import ConfigError
+from ordinal.supervisor.node import write_process_config
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, EXTERNAL_SERVERS, NO_SERVERS, write_cluster
 from tests.ordinal.config.errors import config_errors
 
@@ -45,6 +46,19 @@ def test_a_node_runs_its_own_processes_and_prefers_its_own_server(tmp_path: Path
     assert config.jetstream is not None
     assert (config.gateway.host, config.gateway.ports["order_entry"], config.sequencers) == ("127.0.0.2", 7011, {})
     assert config.jetstream.servers == ("nats://127.0.0.2:7042", "nats://127.0.0.1:7041", "nats://127.0.0.1:7043")
+
+
+def test_a_command_prefers_the_server_of_its_data_directory_or_else_of_its_host(tmp_path: Path) -> None:
+    elsewhere = ('"127.0.0.1"\nnats_port = 9041', '"192.0.2.1"\nnats_port = 9041')
+    venue = load_venue(write_cluster(tmp_path, elsewhere), 7000, plain_tcp=True)
+    for config in plan_processes(venue, tmp_path / "data" / "n3", "n3").values():
+        write_process_config(config)
+
+    def list_ports(data: str) -> list[str]:
+        return [url[-4:] for url in peer_config(venue, tmp_path / data, "operator").jetstream.servers]
+
+    assert list_ports("data/n3") == list_ports("data") == ["7043", "7041", "7042"]
+    assert list_ports("unused") == ["7042", "7041", "7043"]
 
 
 def test_each_process_gets_only_its_own_password(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import SETTLED, ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream import client as client_module
 from ordinal.exchange.streams.jetstream import client as jetstream_client
-from ordinal.exchange.streams.jetstream import connection, outbox, tailer
+from ordinal.exchange.streams.jetstream import connection, outbox, servers, tailer
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.connection import Connection, Headers
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
@@ -309,7 +309,8 @@ async def test_replaced_log_stops_a_running_client(venue: Venue) -> None:
 
 
 async def test_connection_closes_while_it_tries_to_fail_back(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "_FAIL_BACK_S", 0)
+    monkeypatch.setattr(connection, "_QUIET_S", 0)
+    monkeypatch.setattr(connection, "_REVIEW_PAUSE_S", 0)
     await venue.cluster.create_log("sym-1", venue.name)
     address = venue.cluster.address(venue.name)
     for _ in range(10):
@@ -323,7 +324,7 @@ async def test_connection_closes_while_it_tries_to_fail_back(venue: Venue, monke
 
 async def test_old_server_is_rejected(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
     await venue.cluster.create_log("sym-1", venue.name)
-    monkeypatch.setattr(connection, "OLDEST_SERVER", (9, 1))
+    monkeypatch.setattr(servers, "OLDEST_SERVER", (9, 1))
     client = JetStreamClient(venue.cluster.address(venue.name), "one", ACCESS, StreamLimits())
     client.start()
     with pytest.raises(StreamClientError, match=r"runs nats-server 2\.15\.1; upgrade it to 9\.1 or newer"):

@@ -1,0 +1,86 @@
+"""The responses of the JetStream API that describe a log, its leader and its followers."""
+
+from typing import Any
+
+import msgspec
+
+from ordinal.times import SECOND_NS
+
+INFO_API = "$JS.API.STREAM.INFO"
+LEASE_S = 3.0
+"""How long a leader may hear from no quorum and still be the only one. Followers call an election after 4 s or more."""
+_STREAM_NOT_FOUND = 10059
+
+
+class NatsApiError(msgspec.Struct):
+    """The error in a response of the JetStream API. `code` is an HTTP status, and `err_code` identifies the error."""
+
+    description: str = ""
+    code: int = 0
+    err_code: int = 0
+
+
+class _Response(msgspec.Struct):
+    error: NatsApiError | None = None
+
+
+def decode_api_error(response: bytes) -> NatsApiError | None:
+    """Return the error in a response of the JetStream API or in a publish acknowledgement, if there is one."""
+    return msgspec.json.decode(response, type=_Response).error
+
+
+class _State(msgspec.Struct):
+    first_seq: int = 0
+    last_seq: int = 0
+    messages: int = 0
+    bytes: int = 0
+
+
+class _Follower(msgspec.Struct):
+    name: str
+    current: bool
+    active: int = 0
+    """Nanoseconds since the leader last heard from this follower, or 0 if it never has."""
+
+
+class _Cluster(msgspec.Struct):
+    leader: str | None = None
+    followers: list[_Follower] = msgspec.field(default=[], name="replicas")
+    """The servers other than the one that answers."""
+
+    @property
+    def is_from_leader(self) -> bool:
+        return bool(self.leader) and all(follower.name != self.leader for follower in self.followers)
+
+
+class LogInfo(msgspec.Struct):
+    """The fields of JetStream's stream info response that the engine uses."""
+
+    config: dict[str, Any] = {}
+    state: _State = msgspec.field(default_factory=_State)
+    cluster: _Cluster | None = None
+    error: NatsApiError | None = None
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether the cluster has no such log."""
+        return self.error is not None and self.error.err_code == _STREAM_NOT_FOUND
+
+    @property
+    def is_from_leader(self) -> bool:
+        """Whether the leader answered. A follower does if it knows of no leader, or has only just learned of one."""
+        return self.error is None and (self.cluster is None or self.cluster.is_from_leader)
+
+    @property
+    def shows_quorum(self) -> bool:
+        """Whether the answer can only have come from a server that is in touch with a quorum."""
+        return self.is_missing or (self.is_from_leader and not self.is_leader_isolated(LEASE_S))
+
+    def is_leader_isolated(self, silence_s: float) -> bool:
+        """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
+        return self.cluster is not None and 2 * self.count_active_followers(silence_s) < len(self.cluster.followers)
+
+    def count_active_followers(self, silence_s: float) -> int:
+        """Return the number of followers that the leader has heard from in the last `silence_s`."""
+        followers = [] if self.cluster is None else self.cluster.followers
+        return sum(0 < follower.active < silence_s * SECOND_NS for follower in followers)

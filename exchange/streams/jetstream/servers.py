@@ -1,0 +1,274 @@
+"""Chooses the NATS server of a connection: the most preferred one that reaches the partitions' leaders (decision 174).
+
+A server that is cut off from the others still accepts connections and answers pings, so neither shows that it works.
+"""
+
+import asyncio
+import gc
+import itertools
+import ssl
+import threading
+import time
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+import msgspec
+
+from ordinal.exchange.streams.address import OLDEST_SERVER, JetStreamAddress
+from ordinal.exchange.streams.api import StreamClientError
+from ordinal.exchange.streams.jetstream.log_info import INFO_API, LogInfo
+from ordinal.exchange.streams.jetstream.nats_library import Client, Msg, NatsError, NoServersError
+from ordinal.exchange.streams.jetstream.subjects import Subjects
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+
+PING_INTERVAL_S, _MISSED_PINGS = 0.5, 3
+CLOSE_TIMEOUT_S = 1.0
+_CONNECT_TIMEOUT_S = 2
+_HEAD_START_S = 0.25
+"""How long a server is tried alone, before the next one is tried as well."""
+_SURVEY_TIMEOUT_S = 1.0
+_SURVEY_REQUEST = b"{" + b" " * 1500 + b"}"
+"""An empty request that fills a packet, so that it fails on a path that loses only large packets."""
+_CANCEL_RETRY_S = _DISCARD_TIMEOUT_S = 0.05
+log = logger()
+
+
+@dataclass(slots=True)
+class ServerLink:
+    """A connection, or an attempt to connect, to one server."""
+
+    url: str
+    client: Client = field(default_factory=Client)
+    socket_error: OSError | None = None
+    """The cause of a failed attempt, which nats-py does not raise."""
+    surveyed_at: float = float("-inf")
+
+    async def close(self, timeout_s: float = CLOSE_TIMEOUT_S) -> None:
+        """Disconnect, discarding what cannot be sent in time."""
+        try:
+            with suppress(OSError, NatsError, TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await self.client.close()
+        finally:
+            # nats-py has no public way to abort, and leaves the socket open after some failures.
+            writer = getattr(self.client._transport, "_io_writer", None)
+            if writer is not None:
+                with suppress(AttributeError):  # Python 3.11 raises it for a TLS transport that was closed twice
+                    writer.transport.abort()
+
+
+class ServerChooser:
+    """Connects the NATS user `process`, whose reply subjects start with `inbox`.
+
+    It calls `on_closed` when any link closes, and `on_denied` when a server rejects a subject.
+    """
+
+    def __init__(
+        self,
+        address: JetStreamAddress,
+        process: str,
+        inbox: str,
+        on_closed: Callable[[], None],
+        on_denied: Callable[[StreamClientError], None],
+    ) -> None:
+        self._address = address
+        self._process = process
+        self._inbox = inbox
+        self._on_closed = on_closed
+        self._on_denied = on_denied
+        self._subjects = Subjects(address.venue)
+        self._survey_ids = itertools.count()
+
+    async def connect(self, lost: str | None) -> ServerLink:
+        """Connect to the first server that reaches a leader or, if none does, to the first that accepts.
+
+        `lost` is the server of the previous connection, if any. It is then tried last, and no time is spent on surveys,
+        because other processes take over the streams of one that stays away. Raises ConnectionError if no server
+        accepts, and StreamClientError if retrying cannot succeed.
+        """
+        links = [ServerLink(url) for url in sorted(self._address.servers, key=lambda url: url == lost)]
+        needs_survey = lost is None and len(links) > 1
+        failures: dict[str, str] = {}
+        rejections: list[StreamClientError] = []
+
+        async def is_usable(link: ServerLink) -> bool:
+            try:
+                await self._open(link)
+            except (OSError, NatsError, TimeoutError) as error:
+                cause = (link.socket_error or error) if isinstance(error, NoServersError) else error
+                reason = "connection refused" if isinstance(cause, ConnectionRefusedError) else reason_of(cause)
+                failures[link.url] = reason
+                rejections.extend(filter(None, [self._explain_rejection(link.url, cause)]))
+                return False
+            return not needs_survey or bool(await self._survey(link, enough=1))
+
+        chosen = await _choose(links, is_usable, settles_for_any=True)
+        if chosen is None:
+            reasons = ", ".join(f"{link.url} ({failures.get(link.url, 'connection lost')})" for link in links)
+            raise rejections[0] if rejections else ConnectionError(f"no NATS server is reachable: {reasons}")
+        for rejection in rejections:
+            log.warning("NATS server skipped", reason=reason_of(rejection))
+        return chosen
+
+    async def find_better(self, current: ServerLink) -> ServerLink | None:
+        """Connect to a server that reaches more leaders than `current`, or the same ones and is the first choice."""
+        servers, reached = self._address.servers, await self._survey(current)
+        is_complete = len(reached) == len(self._address.partitions)
+        links = [ServerLink(url) for url in (servers[:1] if is_complete else servers) if url != current.url]
+
+        async def is_better(link: ServerLink) -> bool:
+            try:
+                await self._open(link)
+            except (OSError, NatsError, TimeoutError, StreamClientError):
+                return False
+            offered = await self._survey(link)
+            if link.url == servers[0] and offered:
+                return offered >= reached
+            # Both are asked again, because an election may have begun or ended between the two surveys.
+            return offered > reached and await self._survey(current) < await self._survey(link)
+
+        return await _choose(links, is_better)
+
+    async def _survey(self, link: ServerLink, enough: int | None = None) -> set[str]:
+        """Return the partitions whose leaders answer through a server. Stop waiting once `enough` of them have."""
+        partitions, inbox = self._address.partitions, f"{self._inbox}.survey.{next(self._survey_ids)}"
+        answers: dict[str, bool] = {}
+        is_complete = asyncio.Event()
+
+        async def on_reply(reply: Msg) -> None:
+            answers[reply.subject.rpartition(".")[2]] = _shows_leader(reply.data)
+            if len(answers) == len(partitions) or sum(answers.values()) == enough:
+                is_complete.set()
+
+        link.surveyed_at = time.monotonic()
+        with suppress(OSError, NatsError, TimeoutError):
+            subscription = await link.client.subscribe(f"{inbox}.*", cb=on_reply)
+            for name in partitions:
+                subject = f"{INFO_API}.{self._subjects.log_name(name)}"
+                await link.client.publish(subject, _SURVEY_REQUEST, f"{inbox}.{name}")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_SURVEY_TIMEOUT_S):
+                    await is_complete.wait()
+            await subscription.unsubscribe()
+        return {name for name, has_leader in answers.items() if has_leader}
+
+    async def _open(self, link: ServerLink) -> None:
+        """Connect. Raises OSError, NatsError or TimeoutError, and StreamClientError if the server is too old."""
+        address, client = self._address, link.client
+
+        async def on_closed() -> None:
+            self._on_closed()
+
+        async def on_error(error: Exception) -> None:
+            self._handle_error(link, error)
+
+        # Rebuilt for each connection, to pick up renewed certificates.
+        tls = None if address.authorities is None else ssl.create_default_context(cafile=address.authorities)
+        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+            await client.connect(
+                link.url, on_error, closed_cb=on_closed, name=self._process, allow_reconnect=False, tls=tls,
+                max_reconnect_attempts=1, reconnect_time_wait=0, ping_interval=PING_INTERVAL_S,  # type: ignore[arg-type]
+                max_outstanding_pings=_MISSED_PINGS, user=self._process, password=address.password or "",
+                skip_subject_validation=True,
+            )  # fmt: skip
+        version = client.connected_server_version
+        if (version.major, version.minor) < OLDEST_SERVER:
+            raise StreamClientError(
+                f"{link.url} runs nats-server {version.major}.{version.minor}.{version.patch}; "
+                f"upgrade it to {OLDEST_SERVER[0]}.{OLDEST_SERVER[1]} or newer"
+            )
+
+    def _explain_rejection(self, url: str, error: Exception) -> StreamClientError | None:
+        """Return the error for a failure to connect after which a retry of that server cannot succeed."""
+        if "authorization violation" in reason_of(error).lower():
+            return StreamClientError(
+                f"{url} rejected this process: process {self._process!r} is not configured, or has another password; "
+                "generate the server's config from the venue's config and credentials"
+            )
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return StreamClientError(
+                f"{url}: certificate not trusted: {error.verify_message}; check jetstream.authorities"
+            )
+        return None
+
+    def _handle_error(self, link: ServerLink, error: Exception) -> None:
+        reason = reason_of(error)
+        if isinstance(error, OSError):
+            link.socket_error = error
+        elif f'publish to "{self._subjects.root}.inbox.'.lower() in reason.lower():
+            # A server permits a reply only on the connection that received the request, and for a limited time.
+            log.warning("reply rejected by the server", reason=reason)
+        elif INFO_API.lower() in reason.lower() and time.monotonic() < link.surveyed_at + _SURVEY_TIMEOUT_S:
+            pass  # a command's config may have a partition that the venue lacks, and that the command does not need
+        elif "permissions violation" in reason:
+            violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
+            self._on_denied(StreamClientError(f"NATS user {self._process}: {violation}; {remedy}"))
+
+
+def _shows_leader(reply: bytes) -> bool:
+    try:
+        return msgspec.json.decode(reply, type=LogInfo).shows_quorum
+    except msgspec.DecodeError:  # the reply is empty if the server has no JetStream
+        return False
+
+
+async def _choose(
+    links: Sequence[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]], settles_for_any: bool = False
+) -> ServerLink | None:
+    """Return the first link to pass a test, or with `settles_for_any` one that is connected. Close all others."""
+    try:
+        chosen = await _find_first(links, passes)
+        if chosen is None and settles_for_any:
+            chosen = next((link for link in links if link.client.is_connected), None)
+        await _discard(link for link in links if link is not chosen)
+    except BaseException:
+        await _discard(links)
+        raise
+    return chosen
+
+
+async def _find_first(
+    links: Iterable[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]]
+) -> ServerLink | None:
+    """Return the first link to pass a test. Each test starts when the one before has failed or used its head start."""
+    untested = list(links)
+    tests: dict[asyncio.Task[bool], ServerLink] = {}
+    try:
+        while untested or tests:
+            if untested:
+                link = untested.pop(0)
+                tests[asyncio.ensure_future(passes(link))] = link
+            await asyncio.wait(tests, timeout=_HEAD_START_S if untested else None, return_when=asyncio.FIRST_COMPLETED)
+            for test in [test for test in tests if test.done()]:
+                link = tests.pop(test)
+                if test.result():
+                    return link
+        return None
+    finally:
+        await _cancel_all(tests)
+
+
+async def _cancel_all(tasks: Iterable["asyncio.Task[object]"]) -> None:
+    """Cancel tasks until they end, and ignore their errors. nats-py swallows a cancellation in several places."""
+    tasks = list(tasks)
+    while running := [task for task in tasks if not task.done()]:
+        for task in running:
+            task.cancel()
+        await asyncio.wait(running, timeout=_CANCEL_RETRY_S)
+    for task in tasks:
+        if not task.cancelled():
+            task.exception()
+
+
+async def _discard(links: Iterable[ServerLink]) -> None:
+    """Close links on which nothing needs to be sent, without waiting for their servers."""
+    await asyncio.gather(*(link.close(_DISCARD_TIMEOUT_S) for link in links if link.client._transport is not None))
+
+
+def collect_clients() -> None:
+    """Free discarded clients, which are reference cycles, in a process that has disabled the garbage collector."""
+    # On another thread, the collector could finalize objects of the main event loop.
+    if not gc.isenabled() and threading.current_thread() is threading.main_thread():
+        gc.collect(0)
