@@ -23,13 +23,12 @@ class Operator:
         self._cluster = cluster
         self._trading = trading
 
-    async def check_kill_switches(self) -> None:
-        """Kill a session on each node, by command and by HTTP, and from a machine that is no node."""
+    async def check_kill_switches(self, only_http: bool = False) -> None:
+        """Kill a session on each node, by HTTP and by command, and by command from a machine that is no node."""
         member = await self._log_on()
-        kills = [
-            partial(self._run, node, "admin", "kill", "session", KILLED_SESSION) for node in (*self._trading, None)
-        ]
-        kills += [partial(_set_kill_switch, node, True) for node in self._trading]
+        kills = [partial(_set_kill_switch, node, True) for node in self._trading]
+        for node in () if only_http else (*self._trading, None):
+            kills.append(partial(self._run, node, "admin", "kill", "session", KILLED_SESSION))
         for kill in kills:
             await _rest_order(member)
             assert (await kill()).startswith(_KILLED)

@@ -41,6 +41,7 @@ ROUND: tuple[tuple[Fault, str], ...] = (
 )  # fmt: skip
 """Each fault on each node. The first five are on the nodes with gateways. A command without a node tries n1 first."""
 _FIRST_PARTITION = ROUND.index(("all", "n1"))
+"""Up to this fault, kill switches are tried only by HTTP, which saves the starts of commands."""
 CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
 CHECKPOINTS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\n\n[partition.sym-1]")
 """Restarted decoders then restore a checkpoint."""
@@ -99,7 +100,7 @@ class FaultInjector:
             node = self._cluster.nodes[name]
             async with self._check_isolation(f"{number + 1}: {fault} {name}", node, is_restarted=fault == "kill"):
                 if fault == "kill":
-                    await self._kill(node)
+                    await self._kill(node, only_http=number <= _FIRST_PARTITION)
                 elif fault == "hang":
                     await self._hang_server(node)
                 else:
@@ -114,10 +115,10 @@ class FaultInjector:
             node.start_server()
             await self._cluster.find_leader(partition)  # health does not report a follower that is only briefly behind
 
-    async def _kill(self, node: Node) -> None:
+    async def _kill(self, node: Node, only_http: bool) -> None:
         node.kill()
         await self._flow.wait_until_trading(self._flow.clients)
-        await Operator(self._cluster, self._list_others(node)).check_kill_switches()
+        await Operator(self._cluster, self._list_others(node)).check_kill_switches(only_http)
         node.start()
 
     async def _hang_server(self, node: Node) -> None:
@@ -153,7 +154,7 @@ class FaultInjector:
         for other in others:
             await other.wait_for_health("degraded")
         operator = Operator(self._cluster, others)
-        await operator.check_kill_switches()
+        await operator.check_kill_switches(only_http=number <= _FIRST_PARTITION)
         if fault == "large":
             await operator.check_other_commands(others[0] if number < len(ROUND) else None)
         if is_paused:
