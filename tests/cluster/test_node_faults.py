@@ -9,6 +9,7 @@ it must stay connected unless its own gateway is lost. The environment variable 
 import asyncio
 import itertools
 import os
+import shutil
 import signal
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -29,12 +30,12 @@ from tests.kit.hosts import Loss, find_missing_feature
 from tests.kit.program import assert_audit_passes
 from tests.processes.logged_reports import expected_drop_copies, expected_reports, render_reports
 
-Fault = Literal["kill", "pause", "hang"] | Loss
-"""`hang` stops only the node's NATS server, and `pause` all of its processes."""
+Fault = Literal["kill", "pause", "hang", "replace"] | Loss
+"""`hang` stops only the node's NATS server, and `pause` all of its processes. `replace` follows a runbook."""
 
 ROUND: tuple[tuple[Fault, str], ...] = (
     ("kill", "n1"), ("pause", "n2"), ("all", "n1"), ("large", "n1"), ("inbound", "n2"),
-    ("outbound", "n1"), ("hang", "n2"),
+    ("outbound", "n1"), ("hang", "n2"), ("replace", "n3"),
     ("kill", "n3"), ("all", "n2"), ("pause", "n3"), ("large", "n2"), ("inbound", "n3"), ("outbound", "n2"),
     ("pause", "n1"), ("all", "n3"), ("kill", "n2"), ("large", "n3"), ("inbound", "n1"), ("outbound", "n3"),
     ("hang", "n1"), ("hang", "n3"),
@@ -42,6 +43,8 @@ ROUND: tuple[tuple[Fault, str], ...] = (
 """Each fault on each node. The first five are on the nodes with gateways. A command without a node tries n1 first."""
 _FIRST_PARTITION = ROUND.index(("all", "n1"))
 """Up to this fault, kill switches are tried only by HTTP, which saves the starts of commands."""
+_TWO_ELECTIONS_S = 18
+"""After this time alone, a server has a higher term than the others."""
 CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
 CHECKPOINTS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\n\n[partition.sym-1]")
 """Restarted decoders then restore a checkpoint."""
@@ -97,12 +100,14 @@ class FaultInjector:
                 await self._replace_leader(partition, signal.SIGKILL)
                 await self._replace_leader(partition, signal.SIGTERM)  # the leader steps down before it exits
             fault, name = ROUND[number % len(ROUND)]
-            node = self._cluster.nodes[name]
-            async with self._check_isolation(f"{number + 1}: {fault} {name}", node, is_restarted=fault == "kill"):
+            node, is_restarted = self._cluster.nodes[name], fault in ("kill", "replace")
+            async with self._check_isolation(f"{number + 1}: {fault} {name}", node, is_restarted):
                 if fault == "kill":
                     await self._kill(node, only_http=number <= _FIRST_PARTITION)
                 elif fault == "hang":
                     await self._hang_server(node)
+                elif fault == "replace":
+                    await self._return_with_empty_store(node)
                 else:
                     await self._cut_off(node, fault, number)
 
@@ -131,6 +136,21 @@ class FaultInjector:
         await operator.check_kill_switches()
         await operator.check_other_commands(node)
         node.server.send_signal(signal.SIGCONT)
+
+    async def _return_with_empty_store(self, node: Node) -> None:
+        """Follow docs/operators/cluster.md, "A node that returns or flaps", and check that no leader steps down."""
+        others = self._list_others(node)
+        node.host.partition()
+        await node.wait_for_health("failed")
+        await asyncio.sleep(_TWO_ELECTIONS_S)
+        await self._flow.wait_until_trading(self._flow.clients)
+        node.kill()
+        before = [other.count_step_downs() for other in others]
+        node.host.heal()
+        shutil.rmtree(node.data / "nats")
+        node.start()
+        await self._cluster.wait_until_healthy()
+        assert [other.count_step_downs() for other in others] == before
 
     def _list_others(self, node: Node) -> list[Node]:
         return [other for other in self._cluster.nodes.values() if other is not node]

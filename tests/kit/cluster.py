@@ -75,6 +75,10 @@ class Node:
         self._supervisor.wait()
         self.server.wait()
 
+    def count_step_downs(self) -> int:
+        """Return how often this node's server has given up a leadership because another had a higher term."""
+        return self.log.with_suffix(".nats.log").read_text().count("Detected another leader with higher term")
+
     async def fetch_pids(self) -> dict[str, int]:
         """Return the pids of the supervised processes, by name."""
         return {process["name"]: process["pid"] for process in (await self._fetch_status("node"))["processes"]}
