@@ -23,7 +23,7 @@ from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.history.venue_log import fetch_settled_ends, name_venue
+from ordinal.history.venue_log import explain_silence, fetch_settled_ends
 
 
 class QuarantineTarget(NamedTuple):
@@ -78,7 +78,7 @@ async def _record_at(venue: Venue, data_dir: Path, queries: LogQueries, target: 
         raise UsageError(f"--decoder: {target.partition} has no {target.kind}; allowed: {', '.join(kinds)}")
     settled = await fetch_settled_ends(venue, data_dir)
     if settled is None:
-        raise UnreachableError(f"{name_venue(venue, data_dir)}: the venue is not running; nothing was published")
+        raise UnreachableError(f"{await explain_silence(venue, data_dir)}; nothing was published")
     record = await queries.run(ReadSettledRecord(target.partition, target.position, settled))
     if not venue.decoders[target.kind].factory(target.partition).reads(record.stream):
         raise _usage_error(target, f"belongs to {record.stream}, which no {target.kind} reads")

@@ -27,8 +27,8 @@ class Operator:
         """Kill a session on each node, by HTTP and by command, and by command from a machine that is no node."""
         member = await self._log_on()
         kills = [partial(_set_kill_switch, node, True) for node in self._trading]
-        for node in () if only_http else (*self._trading, None):
-            kills.append(partial(self._run, node, "admin", "kill", "session", KILLED_SESSION))
+        hosts = () if only_http else (*self._trading, None)
+        kills += [partial(self._run, node, "admin", "kill", "session", KILLED_SESSION) for node in hosts]
         for kill in kills:
             await _rest_order(member)
             assert (await kill()).startswith(_KILLED)
