@@ -9,9 +9,16 @@ import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
+from ordinal.exchange.records.amounts import Amount, pack_amount, round_up, to_exact
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
-from ordinal.exchange.records.ledger.trades import Contract, ConvertPositions, Remainder, SettleContract, TradeExecuted
+from ordinal.exchange.records.ledger.trades import (
+    Contract,
+    ConvertPositions,
+    MaxPriceSet,
+    Remainder,
+    SettleContract,
+    TradeExecuted,
+)
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
     AlertReason,
@@ -123,6 +130,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """The credit-checked participants. It is empty under the rules of release 1.0, which block no overdrawn account."""
     overdrawn: dict[str, int] = {}
     """Those that are beyond a line, each with the id of the transaction since which it has been."""
+    max_prices: dict[str, Amount] = {}
+    """For each collateralized contract, the most that one minor unit can pay, as an exact amount."""
 
     @property
     def count(self) -> int:
@@ -157,11 +166,30 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         budgeted = sum(max(0, int(budget.amount)) for budget in self.list_budgets(account, asset))
         return to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0)) - budgeted
 
+    def find_collateral(self, contract: str, position: int) -> int:
+        """Return the minor units of cash that are locked for a position in minor units of any asset.
+
+        Collateral is part of the amount held, so whatever respects a hold respects it too, and no budget contains it.
+        """
+        if position >= 0 or contract not in self.max_prices:
+            return 0
+        unit = to_exact(1, self.assets[self.contracts[contract].quote])
+        return round_up(-position * int(self.max_prices[contract]), unit)
+
+    def sum_collateral(self, account: str) -> dict[str, int]:
+        """Return the minor units that an account's short positions lock, by the asset in which they are locked."""
+        sums: dict[str, int] = {}
+        for asset, (total, _) in self.accounts[account].balances.items() if self.max_prices else ():
+            if collateral := self.find_collateral(asset, int(total)):
+                quote = self.contracts[asset].quote
+                sums[quote] = sums.get(quote, 0) + collateral
+        return sums
+
     def find_overdrafts(self, account: str, pending: Mapping[str, tuple[int, int]] | None = None) -> dict[str, int]:
         """Return the minor units by which a checked participant is beyond its line, for each asset in which it is.
 
         `pending` has any (total, held) that replace the stored ones. A position in a settled contract counts as the
-        cash to which it is about to be converted.
+        cash to which it is about to be converted. A short position with collateral needs no line.
         """
         if account not in self.checked:
             return {}
@@ -171,8 +199,12 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         for asset in balances:
             contract = self.contracts.get(asset)
             if contract is not None and contract.settlement is not None:
-                value = available.pop(asset) * self.find_settlement_value(contract)
+                position = available.pop(asset)
+                released = to_exact(self.find_collateral(asset, position), self.assets[contract.quote])
+                value = position * self.find_settlement_value(contract) + released
                 proceeds[contract.quote] = proceeds.get(contract.quote, 0) + value
+            elif asset in self.max_prices:
+                del available[asset]
         for asset, exact in proceeds.items():
             cash = (exact + int(self.remainders.get((account, asset), 0))) // to_exact(1, self.assets[asset])
             available[asset] = available.get(asset, 0) + cash
@@ -227,7 +259,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
         if self.checked:
             for entry in entries:
-                if entry.account in self.checked:
+                if entry.account in self.checked and entry.asset not in self.max_prices:
                     deficit = int(entry.held) - int(entry.total)
                     is_beyond_line = deficit > 0 and deficit > self.find_credit_line(entry.account, entry.asset)
                     if is_beyond_line or entry.account in self.overdrawn:
@@ -289,6 +321,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 self.credit_lines[effect.account] = effect.credit_lines
             case Contract():
                 self.contracts[effect.asset] = effect
+            case MaxPriceSet():
+                self.max_prices[effect.asset] = effect.payout
             case Remainder() if effect.amount:
                 self.remainders[effect.account, effect.asset] = effect.amount
             case Remainder():

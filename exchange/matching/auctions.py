@@ -62,7 +62,8 @@ def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, exec
     """Execute the collected orders and cancel those that cannot rest. Return the price, or None if nothing traded."""
     book, waiting = instrument.book, instrument.waiting
     outcome, has_two_parties = _find_outcome(instrument), False
-    while outcome is not None and market.credit and _cancel_unfunded(market, instrument, outcome.price, live):
+    may_lack_funds = market.credit and instrument.max_price is None  # otherwise they have reserved their worst case
+    while outcome is not None and may_lack_funds and _cancel_unfunded(market, instrument, outcome.price, live):
         outcome = _find_outcome(instrument)
     if outcome is not None:
         price, volume, _ = outcome

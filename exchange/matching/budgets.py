@@ -1,11 +1,13 @@
 """A credit-checked participant's state in one symbol partition (docs/internals/credit.md). Amounts are exact."""
 
 from collections import OrderedDict
+from typing import NamedTuple
 
 import msgspec
 
 from ordinal.exchange.matching.cl_ord_ids import ClOrdIds
 from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS
 from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, Side
@@ -34,6 +36,55 @@ class Budget(msgspec.Struct, gc=False):
     def unused(self) -> int:
         """What new orders may use."""
         return self.amount - self.reserved
+
+
+class Claim(NamedTuple):
+    """What an order in a collateralized contract can lose if the contract pays 0, and if it pays its `max_price`."""
+
+    at_zero: int
+    at_max: int
+
+
+NO_CLAIM = Claim(0, 0)
+
+
+class Exposure:
+    """The claims of a participant's live orders in one collateralized contract. See collateral.py for the rule."""
+
+    __slots__ = ("_claims", "_sum", "reserved")
+
+    def __init__(self) -> None:
+        self._claims: dict[int, Claim] = {}
+        self._sum = NO_CLAIM
+        self.reserved = 0
+        """What the orders reserve of the budget together."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no order has a claim."""
+        return not self._claims
+
+    def set_claim(self, order: Order, claim: Claim | None) -> None:
+        """Replace the claim of an order. None removes it."""
+        self._sum = self._add_up(order, claim or NO_CLAIM)
+        if claim is None:
+            self._claims.pop(order.position, None)
+        else:
+            self._claims[order.position] = claim
+
+    def find_reservation(self, payout: int, without: Order | None = None, added: Claim = NO_CLAIM) -> int:
+        """Return the requirement beyond the collateral, for a position that gets `payout` at `max_price`.
+
+        The claim of the order `without` is left out, and the claim `added` is included.
+        """
+        at_zero, at_max = self._add_up(without, added)
+        return max(at_zero, at_max - payout) - max(0, -payout)
+
+    def _add_up(self, without: Order | None, added: Claim) -> Claim:
+        removed = NO_CLAIM if without is None else self._claims.get(without.position, NO_CLAIM)
+        return Claim(
+            self._sum.at_zero - removed.at_zero + added.at_zero, self._sum.at_max - removed.at_max + added.at_max
+        )
 
 
 class ParkedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -65,12 +116,26 @@ class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
     parked: list[ParkedRequest]
     parked_stops: dict[int, ParkedStop] = {}
     is_suspended: bool = False
+    blocked_through: int = -1
+    confirmed: dict[str, None] = {}
 
 
 class Credit:
     """One participant's budgets by asset, and its parked requests. Its budgets were started at position `since`."""
 
-    __slots__ = ("_ids", "budgets", "estimates", "is_suspended", "parked", "parked_stops", "reservations", "since")
+    __slots__ = (
+        "_ids",
+        "blocked_through",
+        "budgets",
+        "confirmed",
+        "estimates",
+        "exposures",
+        "is_suspended",
+        "parked",
+        "parked_stops",
+        "reservations",
+        "since",
+    )
 
     def __init__(self, since: int, ids: ClOrdIds) -> None:
         self._ids = ids
@@ -78,6 +143,8 @@ class Credit:
         self.budgets: dict[str, Budget] = {}
         self.reservations: dict[int, int] = {}
         """What each live order reserves of its budget, by order position."""
+        self.exposures: dict[str, Exposure] = {}
+        """By symbol. They take the place of the reservations for the orders in collateralized contracts."""
         self.estimates: dict[int, int] = {}
         """The price in ticks at which each live buy order without a limit is reserved, by order position."""
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
@@ -86,6 +153,10 @@ class Credit:
         """By order position, in the order in which they were triggered. They go before the parked requests."""
         self.is_suspended = False
         """Whether the budgets may differ from the ledger's account of them, and so are not used."""
+        self.blocked_through = -1
+        """The `request` of the last BlockOrders."""
+        self.confirmed: dict[str, None] = {}
+        """The assets that the ledger has granted for a later request, which shows that the account is not blocked."""
 
     def open_budget(self, asset: str) -> Budget:
         """Return a budget, which is empty on first use."""
@@ -116,7 +187,16 @@ class Credit:
             for asset, it in self.budgets.items()
         }
         parked = list(self.parked.values())
-        return CreditSnapshot(self.since, budgets, self.estimates, parked, self.parked_stops, self.is_suspended)
+        return CreditSnapshot(
+            self.since,
+            budgets,
+            self.estimates,
+            parked,
+            self.parked_stops,
+            self.is_suspended,
+            self.blocked_through,
+            self.confirmed,
+        )
 
     @classmethod
     def restore(cls, state: CreditSnapshot, ids: ClOrdIds) -> "Credit":
@@ -125,14 +205,15 @@ class Credit:
         credit.budgets = {asset: Budget(int(saved[0]), 0, *saved[1:]) for asset, saved in state.budgets.items()}
         credit.estimates, credit.parked_stops = state.estimates, state.parked_stops
         credit.is_suspended = state.is_suspended
+        credit.blocked_through, credit.confirmed = state.blocked_through, state.confirmed
         for parked in state.parked:
             credit.park(parked)
         return credit
 
 
 def find_spent_asset(instrument: TradedInstrument, side: Side) -> str:
-    """Return the asset that an order spends: the quote asset for a buy, and the base asset for a sell."""
-    return instrument.quote_asset if side is Side.BUY else instrument.base_asset
+    """Return the asset that an order spends: the quote asset, or the base asset for a sell that delivers it."""
+    return instrument.quote_asset if side is Side.BUY or instrument.max_price is not None else instrument.base_asset
 
 
 def find_lot_cost(instrument: TradedInstrument, side: Side, price: int, rate: int = 0) -> int:

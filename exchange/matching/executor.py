@@ -54,6 +54,7 @@ MAX_REFILLS = 100
 """The number of iceberg refills in one input record after which orders trade with hidden quantity directly."""
 
 _CONTINUOUS = TradingPhase.CONTINUOUS
+_BUY = Side.BUY
 
 
 class Executor:
@@ -101,8 +102,9 @@ class Executor:
             band_limit = restrict_to_band(instrument, opposite, limit)
         options, traded = attributes.options, 0
         minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
-        is_buy_at_market = attributes.order_type == MARKET and attributes.side is Side.BUY
-        is_limited = is_buy_at_market and order.participant in self._market.credit  # its funds are its only bound
+        spends_cash = attributes.side is Side.BUY or instrument.max_price is not None
+        # The funds of such an order are its only bound.
+        is_limited = attributes.order_type == MARKET and spends_cash and order.participant in self._market.credit
         if minimum and is_limited:
             band_limit = self._limit_to_funds(order, band_limit, min(minimum, order.leaves))
         if minimum and self._cancel_unless_fillable(order, opposite, band_limit, min(minimum, order.leaves)):
@@ -171,7 +173,7 @@ class Executor:
         fees = charge_fees(market, instrument, buy, sell, price, lots, is_auction=True)
         trade = self._tape.write_trade(fill, sell, instrument.units, fees, is_auction=True)
         for order, fee in zip((buy, sell), fees, strict=True):
-            self._finish_fill(order, price, lots, fee, trade)
+            self._finish_fill(instrument, order, price, lots, fee, trade)
 
     def trade_with(self, order: Order, other: Order) -> None:
         """Trade a live order with `other`, which a sandbox has filled already. No price moves and no stop triggers."""
@@ -180,7 +182,7 @@ class Executor:
         instrument = market.instruments[order.attributes.symbol]
         fees = charge_fees(market, instrument, order, other, price, lots, is_auction=False)
         trade = self._tape.write_trade(fill, other, instrument.units, fees)
-        self._finish_fill(order, price, lots, fees[0], trade)
+        self._finish_fill(instrument, order, price, lots, fees[0], trade)
 
     def replace(self, order: Order, attributes: OrderAttributes, requester: Requester, is_plain: bool) -> None:
         """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills.
@@ -252,8 +254,10 @@ class Executor:
         return True
 
     def _limit_to_funds(self, taker: Order, limit: int | None, lots: int) -> int | None:
-        """Return a limit in ticks, at most `limit`, within which a market buy can pay for `lots`."""
+        """Return a limit in ticks, at most `limit`, within which a market order can pay for `lots`."""
         funds = self._market.funds
+        if self._market.instruments[taker.attributes.symbol].max_price is not None:
+            return funds.collateral.find_affordable_limit(taker, limit, lots)
         # Self-trade prevention can make the order reach further than the levels suggest.
         has_prevention = find_mode(taker.attributes) is not None
         cost = None if has_prevention else self.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
@@ -326,6 +330,8 @@ class Executor:
             return False
         # With a bound it would rest like a limit order. Without one, its funds are checked again at the uncross.
         price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
+        if limit is None and instrument.max_price is not None:  # it would reserve its worst case instead
+            price, lots = instrument.max_price if taker.attributes.side is _BUY else 0, taker.leaves
         if is_limited and self._market.funds.count_affordable(taker, price) < lots:
             self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
             return False
@@ -373,7 +379,10 @@ class Executor:
             if market.fees.overrides or instrument.fee_rates != NO_RATES:
                 fees = charge_fees(market, instrument, maker, taker, price, lots, is_auction=False)
             trade = self._tape.write_trade(fill, taker, instrument.units, fees)
-            self._finish_fill(maker, price, lots, fees[0], trade)
+            self._finish_fill(instrument, maker, price, lots, fees[0], trade)
+            if market.positions.since is not None:
+                bought = lots if taker.attributes.side is _BUY else -lots
+                market.positions.net[instrument.symbol][taker.participant] += bought * instrument.lot_quantity
             if taker.participant in market.credit:
                 market.funds.spend(taker, price, lots, fees[1])
             if not taker.leaves:
@@ -384,11 +393,17 @@ class Executor:
         if instrument.price_band is not None:
             instrument.move_band(price)
 
-    def _finish_fill(self, order: Order, price: int, lots: int, fee: Fee | None, trade: bytes) -> None:
+    def _finish_fill(
+        self, instrument: TradedInstrument, order: Order, price: int, lots: int, fee: Fee | None, trade: bytes
+    ) -> None:
         """Pay for a fill that the book has given a live order. Move the order to the history if it is filled."""
         market = self._market
-        if order.participant in market.credit:
+        if market.positions.since is not None:
+            bought = lots if order.attributes.side is _BUY else -lots
+            market.positions.net[instrument.symbol][order.participant] += bought * instrument.lot_quantity
+        if order.participant in market.credit or instrument.max_position is not None:
             self._live.set_open_quantity(order, order.leaves)  # which frees the reservation of the filled lots
+        if order.participant in market.credit:
             market.funds.spend(order, price, lots, fee)
         if not order.leaves:
             market.participants[order.participant].retire(order, trade, market.remembered_orders)

@@ -16,6 +16,7 @@ then paid back, but only from the fees of the same trade, so that they never low
 
 from msgspec import structs
 
+from ordinal.exchange.matching.budgets import NO_CLAIM
 from ordinal.exchange.matching.fee_rates import Fees
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market
@@ -49,14 +50,14 @@ def charge_fees(
     terms = price, lots, instrument.units, instrument.quote_asset, instrument.quote_scale
     maker_fee = compute_fee(maker_rate, *terms) if maker_rate else None
     taker_fee = compute_fee(taker_rate, *terms) if taker_rate else None
-    value = _find_value(instrument.units, price, lots)
     if market.rules < Rules.RELEASE_1_1:
+        value = _find_value(instrument.units, price, lots)
         maker_fee = _carry_as_release_1_0(market, maker, maker_fee, value, is_live=True)
         return maker_fee, _carry_as_release_1_0(market, taker, taker_fee, value, is_live=is_auction)
     if maker_fee is not None:
-        maker_fee = _collect(market, maker, maker_fee, value, lots)
+        maker_fee = _collect(market, maker, taker, maker_fee, price, lots)
     if taker_fee is not None:
-        taker_fee = _collect(market, taker, taker_fee, value, lots)
+        taker_fee = _collect(market, taker, maker, taker_fee, price, lots)
     if maker_fee is not None:
         maker_fee = _pay_back(market, maker, maker_fee, taker_fee)
     if taker_fee is not None:
@@ -103,12 +104,17 @@ def _find_unreported(fee: Fee, value: int) -> int:
     return (exact if fee.rate > 0 else -exact) - to_exact(int(fee.amount), fee.decimals)
 
 
-def _collect(market: Market, order: Order, fee: Fee, value: int, lots: int) -> Fee:
+def _collect(market: Market, order: Order, other: Order, fee: Fee, price: int, lots: int) -> Fee:
     """Add a fee's fraction to the carried sum. Return the fee with the whole units of the sum that the fill can pay."""
     key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
+    instrument = market.instruments[order.attributes.symbol]
+    value = _find_value(instrument.units, price, lots)
     carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, value)
     if carried >= unit and fee.rate > 0:
-        if order.attributes.side is Side.BUY and order.participant in market.credit:
+        if instrument.max_price is not None and order.participant in market.credit:
+            is_self_trade = other.participant == order.participant  # both orders would count the same spare funds
+            funds = 0 if is_self_trade else _find_spare_cash(market, order, price, lots, int(fee.amount) * unit)
+        elif order.attributes.side is Side.BUY and order.participant in market.credit:
             funds = _find_spare_budget(market, order, lots, cost=value + int(fee.amount) * unit)
         else:
             funds = value - int(fee.amount) * unit  # a seller's proceeds
@@ -153,6 +159,21 @@ def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> in
     rest = 0 if notional is None else funds.find_cost(order.participant, attributes, 1, notional)
     # An order that cannot be filled anyway keeps nothing back, or an oversized one would never pay.
     return spare - rest if rest <= spare else spare
+
+
+def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: int) -> int:
+    """Return what neither collateral nor any order will need after a fill in a collateralized contract."""
+    collateral, attributes = market.funds.collateral, order.attributes
+    is_live = order.position in market.participants[order.participant].live_positions
+    if is_live or attributes.order_type != MARKET:
+        rest = collateral.find_claim(order.participant, attributes, order.price, order.leaves)
+        return collateral.find_spare(order, price, lots, fee, rest)
+    if order.leaves and order.cum_qty < find_minimum(attributes):
+        return 0  # the budget was found to cover the minimum, with nothing to spare for certain
+    rest = collateral.find_claim(order.participant, attributes, price, order.leaves)
+    spare = collateral.find_spare(order, price, lots, fee, rest)
+    # An order that cannot be filled even at this price keeps nothing back, or an oversized one would never pay.
+    return spare if spare >= 0 else collateral.find_spare(order, price, lots, fee, NO_CLAIM)
 
 
 def _carry_as_release_1_0(market: Market, order: Order, fee: Fee | None, value: int, is_live: bool) -> Fee | None:

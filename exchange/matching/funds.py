@@ -3,24 +3,30 @@
 from collections.abc import Mapping
 
 from ordinal.exchange.matching.budgets import Budget, Credit, find_lot_cost, find_spent_asset
+from ordinal.exchange.matching.collateral import Collateral
 from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.positions import Positions
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 
 
 class Funds:
-    """The budgets of a partition's credit-checked participants."""
+    """The budgets of a partition's credit-checked participants.
 
-    def __init__(self, instruments: Mapping[str, TradedInstrument], fees: FeeRates) -> None:
+    An order in a collateralized contract has no cost or reservation of its own. For those, use `collateral`.
+    """
+
+    def __init__(self, instruments: Mapping[str, TradedInstrument], fees: FeeRates, positions: Positions) -> None:
         self._instruments = instruments
         self._fees = fees
         self.credit: dict[str, Credit] = {}
         """By participant."""
         self.changed: dict[tuple[str, str], None] = {}
         """The participant and asset of each reservation that has changed since the ledger last received it."""
+        self.collateral = Collateral(instruments, fees, positions, self.credit, self.changed)
 
     def find_budget(self, participant: str, attributes: OrderAttributes) -> Budget:
         """Return the budget from which a checked participant's order spends."""
@@ -36,6 +42,8 @@ class Funds:
 
     def count_affordable(self, order: Order, price: int) -> int:
         """Return the lots that a checked participant's unused budget covers at `price` ticks."""
+        if self._instruments[order.attributes.symbol].max_price is not None:
+            return self.collateral.count_affordable(order, price)
         unused = self.find_budget(order.participant, order.attributes).unused
         return max(0, unused) // self.find_cost(order.participant, order.attributes, price, 1)
 
@@ -50,6 +58,9 @@ class Funds:
         """
         credit, attributes, price = self.credit[order.participant], order.attributes, order.price
         instrument = self._instruments[attributes.symbol]
+        if instrument.max_price is not None:
+            self.collateral.reserve(order, lots)
+            return
         asset = find_spent_asset(instrument, attributes.side)
         budget = credit.open_budget(asset)
         budget.reserved -= credit.reservations.pop(order.position, 0)
@@ -78,12 +89,18 @@ class Funds:
         return self.find_cost(order.participant, order.attributes, price, order.leaves) - self.find_reservation(order)
 
     def spend(self, order: Order, price: int, lots: int, fee: Fee | None) -> None:
-        """Deduct a fill and a buyer's fee. Proceeds and rebates become usable only through the ledger."""
-        if order.participant in self.credit:
-            attributes = order.attributes
-            cost = lots * find_lot_cost(self._instruments[attributes.symbol], attributes.side, price)
-            if fee is not None and attributes.side is Side.BUY:
-                cost += to_exact(max(0, int(fee.amount)), fee.decimals)
+        """Deduct a checked participant's fill and a buyer's fee, after the fill has changed its position.
+
+        Rebates become usable only through the ledger. So do proceeds, except those of a collateralized contract.
+        """
+        attributes = order.attributes
+        instrument = self._instruments[attributes.symbol]
+        pays_fee = attributes.side is Side.BUY or instrument.max_price is not None
+        exact_fee = to_exact(max(0, int(fee.amount)), fee.decimals) if fee is not None and pays_fee else 0
+        if instrument.max_price is not None:
+            self.collateral.spend(order, price, lots, exact_fee)
+        else:
+            cost = lots * find_lot_cost(instrument, attributes.side, price) + exact_fee
             self.find_budget(order.participant, attributes).amount -= cost
 
 

@@ -8,6 +8,7 @@ import msgspec
 
 from ordinal.exchange.matching.order_book import Book, Order, WaitingOrders
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, STOP
+from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
@@ -65,8 +66,11 @@ class TradedInstrument:
         "has_stops",
         "highest_price",
         "last_trade_price",
+        "lot_quantity",
         "lowest_price",
         "max_order_qty",
+        "max_position",
+        "max_price",
         "min_notional",
         "phase",
         "price_band",
@@ -91,6 +95,12 @@ class TradedInstrument:
         self.units = units
         self.max_order_qty = max_order_qty
         """In lots."""
+        self.lot_quantity = to_exact(*units[2:])
+        """One lot, as an exact quantity."""
+        self.max_position: int | None = None
+        """In lots."""
+        self.max_price: int | None = None
+        """In ticks. None unless this is a collateralized contract."""
         self.price_band = price_band
         """In basis points of the last trade price; None for no band."""
         self.band_center: int | None
@@ -134,6 +144,8 @@ class TradedInstrument:
     def apply_listing(self, listing: Instrument, position: int) -> None:
         """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
+        self.lot_quantity = to_exact(*self.units[2:])
+        self.max_price, self.max_position = listing.max_price_ticks, listing.max_position_lots
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.min_notional, self.fee_rates = listing.min_value, listing.fee_rates
         self.protection, self.reference_price = listing.protection_ticks, listing.reference_ticks
@@ -201,4 +213,6 @@ def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) 
 def _protect(price: int | None, side: Side, instrument: TradedInstrument) -> int | None:
     if price is None or instrument.protection is None:
         return None
-    return min(MAX_INT, price + instrument.protection) if side is Side.BUY else max(1, price - instrument.protection)
+    if side is Side.BUY:
+        return min(instrument.max_price or MAX_INT, price + instrument.protection)
+    return max(1, price - instrument.protection)

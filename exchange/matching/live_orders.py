@@ -2,7 +2,8 @@
 
 A live order is in three places: in a queue of its instrument, in its participant's ClOrdIDs, and, if the participant
 is credit-checked, in a reservation of its budget. LiveOrders changes them together, so that the code that matches
-orders never deals with reservations. An incoming order is in none of them until it rests.
+orders never deals with reservations. An incoming order is in none of them until it rests. In an instrument with
+`max_position`, the count of open lots changes with the reservation.
 """
 
 from collections.abc import Sequence
@@ -39,6 +40,8 @@ class LiveOrders:
             order.level.side.reduce(order, order.leaves - lots)
         if order.participant in self._market.credit:
             self._market.funds.reserve(order, lots)
+        if order.attributes.symbol in self._market.open_lots:
+            self._market.open_lots[order.attributes.symbol].set(order, lots)
 
     def register(self, order: Order) -> None:
         """Make an incoming order live, and track its expiry. The caller must add it to a queue."""
@@ -46,7 +49,7 @@ class LiveOrders:
         market.participants[order.participant].add_live(order)
         if market.is_large:
             market.share_values(order)
-        if market.credit:
+        if market.credit or order.attributes.symbol in market.open_lots:
             self.set_open_quantity(order, order.leaves)  # which reserves them
         if order.attributes.options is not None:
             market.track_expiry(order)

@@ -15,6 +15,7 @@ from ordinal.exchange.matching.funds import Funds
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import BookLevel, Order, OrderQueue
 from ordinal.exchange.matching.order_validation import ParticipantLimits
+from ordinal.exchange.matching.positions import OpenLots, Positions
 from ordinal.exchange.matching.quotas import Quotas
 from ordinal.exchange.matching.shared_values import create_sharer
 from ordinal.exchange.matching.trade_history import TradeHistory
@@ -133,7 +134,10 @@ class Market:
         self.participants: dict[str, ClOrdIds] = {}
         """Each participant's orders, in creation order of the participants."""
         self.fees = FeeRates()
-        self.funds = Funds(self.instruments, self.fees)
+        self.positions = Positions()
+        self.open_lots: dict[str, OpenLots] = {}
+        """By symbol, for the instruments with `max_position`. They follow from the orders, so snapshots omit them."""
+        self.funds = Funds(self.instruments, self.fees, self.positions)
         self.credit = self.funds.credit
         """By participant, for those with credit checks."""
         self.kill_switches: dict[str, KillSwitchSet] = {}
@@ -216,8 +220,15 @@ class Market:
         """Return whether a live order waits for funds, and so has had no report yet."""
         return order.level.side is self.instruments[order.attributes.symbol].waiting.parked
 
+    def count_open_lots(self, instrument: TradedInstrument) -> None:
+        """Start or stop counting the open lots of an instrument, whose `max_position` may have changed."""
+        if instrument.max_position is None:
+            self.open_lots.pop(instrument.symbol, None)
+        elif instrument.symbol not in self.open_lots:
+            self.open_lots[instrument.symbol] = OpenLots(it for it in instrument.orders() if not self.is_parked(it))
+
     def explain_unfunded(self, order: Order) -> CancelReason:
-        """Return the reason for canceling a market buy that its budget does not cover.
+        """Return the reason for canceling a market order that its budget does not cover.
 
         Its funds are known to be lacking only if the ledger has said so since the order arrived or was triggered.
         """

@@ -29,6 +29,7 @@ from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.shared_values import LARGE_ORDERS
 from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
 from ordinal.exchange.matching.tape_writer import Activity, TapeWriter
+from ordinal.exchange.records.amounts import pack_amount
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.platform import epochs, projection, venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
@@ -43,7 +44,7 @@ from ordinal.exchange.records.trading import (
 )
 from ordinal.exchange.records.trading.credit import CREDIT, BlockOrders
 from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
     KillSwitchSet,
@@ -112,7 +113,7 @@ class Matcher:
         self._orders = OrderHandler(market, tape, live, executor, self._stops, self._credit)
         self._mass_requests = MassRequestHandler(market, tape, live)
         self._connections = ConnectionStateHandler(market, tape, live)
-        self._amendments = AmendmentHandler(partition, market, tape, live)
+        self._amendments = AmendmentHandler(partition, market, tape, live, self._credit)
         self._phases = PhaseHandler(market, tape, live, executor, self._stops)
         self._operator = OperatorHandler(market, tape, live, self._phases)
         self._listings = ListingHandler(market, tape, live, self._credit)
@@ -149,6 +150,14 @@ class Matcher:
         """Yield the ClOrdIDs that must follow a delisted instrument, as one record of any size per participant."""
         for participant, ids in self._market.participants.items():
             yield ClOrdIdsMoved(symbol, self._partition, participant, *list_cl_ord_ids(ids, symbol))
+
+    def export_positions(self, symbol: str) -> PositionsMoved | None:
+        """Return the positions that must follow an instrument, as one record of any size. None under the 1.0 rules."""
+        market = self._market
+        if market.positions.since is None:
+            return None
+        quantities = {name: pack_amount(market.positions.find_own(symbol, name)) for name in market.participants}
+        return PositionsMoved(symbol, self._partition, quantities)
 
     @property
     def activity(self) -> Activity:
@@ -260,6 +269,8 @@ class Matcher:
             elif isinstance(record, CalendarSet):
                 self._phases.on_schedule(record.schedule)
             self._market.apply_reference_data(record, now)
+            if self._market.positions.since is None and self._market.rules >= Rules.RELEASE_1_1:
+                self._market.positions.since = self._tape.cause
             if isinstance(record, ParticipantSet):
                 self._on_participant(record.participant)
         elif stream == moved_orders.STREAM:

@@ -175,6 +175,17 @@ def validate_options(attributes: OrderAttributes, named: OrderOptions, now: UtcN
     return RejectReason.INVALID_MAX_FLOOR if named.max_floor > attributes.quantity else None
 
 
+def check_max_price(attributes: OrderAttributes, instrument: TradedInstrument) -> Reject | None:
+    """Return a reject if the limit or the stop price is above a collateralized contract's maximum, otherwise None."""
+    assert instrument.max_price is not None
+    price = max(attributes.price or 0, (attributes.options or NO_OPTIONS).stop_price)
+    if price <= instrument.max_price:
+        return None
+    return Reject(
+        RejectReason.PRICE_ABOVE_MAXIMUM, _describe_range(price, 1, instrument.max_price, *instrument.units[:2])
+    )
+
+
 def validate_against_market(attributes: OrderAttributes, instrument: TradedInstrument) -> RejectReason | None:
     """Check a valid order against the phase, the band and the book. Return the reject reason, or None."""
     if attributes.options is not None and attributes.options.is_scripted and instrument.phase in ACCEPTED:

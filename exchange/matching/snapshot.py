@@ -14,6 +14,7 @@ from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Starter,
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_validation import ParticipantLimits
+from ordinal.exchange.matching.positions import PositionsSnapshot
 from ordinal.exchange.matching.quotas import Quotas
 from ordinal.exchange.matching.shared_values import create_sharer
 from ordinal.exchange.matching.trade_history import TradeHistorySnapshot
@@ -83,6 +84,8 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     indicated: tuple[int, str, str] | None
     """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
     starter: Starter | None
+    max_price: int | None = None
+    max_position: int | None = None
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -110,6 +113,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     schedule: tuple[Schedule, ScheduledPhase] | None
     rules: int = Rules.RELEASE_1_0
     """Like every later field, it has a default because the snapshots of release 1.0 lack it."""
+    positions: PositionsSnapshot | None = None
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -150,10 +154,13 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.trades.restore(state.trades, parts)
     for participant, saved in state.credit.items():
         market.credit[participant] = Credit.restore(saved, market.participants[participant])
+    if state.positions is not None:
+        market.positions.restore(state.positions)
     share_name: _ShareName = create_sharer()
     for instrument in state.instruments:
         _restore_instrument(market, instrument, share_name)
-    market.funds.changed = dict.fromkeys(state.changed_budgets)
+    market.funds.changed.clear()  # restoring the orders has filled it
+    market.funds.changed.update(dict.fromkeys(state.changed_budgets))
 
 
 def _encode_state(market: Market) -> bytes:
@@ -171,6 +178,7 @@ def _encode_state(market: Market) -> bytes:
         kill_switches=list(market.kill_switches.values()),
         schedule=market.schedule,
         rules=market.rules,
+        positions=market.positions.state(),
         limits=market.limits,
         fees=market.fees,
         trades=market.trades.state(),
@@ -228,6 +236,8 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         auction_end=auction.end,
         indicated=indicated,
         starter=auction.starter,
+        max_price=instrument.max_price,
+        max_position=instrument.max_position,
     )
 
 
@@ -248,6 +258,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     instrument.last_trade_price = state.last_trade_price
     instrument.prices_start, instrument.band_start = state.prices_start, state.band_start
     instrument.min_notional = state.min_notional
+    instrument.max_price, instrument.max_position = state.max_price, state.max_position
     instrument.protection, instrument.reference_price = state.protection, state.reference_price
     instrument.volatility_auction_s = state.volatility_auction_s
     for encoded in msgspec.msgpack.decode(state.orders, type=list[msgspec.Raw]):
@@ -259,6 +270,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     for index, key, saved in state.waiting:
         instrument.waiting.queues[index].append(_restore_order(market, saved, share_name), key)
     instrument.has_stops = instrument.waiting.has_stops()
+    market.count_open_lots(instrument)
 
 
 def _restore_order(market: Market, saved: OrderSnapshot, share_name: _ShareName) -> Order:

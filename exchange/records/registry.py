@@ -21,7 +21,7 @@ from ordinal.exchange.records.platform.projection import NotProjected, Projected
 from ordinal.exchange.records.platform.session_journal import JournalRecord
 from ordinal.exchange.records.trading.clock import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import MarketDataRecord
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.moved_orders import MovedRecord
 from ordinal.exchange.records.trading.operator_commands import OperatorCommand
 from ordinal.exchange.records.trading.order_entry import GatewayAlive, OrderStreamPayload
 from ordinal.exchange.records.trading.plans import PlanRecord, RequestRecord
@@ -33,7 +33,7 @@ _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
 )
 _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload | MarketDataRecord
-_OperatorRecord = PlanRecord | RequestRecord | OperatorCommand | ClOrdIdsMoved | ScriptStep
+_OperatorRecord = PlanRecord | RequestRecord | OperatorCommand | MovedRecord | ScriptStep
 _ClearingRecord = Submission | SubmissionWithOptions | AnyOperation | Transaction | Effect
 
 AnyRecord = _PlatformRecord | Projected | NotProjected | _TradingRecord | _OperatorRecord | _ClearingRecord

@@ -12,7 +12,7 @@ from ordinal.exchange.record_text import UNIX_EPOCH, shortest_text
 from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.operations import CallFunction, Chain, Forced, RegisterFunction, Reversal
-from ordinal.exchange.records.ledger.trades import Contract, Remainder, SettleContract, TradeExecuted
+from ordinal.exchange.records.ledger.trades import Contract, MaxPriceSet, Remainder, SettleContract, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, TransactionReversed, ValueSet
 from ordinal.exchange.records.trading.credit import CreditRecord, ParticipantChanged
 from ordinal.exchange.records.trading.entities import Token
@@ -77,7 +77,15 @@ class Presenter:
             asset: responses.Balance(
                 *(
                     self.format_amount(amount, asset)
-                    for amount in (it.total, it.held, it.reserved, it.available, it.credit_line, it.net_deposits)
+                    for amount in (
+                        it.total,
+                        it.held,
+                        it.reserved,
+                        it.available,
+                        it.credit_line,
+                        it.net_deposits,
+                        it.collateral,
+                    )
                 )
             )
             for asset, it in balances.items()
@@ -167,6 +175,9 @@ class Presenter:
                 fields["price"] = decimal_text(int(record.price), fields.pop("price_decimals")).decode()
             case Contract(settlement=SettleContract() as settlement):
                 fields["settlement"] = self.describe(settlement)
+            case MaxPriceSet():
+                decimals = EXACT_DECIMALS - self._scales.get(record.asset, 0)
+                fields = {"asset": record.asset, "max_price": shortest_text(int(record.payout), decimals)}
             case ParticipantSet() | InstrumentSet():
                 entity = record.participant.name if isinstance(record, ParticipantSet) else record.instrument.symbol
                 fields = {"name": entity, "who": record.who, "why": record.why}
@@ -175,7 +186,7 @@ class Presenter:
             case Remainder() | CreditRecord():
                 fields |= {
                     key: shortest_text(int(fields[key]), EXACT_DECIMALS)
-                    for key in ("amount", "reserved")
+                    for key in ("amount", "reserved", "position")
                     if fields.get(key) is not None
                 }
             case _ if fields.get("amount") is not None:

@@ -60,10 +60,11 @@ class Page(Response, Generic[_Item], frozen=True):
 
 
 class Balance(Response, frozen=True):
-    """The balance in one asset. `available` is `total` minus the amounts `held` and `reserved`.
+    """The balance in one asset. `available` is `total` minus the amounts `held`, `reserved` and `collateral`.
 
     `reserved` is what the open orders of a credit-checked participant need, as of the last clock tick. Its orders may
     take `available` below zero by `credit_line`. `net_deposits` is the part of `total` that does not come from trading.
+    `collateral` is locked for short positions in contracts that have a `max_price`.
     """
 
     total: str
@@ -72,6 +73,7 @@ class Balance(Response, frozen=True):
     available: str
     credit_line: str
     net_deposits: str
+    collateral: str = "0"
 
 
 class Balances(Response, frozen=True):

@@ -330,6 +330,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "MaxFloor(111) must be a positive multiple of the lot, at most OrderQty(38), on an order that can rest",
         "Send a positive multiple of the lot size, at most OrderQty(38), on an order that can rest at a limit price.",
     ),
+    RejectReason.PRICE_ABOVE_MAXIMUM: RejectMapping(
+        OTHER,
+        OTHER,
+        "Price(44) or StopPx(99) is above the most that the contract can pay",
+        "Send a price up to the instrument's `max_price`.",
+    ),
     RejectReason.UNKNOWN_ACCOUNT: RejectMapping(
         15,
         None,
@@ -411,6 +417,18 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None,
         "the participant has its maximum number of open orders in this partition",
         "Cancel an order, or ask the operator to raise `max_open_orders`.",
+    ),
+    RejectReason.POSITION_LIMIT: RejectMapping(
+        3,
+        OTHER,
+        "the order could take the participant's position beyond the instrument's limit",
+        "Reduce the quantity, or cancel other orders on the same side.",
+    ),
+    RejectReason.CREDIT_CHECK_REQUIRED: RejectMapping(
+        OTHER,
+        None,
+        "only credit-checked participants may trade a collateralized contract",
+        "Ask the operator to set `credit_check` for the participant.",
     ),
     RejectReason.CREDIT_UNAVAILABLE: RejectMapping(
         OTHER,

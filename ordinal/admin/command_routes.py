@@ -39,7 +39,7 @@ from ordinal.client.admin_messages import (
     SetPhase,
 )
 from ordinal.config.process_plan import OPERATOR
-from ordinal.errors import CheckFailedError, RejectedError, UnreachableError, UsageError
+from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnreachableError, UsageError
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.trading import operator_commands
@@ -57,6 +57,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
+from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
@@ -166,7 +167,21 @@ async def _amend_trade(context: Context, partition: str, command: AmendTrade, bo
     async with guard_overdrafts(context, body.allow_overdraft), context.connect() as peer:
         if not body.allow_overdraft:
             await check_amendment(context, peer, partition, command)
-        return await _send_to_matcher(peer, partition, command)
+        try:
+            location = await _send_to_matcher(peer, partition, command)
+        except RejectedError:  # as when this repeats a command that was interrupted before it had carried them
+            await _carry_positions(context, peer, partition)
+            raise
+        await _carry_positions(context, peer, partition)
+        return location
+
+
+async def _carry_positions(context: Context, peer: OperatorPeer, partition: str) -> None:
+    try:
+        await context.writer.carry_positions(peer, partition)
+    except (CommandError, ConnectionError, TimeoutError) as error:
+        problem = f"an instrument has moved from {partition}, and its new partition may lack the new positions"
+        raise CheckFailedError(f"recorded, but {problem}: {reason_of(error)}; repeat the command") from error
 
 
 async def _check_near_trade(context: Context, query: FindTradePrice, price: str) -> None:

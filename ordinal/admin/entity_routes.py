@@ -23,7 +23,7 @@ from ordinal.admin.context import (
 )
 from ordinal.admin.halts import lock_halts
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.overdrafts import check_settlement, find_lines_in_use, guard_overdrafts
+from ordinal.admin.overdrafts import check_settlement, find_checks_in_use, find_lines_in_use, guard_overdrafts
 from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.replays import CountOrders
 from ordinal.admin.taken_names import (
@@ -156,8 +156,15 @@ async def _publish(context: Context, peer: OperatorPeer, records: Sequence[Refda
     return location
 
 
+async def _plan(context: Context, peer: OperatorPeer, wanted: Wanted, why: str) -> Plan:
+    """Plan a change, and check it against the halts and the ledger. Raises InvalidKeysError."""
+    if problems := await find_checks_in_use(context, peer, wanted.entities.participants):
+        raise InvalidKeysError(problems)
+    return await context.writer.plan_with_halts(peer, wanted, context.who, why)
+
+
 async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str, outcome: str) -> Result:
-    plan = await context.writer.plan_with_halts(peer, wanted, context.who, why)
+    plan = await _plan(context, peer, wanted, why)
     return await _carry_out(context, peer, plan, outcome)
 
 
@@ -261,7 +268,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
             outcome = f"{symbol} listed again, halted"
         instrument, unconfirmed = _read_entity(context, Instrument, request)
         wanted = Wanted(Entities(instruments=(instrument,)))
-        planning = context.writer.plan_with_halts(peer, wanted, context.who, request.why)
+        planning = _plan(context, peer, wanted, request.why)
         return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
 
@@ -285,7 +292,7 @@ async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -
         unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
         if not request.confirm and not request.allow_overdraft:
             unconfirmed += await find_lines_in_use(context, peer, reader.dropped_lines)
-        planning = context.writer.plan_with_halts(peer, wanted, context.who, request.why)
+        planning = _plan(context, peer, wanted, request.why)
         return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
 
@@ -348,7 +355,7 @@ async def put_session(context: Context, parameters: _PutSession, body: Keys) -> 
         session, unconfirmed = _read_entity(context, Session, request)
         wanted = Wanted(Entities(sessions=(session,)), {} if await _is_current(context, comp_id, password) else hashes)
         unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
-        planning = context.writer.plan_with_halts(peer, wanted, context.who, request.why)
+        planning = _plan(context, peer, wanted, request.why)
         return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
 
@@ -413,7 +420,7 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
         if symbol not in context.writer.log.state.delisted:
             find_partition(context.writer.log.state, symbol)
         wanted = Wanted(settled={symbol: body.price}, settles_again=body.again)
-        plan = await context.writer.plan_with_halts(peer, wanted, context.who, body.why)
+        plan = await _plan(context, peer, wanted, body.why)
         if plan.records and not body.allow_overdraft:
             await check_settlement(context, peer, symbol, body.price)
         return await _change(context, peer, wanted, body.why, f"{symbol} settled at {body.price}")
@@ -559,7 +566,7 @@ async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted:
         unconfirmed += find_replaced_passwords(context.writer.log.state, wanted)
     if not body.confirm and not body.allow_overdraft:
         unconfirmed += await find_lines_in_use(context, peer, reader.dropped_lines)
-    plan = await _plan_confirmed(context.writer.plan_with_halts(peer, wanted, context.who, body.why), unconfirmed)
+    plan = await _plan_confirmed(_plan(context, peer, wanted, body.why), unconfirmed)
     if body.only_new and (alterations := list(find_alterations(plan))):
         raise InvalidKeysError(alterations)
     return plan

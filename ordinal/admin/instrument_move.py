@@ -1,26 +1,36 @@
-"""Carries an instrument's ClOrdIDs to its new partition, so that no resent order executes twice (decision 79)."""
+"""Carries an instrument's ClOrdIDs and positions to its new partition (decisions 79 and 182).
+
+No resent order then executes twice, and new orders are checked against the positions that their participants have.
+"""
 
 from collections.abc import Iterable
 
 from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.replays import ExportClOrdIds
+from ordinal.admin.replays import ExportInstruments
 from ordinal.exchange.records.trading import moved_orders
 
 _BATCH_RECORDS = 8
 """Records that are published at a time, so that the matcher handles orders in between."""
 
 
-async def carry_cl_ord_ids(
-    peer: OperatorPeer, queries: LogQueries, symbol: str, sources: Iterable[str], target: str
+async def carry_instruments(
+    peer: OperatorPeer,
+    queries: LogQueries,
+    symbols: list[str],
+    sources: Iterable[str],
+    target: str,
+    has_cl_ord_ids: bool,
 ) -> None:
-    """Publish to `target` the ClOrdIDs that the partitions `sources` remember for a symbol, and wait until they settle.
+    """Publish to `target` what the partitions `sources` remember of some instruments, and wait until it is settled.
 
-    Call this after the instrument is delisted and before it is listed in `target`, which must have all participants.
+    Call this after an instrument is delisted and before it is listed in `target`, which must have all participants.
     Repeating it is harmless. Raises UnreachableError or CheckFailedError if a partition does not respond.
     """
     await peer.open(target, moved_orders.STREAM)
     for source in sources:
-        payloads = await queries.run(ExportClOrdIds(source, await peer.partition_end(source), symbol))
+        payloads = await queries.run(
+            ExportInstruments(source, await peer.partition_end(source), symbols, has_cl_ord_ids)
+        )
         for first in range(0, len(payloads), _BATCH_RECORDS):
             await peer.publish(target, moved_orders.STREAM, payloads[first : first + _BATCH_RECORDS])

@@ -7,6 +7,7 @@ that the ledger would book, such as fees. It is only advice, because members go 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from decimal import Decimal
 from typing import TypeVar
 
 from ordinal.admin.context import Context
@@ -23,7 +24,7 @@ from ordinal.exchange.records.ledger.trades import SettleContract
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.tables import Problem
-from ordinal.exchange.records.trading.entities import parse_decimal
+from ordinal.exchange.records.trading.entities import Participant, parse_decimal
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
@@ -82,6 +83,37 @@ async def check_settlement(context: Context, peer: OperatorPeer, symbol: str, pr
         booking = encode(SettleContract(instrument.base_asset, *parse_decimal(price)))
         with _convert_failures():
             await _check_booking(context, peer, instrument.partition, booking, checked)
+
+
+async def find_checks_in_use(
+    context: Context, peer: OperatorPeer, participants: Iterable[Participant]
+) -> list[Problem]:
+    """Return a problem for each of these participants that would end its credit check with a collateralized position.
+
+    If a fill overtakes this check, the ledger still locks the collateral, and the matcher accepts no further order.
+    """
+    state = context.writer.log.state
+    contracts = [symbol for symbol, it in state.instruments.items() if it.instrument.max_price is not None]
+    checked = {name for name, it in state.participants.items() if it.participant.credit_check} if contracts else set()
+    names = [it.name for it in participants if it.name in checked and not it.credit_check]
+    if not names:
+        return []
+    try:
+        await _wait_for_ledger(peer)
+        available = await read_available(context.queries, names)
+    except (ApiError, CommandError, LogError):
+        reasons = dict.fromkeys(names, "the ledger is not current, because it may have a position; retry later")
+    else:
+        reasons = {
+            name: f"it has a position of {amounts[symbol]} in {symbol}; close or settle that first"
+            for name, amounts in available.items()
+            for symbol in contracts
+            if Decimal(amounts.get(symbol, 0))
+        }
+    return [
+        Problem(f"participant[{name}].credit_check", f"false is not allowed while {reason}", is_conflict=True)
+        for name, reason in reasons.items()
+    ]
 
 
 async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mapping[str, list[str]]) -> list[Problem]:

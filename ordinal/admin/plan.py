@@ -18,7 +18,7 @@ from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.ledger.operations import DefineAsset, LedgerRefdata
-from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table
+from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed
 from ordinal.exchange.records.trading.entities import (
     Account,
     Asset,
@@ -192,6 +192,11 @@ class _Planner:
             message = f"changed to {format_setting(new)}; must keep the published value {format_setting(old)}{remedy}"
             self._problems.append(Problem(key, message, is_conflict=True))
 
+    def _require_release_1_1(self, key: str) -> None:
+        """Reject a new key during an upgrade. A process of release 1.0 would skip its record and the rest of a plan."""
+        if max(self._state.rules, self._wanted.rules) < Rules.RELEASE_1_1:
+            self._problems.append(Problem(key, NEEDS_RELEASE_1_1, is_conflict=True))
+
     def _set_rules(self, rules: Rules) -> None:
         """Set the rules, and publish the checked participants again: the ledger of release 1.0 did not note them.
 
@@ -229,9 +234,14 @@ class _Planner:
     def _set_instrument(self, new: Instrument) -> None:
         key, old = f"instrument[{new.symbol}]", self._state.last_settings.get(new.symbol)
         record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
+        for name in ("max_price", "max_position"):
+            if getattr(new, name) is not None:
+                self._require_release_1_1(f"{key}.{name}")
         if old is None:
             self._add(record, [Change(key, "added")])
             return
+        if _to_number(old.max_price) != _to_number(new.max_price):
+            self._keep(f"{key}.max_price", old.max_price, new.max_price, ", so add a contract with a new symbol")
         self._keep(f"{key}.base", old.base_asset, new.base_asset, ", so add an instrument with a new symbol")
         self._keep(f"{key}.quote", old.quote_asset, new.quote_asset, ", so add an instrument with a new symbol")
         self._keep(
@@ -262,7 +272,10 @@ class _Planner:
 
     def _settle(self, symbol: str, price: str) -> None:
         key, delisted = f"instrument[{symbol}]", self._state.delisted.get(symbol)
-        if not self._state.last_settings[symbol].cash_settled:
+        max_price = self._state.last_settings[symbol].max_price
+        if max_price is not None and Decimal(price) > Decimal(max_price):
+            self._problems.append(not_allowed("price", price, f"0 to {max_price}, the max_price of {symbol}"))
+        elif not self._state.last_settings[symbol].cash_settled:
             self._problems.append(
                 Problem(key, "is not cash_settled; end it with `instrument delist`", is_conflict=True)
             )
@@ -351,9 +364,8 @@ class _Planner:
         if record is None and new.name in self._state.submitters and new.role not in SUBMITTER_ROLES:
             message = "was the name of a token that could move funds, whose references it would see; choose a new name"
             self._problems.append(Problem(key, message, is_conflict=True))
-        if new.shared_references and max(self._state.rules, self._wanted.rules) < Rules.RELEASE_1_1:
-            # A process of release 1.0 would skip the record, and with it others of the same plan.
-            self._problems.append(Problem(f"{key}.shared_references", NEEDS_RELEASE_1_1, is_conflict=True))
+        if new.shared_references:
+            self._require_release_1_1(f"{key}.shared_references")
         self._add(TokenSet(new, token_hash), changes)
         if new.participant is not None and self._facts.symbol_partitions:
             self._set_token_sessions(new, new.participant, TOKEN_HASH_PREFIX + token_hash)
@@ -372,6 +384,10 @@ class _Planner:
             )
             if old is None or old.password_hash != password_hash:
                 self._plan.records.append(SessionSet(session, password_hash))
+
+
+def _to_number(text: str | None) -> Decimal | None:
+    return None if text is None else Decimal(text)
 
 
 def _describe(key: str, old: Table | None, new: Table) -> list[Change]:

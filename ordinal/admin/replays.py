@@ -47,6 +47,8 @@ _VENUE_STREAMS = (decoder_commands.STREAM, epochs.DAMAGE_STREAM, venue_time.STRE
 _RECORD_BYTES = MAX_PAYLOAD_BYTES // 2
 """The size of the ClOrdIDs in one record. The rest of a payload is left for the names and the last ClOrdID."""
 _STRING_HEADER_BYTES = 3
+_POSITIONS_PER_RECORD = 256
+"""A name and an exact quantity take at most 200 bytes."""
 
 Available = dict[str, dict[str, str]]
 """Decimal amounts by account and asset."""
@@ -286,17 +288,30 @@ def _apply(decoder: Decoder, log: History, partition: str, stream: str, payload:
 # --- changes of entities
 
 
-class ExportClOrdIds(_Query, frozen=True):
-    """Reads the ClOrdIDs that a partition remembers at `end` for an instrument that it has delisted."""
+class ExportInstruments(_Query, frozen=True):
+    """Reads what a partition has at `end` of instruments that it has delisted: positions, and optionally ClOrdIDs."""
 
     partition: str
     end: End
-    symbol: str
+    symbols: list[str]
+    has_cl_ord_ids: bool
 
     def run(self, deployment: Deployment) -> list[bytes]:
-        """Return the ClOrdIdsMoved payloads."""
-        log = _read_until(deployment, {self.partition: self.end})
-        return encode_cl_ord_ids(_replay_matcher(log, self.partition, self.end), self.symbol)
+        """Return the payloads for the `moved-orders` stream."""
+        matcher = _replay_matcher(_read_until(deployment, {self.partition: self.end}), self.partition, self.end)
+        payloads: list[bytes] = []
+        for symbol in self.symbols:
+            payloads += _encode_positions(matcher, symbol)
+            if self.has_cl_ord_ids:
+                payloads += encode_cl_ord_ids(matcher, symbol)
+        return payloads
+
+
+def _encode_positions(matcher: Matcher, symbol: str) -> Iterator[bytes]:
+    if (record := matcher.export_positions(symbol)) is not None:
+        quantities = list(record.quantities.items())
+        for first in range(0, len(quantities), _POSITIONS_PER_RECORD):
+            yield encode(structs.replace(record, quantities=dict(quantities[first : first + _POSITIONS_PER_RECORD])))
 
 
 def encode_cl_ord_ids(matcher: Matcher, symbol: str) -> list[bytes]:
@@ -433,7 +448,7 @@ AnyQuery = (
     | FindTradePrice
     | TryAmendment
     | FindOverdrafts
-    | ExportClOrdIds
+    | ExportInstruments
     | ReadScales
     | ReadAvailable
     | ReadSettledRecord

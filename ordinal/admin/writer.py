@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec import structs
 
 from ordinal.admin.halts import explain_halt, is_closed_by_loss, lock_halts
-from ordinal.admin.instrument_move import carry_cl_ord_ids
+from ordinal.admin.instrument_move import carry_instruments
 from ordinal.admin.ledger_accounts import read_scales
 from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import OperatorPeer
@@ -191,9 +191,22 @@ class VenueWriter:
                 raise outcome
         for partition, fold in self.folds.items():
             if arrivals := self._find_missing(partition, fold.state):
-                await self._carry_cl_ord_ids(peer, partition, arrivals)
+                await self._carry_arrivals(peer, partition, arrivals)
                 await self._publish(peer, partition, fold, partial(self._find_missing, partition), published)
         return published
+
+    async def carry_positions(self, peer: OperatorPeer, source: str) -> None:
+        """Carry again the positions of the instruments that have left a partition, as is necessary after a bust there.
+
+        This needs no claim.
+        """
+        left, listed = (await self.folds[source].update(peer)).delisted, (await self.log.update(peer)).instruments
+        by_target: dict[str, list[str]] = {}
+        for symbol in left:
+            if symbol in listed and (target := listed[symbol].instrument.partition) != source:
+                by_target.setdefault(target, []).append(symbol)
+        for target, symbols in by_target.items():
+            await carry_instruments(peer, self._queries, symbols, [source], target, has_cl_ord_ids=False)
 
     def _find_missing(self, partition: str, held: VenueState) -> list[RefdataRecord]:
         """Compare only the entities that have changed, so that a change takes no longer in a large venue."""
@@ -235,10 +248,10 @@ class VenueWriter:
         published.positions.setdefault(partition, []).extend(confirmation.positions)
         await fold.update(peer)
 
-    async def _carry_cl_ord_ids(self, peer: OperatorPeer, target: str, arrivals: Iterable[RefdataRecord]) -> None:
+    async def _carry_arrivals(self, peer: OperatorPeer, target: str, arrivals: Iterable[RefdataRecord]) -> None:
         for symbol in (record.instrument.symbol for record in arrivals if isinstance(record, InstrumentSet)):
             sources = [name for name, fold in self.folds.items() if name != target and symbol in fold.state.delisted]
-            await carry_cl_ord_ids(peer, self._queries, symbol, sources, target)
+            await carry_instruments(peer, self._queries, [symbol], sources, target, has_cl_ord_ids=True)
 
     async def _copy_kill_switches(self, peer: OperatorPeer, target: str) -> None:
         """Copy the active kill switches to a new partition, which accepts no order until it has reference data."""

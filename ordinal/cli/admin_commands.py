@@ -114,6 +114,10 @@ async def add_instrument(
     ] = None,
     taker_fee: Annotated[str | None, typer.Option(help="Percent of an incoming order's fill.")] = None,
     cash_settled: Annotated[bool, typer.Option("--cash-settled", help="A contract that ends with `settle`.")] = False,
+    max_price: Annotated[
+        str | None, typer.Option(help="The most that a contract can pay. Sellers then give collateral.")
+    ] = None,
+    max_position: Annotated[str | None, typer.Option(help="Largest long or short position of a member.")] = None,
     confirm: Confirm = False,
     why: Why = "",
 ) -> Result:
@@ -123,6 +127,7 @@ async def add_instrument(
         "price_band": price_band, "base": base, "quote": quote, "price_protection": price_protection,
         "reference_price": reference_price, "volatility_auction_s": volatility_auction_s, "min_notional": min_notional,
         "name": name, "maker_fee": maker_fee, "taker_fee": taker_fee, "cash_settled": cash_settled,
+        "max_price": max_price, "max_position": max_position,
     }  # fmt: skip
     instrument = _read_table(Instrument, f"instrument[{symbol}]", table)
     is_delisted = symbol in (await admin.list_instruments()).delisted

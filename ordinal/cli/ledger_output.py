@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
+from decimal import Decimal
 
 import msgspec
 from msgspec.structs import asdict
@@ -17,6 +18,7 @@ _NUMBERS = {
     "held",
     "available",
     "reserved",
+    "collateral",
     "credit_line",
     "scale",
     "version",
@@ -57,9 +59,11 @@ def print_outcomes(outcomes: Sequence[Outcome]) -> None:
 
 
 def print_balances(balances: Balances) -> None:
-    """Print one row per asset."""
+    """Print one row per asset. The column `collateral` appears only if the account has any."""
+    has_collateral = any(Decimal(balance.collateral) for balance in balances.balances.values())
+    hidden = ("net_deposits",) if has_collateral else ("net_deposits", "collateral")
     rows = ({"asset": asset, **asdict(balance)} for asset, balance in balances.balances.items())
-    rows = ({name: value for name, value in row.items() if name != "net_deposits"} for row in rows)
+    rows = ({name: value for name, value in row.items() if name not in hidden} for row in rows)
     print_rows(rows, empty="all balances are zero")
     if balances.frozen:
         print("the account is frozen")

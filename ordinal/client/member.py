@@ -68,13 +68,17 @@ class OrderOptions(TypedDict, total=False):
 
 
 class Balance(msgspec.Struct, frozen=True):
-    """The balance in one asset. `available` is `total` minus what is `held`, and `reserved` for open orders."""
+    """The balance in one asset.
+
+    `available` is `total` minus what is `held`, `reserved` for open orders, and the `collateral` of short positions.
+    """
 
     total: Decimal
     held: Decimal
     reserved: Decimal
     available: Decimal
     credit_line: Decimal
+    collateral: Decimal = Decimal(0)
 
 
 class Position(msgspec.Struct, frozen=True):

@@ -38,6 +38,7 @@ _JOURNAL_BYTES_PER_STREAM = 64
 """Session journal bytes per stream, in addition to the stream name, which is stored four times."""
 _ADD_LEDGER = "an [[asset]] in the config adds one at the next start, or with process tables [partition.clearing]"
 _NEEDS_LEDGER = f"needs a ledger, and the venue has none; {_ADD_LEDGER}"
+_IS_COLLATERALIZED = "not allowed for a contract with max_price, which needs only cash; state an amount in {}"
 _NAME_MAKERS = "lower the rebate, or give it to named participants in their maker_fees"
 _LISTED_NAMES = 20
 """The number of allowed names that an error message shows."""
@@ -265,6 +266,8 @@ def _check_participant_tables(state: VenueState, given: Entities, facts: VenueFa
                     yield not_allowed(f"{key}.{table}", asset, list_names(given_scales | state.assets))
                 elif mantissa * 10**scale % 10**decimals:
                     yield not_allowed(f"{key}.{table}.{asset}", amount, f"at most {scale} decimal places")
+                elif asset in instruments and instruments[asset].max_price is not None:
+                    yield Problem(f"{key}.{table}.{asset}", _IS_COLLATERALIZED.format(instruments[asset].quote_asset))
                 elif table == "opening_balances" and asset in instruments and instruments[asset].cash_settled:
                     yield Problem(f"{key}.{table}.{asset}", "a contract cannot be deposited; give a credit line")
 
@@ -395,8 +398,22 @@ def _check_assets(state: VenueState, given: Entities, facts: VenueFacts) -> Iter
         if lot * 10 ** scales[base] % 10**decimals:
             problem = f"{decimals} decimals are finer than asset {base}"
             yield Problem(f"{key}.lot", f"{problem}; allowed: at most {scales[base]}, the scale of the asset")
+        if instrument.max_price is not None:
+            yield from _check_collateral(key, instrument, instrument.max_price, scales[quote], facts)
     if (new := scales.keys() - state.assets.keys()) and (
         count := len(new.union(state.assets, facts.booked_scales))
     ) > facts.ledger_assets:
         message = f"{facts.ledger_assets} is too small; allowed: at least {count}, one per asset"
         yield Problem("limits.ledger_assets", message, is_conflict=True)
+
+
+def _check_collateral(
+    key: str, contract: Instrument, max_price: str, scale: int, facts: VenueFacts
+) -> Iterator[Problem]:
+    """Check that the ledger can lock a contract's collateral. Rounding it would take a member beyond its line."""
+    (price, price_decimals), (lot, lot_decimals) = parse_decimal(max_price), parse_decimal(contract.lot)
+    if price * lot * 10**scale % 10 ** (price_decimals + lot_decimals):
+        allowed = f"a lot whose value at max_price has at most {scale} decimal places of {contract.quote_asset}"
+        yield not_allowed(f"{key}.lot", contract.lot, allowed)
+    if not facts.supports_credit:
+        yield Problem(f"{key}.max_price", "requires the risk decoder; add the role risk:clearing:a")

@@ -120,7 +120,10 @@ class BackwardCursor:
 
 
 class Balance(NamedTuple):
-    """A balance in minor units. Of `total`, holds need `held`, and a credit-checked member's orders `reserved`."""
+    """A balance in minor units.
+
+    Of `total`, holds need `held`, a credit-checked member's orders `reserved`, and its short positions `collateral`.
+    """
 
     total: int
     held: int
@@ -128,11 +131,12 @@ class Balance(NamedTuple):
     credit_line: int = 0
     net_deposits: int = 0
     """The part of `total` that does not come from trading."""
+    collateral: int = 0
 
     @property
     def available(self) -> int:
         """What can be withdrawn. It is negative while a credit line is in use."""
-        return self.total - self.held - self.reserved
+        return self.total - self.held - self.reserved - self.collateral
 
 
 class QueryPage(NamedTuple, Generic[_Item, _Cursor]):
@@ -201,11 +205,13 @@ class LedgerQueries:
     def balances(self, account: str) -> dict[str, Balance]:
         """Return an account's balance in each asset in which it has had an entry or has a credit line, by asset."""
         state, stored, balances = self._state, self._require_account(account), {}
+        collateral = state.sum_collateral(account)
         for asset in sorted(stored.balances.keys() | state.credit_lines.get(account, {}).keys()):
             total, held = stored.balances.get(asset, (0, 0))
             exact = sum(max(0, min(int(it.reserved), int(it.amount))) for it in state.list_budgets(account, asset))
             reserved, line = round_up(exact, to_exact(1, state.assets[asset])), state.find_credit_line(account, asset)
-            balances[asset] = Balance(int(total), int(held), reserved, line, int(stored.net_deposits.get(asset, 0)))
+            locked, net_deposits = collateral.get(asset, 0), int(stored.net_deposits.get(asset, 0))
+            balances[asset] = Balance(int(total), int(held) - locked, reserved, line, net_deposits, locked)
         return balances
 
     def overdrafts(self, account: str) -> dict[str, int]:

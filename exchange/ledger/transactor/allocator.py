@@ -24,6 +24,7 @@ from ordinal.exchange.records.trading.credit import (
     BudgetReport,
     BudgetRequested,
     BudgetReturned,
+    BudgetsClosed,
     RecallBudget,
 )
 from ordinal.exchange.records.trading.rules import Rules
@@ -107,7 +108,7 @@ class Allocator:
             if key in demands and demands[key][0].recall == report.recall and partition in demands[key][0].awaited:
                 demands[key][0].awaited.remove(partition)
                 self._due[key] = None
-        else:
+        elif isinstance(report, BudgetsClosed):
             for key in [key for key in demands if key[0] == report.account]:
                 demands[key] = [demand for demand in demands[key] if demand.source != partition]
                 self._due[key] = None

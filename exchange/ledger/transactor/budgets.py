@@ -38,10 +38,13 @@ def book_return(builder: TransactionBuilder, partition: str, report: BudgetRetur
 def spend_budget(
     builder: TransactionBuilder, partition: str, account: str, asset: str, cost: int, is_maker: bool
 ) -> None:
-    """Deduct the exact cost of a fill from the account's budget, if it has one, as the matcher has done."""
+    """Deduct the exact cost of a fill from the account's budget, if it has one, as the matcher has done.
+
+    The cost is negative if a fill in a collateralized contract frees cash.
+    """
     if budget := find_budget(builder, partition, account, asset):
         # Until the matcher's next report, the balance would otherwise show a resting order as both paid and reserved.
-        reserved = max(0, int(budget.reserved) - cost) if is_maker else int(budget.reserved)
+        reserved = max(0, int(budget.reserved) - max(0, cost)) if is_maker else int(budget.reserved)
         amount = int(budget.amount) - cost
         builder.effects.append(replace(budget, amount=pack_amount(amount), reserved=pack_amount(reserved)))
 

@@ -13,6 +13,7 @@ from ordinal.exchange.ledger.functions.registry import FunctionRegistry
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.ledger.state import LedgerState, restore_state
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
+from ordinal.exchange.ledger.transactor.matcher_positions import MatcherPositions
 from ordinal.exchange.ledger.transactor.wait_list import WaitList
 from ordinal.exchange.records.amounts import Amount, pack_amount
 from ordinal.exchange.records.codec import encode
@@ -36,6 +37,7 @@ _LIMITS_PART = "rules"  # the name that release 1.0 has stored
 _WAITING_PART = "waiting"
 _WAIT_LIST_PART = "wait-list"
 _RECALLS_PART = "recalls"
+_POSITIONS_PART = "matcher-positions"
 _RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
 """A lookup here is faster than `isinstance`, which every transfer would pay for."""
@@ -232,6 +234,7 @@ class Ledger:
         self.wait_list = WaitList()
         self.recalls: dict[str, RecallProgress] = {}
         """By symbol partition."""
+        self.matcher_positions = MatcherPositions()
 
     def set_limit(self, name: str, value: int) -> None:
         """Set a field of LedgerLimits, or the matcher's limit `remembered_trades`."""
@@ -255,6 +258,8 @@ class Ledger:
                 self.registry.replace(effect.name, binary)
         if type(transaction.operation) in _TRADE_SCHEMAS and transaction.entries:
             self.trades.apply(transaction)
+        if self.state.max_prices:
+            self.matcher_positions.apply(self.state, transaction)
         if had_old_rules:
             state, size = self.state, self.limits.deduplication_window
             if state.rules < _RELEASE_1_1:
@@ -269,6 +274,7 @@ class Ledger:
         yield Part(_WAITING_PART, False, self._encode_waiting)
         yield Part(_WAIT_LIST_PART, False, self.wait_list.encode)
         yield Part(_RECALLS_PART, False, lambda: msgspec.msgpack.encode(self.recalls))
+        yield Part(_POSITIONS_PART, False, lambda: msgspec.msgpack.encode(self.matcher_positions))
         yield from self.window.snapshot()
         yield from self.trades.snapshot()
         yield from self.registry.snapshot(self.state.functions)
@@ -279,9 +285,10 @@ class Ledger:
         self.limits = msgspec.msgpack.decode(parts.get(_LIMITS_PART, b""), type=LedgerLimits)
         self.demands, queued = _decode_waiting(parts.get(_WAITING_PART, b""))
         self.queued = {stream: deque(submissions) for stream, submissions in queued.items()}
-        if _WAIT_LIST_PART in parts:  # release 1.0 wrote neither part
+        if _WAIT_LIST_PART in parts:  # release 1.0 wrote none of these parts
             self.wait_list.restore(parts[_WAIT_LIST_PART])
             self.recalls = msgspec.msgpack.decode(parts.get(_RECALLS_PART, b""), type=dict[str, RecallProgress])
+            self.matcher_positions = msgspec.msgpack.decode(parts.get(_POSITIONS_PART, b""), type=MatcherPositions)
         self.window.restore(parts)
         self.trades.restore(parts)
         self.registry.restore(self.state.functions, parts)

@@ -43,7 +43,7 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import Contract
+from ordinal.exchange.records.ledger.trades import Contract, MaxPriceSet
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
     AssetDefined,
@@ -171,7 +171,7 @@ def _set_participant(builder: TransactionBuilder, participant: Participant) -> N
         tightened = list(state.accounts[account].balances)
     for asset in tightened:
         (total, held), line = builder.balance(account, asset), lines.get(asset, 0)
-        if total - held < -line:
+        if total - held < -line and asset not in state.max_prices:
             builder.alerts.append(report_overdraft(account, asset, total - held, builder.scale(asset), line))
 
 
@@ -186,6 +186,10 @@ def _define_contract(builder: TransactionBuilder, instrument: Instrument) -> Non
     builder.require_asset(instrument.quote_asset)
     if instrument.cash_settled and instrument.base_asset not in builder.state.contracts:
         builder.effects.append(Contract(instrument.base_asset, instrument.quote_asset))
+        if instrument.max_price is not None:
+            price, decimals = parse_decimal(instrument.max_price)
+            payout = to_exact(price, decimals + builder.scale(instrument.base_asset))
+            builder.effects.append(MaxPriceSet(instrument.base_asset, pack_amount(payout)))
 
 
 def _move(builder: TransactionBuilder, source: str, target: str, asset: str, amount: int) -> None:

@@ -47,7 +47,7 @@ def build_plain_trade(state: LedgerState, trade: TradeExecuted) -> tuple[tuple[E
     base, quote, price, lots = trade.base, trade.quote, trade.price, trade.quantity
     if type(price) is not int or type(lots) is not int or base == quote or trade.buyer_fee or trade.seller_fee:
         return None
-    if base in state.contracts and state.contracts[base].settlement is not None:
+    if base in state.contracts and (base in state.max_prices or state.contracts[base].settlement is not None):
         return None
     for account in (trade.buyer, trade.seller):
         if account in state.budgets or state.credit_lines.get(account) or account in RESERVED_ACCOUNTS:

@@ -26,7 +26,10 @@ def list_holders(state: LedgerState, asset: str, limit: int) -> list[str]:
 
 
 def convert_positions(builder: TransactionBuilder, contract: Contract, holders: list[str], is_last: bool) -> None:
-    """Close the positions of `holders` against `@settlement`. A short position pays, even if that overdraws it."""
+    """Close the positions of `holders` against `@settlement`, and release their collateral.
+
+    A short position pays, even if that overdraws it.
+    """
     asset, value = contract.asset, builder.state.find_settlement_value(contract)
     positions = {holder: builder.balance(holder, asset)[0] for holder in holders}
     if positions:
@@ -34,7 +37,8 @@ def convert_positions(builder: TransactionBuilder, contract: Contract, holders: 
         positions[SETTLEMENT] = -sum(positions.values())
     for account, position in positions.items():
         builder.add_entry(account, asset, -position)
-        add_exact_entry(builder, account, contract.quote, position * value)
+        released = 0 if account == SETTLEMENT else builder.state.find_collateral(asset, position)
+        add_exact_entry(builder, account, contract.quote, position * value, -released)
     add_rounding_entries(builder)
     add_balance_alerts(builder)
     if is_last:

@@ -13,6 +13,7 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
+from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.budgets import book_request, book_return, spend_budget
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.functions import charge_fees
@@ -29,8 +30,8 @@ from ordinal.exchange.records.ledger.trades import (
     TradeExecuted,
     TradeNotCleared,
 )
-from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, AssetDefined, Status
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed
+from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, AssetDefined, Entry, Status
+from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed, PositionReported
 from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_SCALE
 from ordinal.exchange.records.trading.ids import format_trade_id
 
@@ -54,8 +55,8 @@ def book_market_record(builder: TransactionBuilder, partition: str, record: Mark
             book_request(builder, partition, record)
         case BudgetReturned():
             book_return(builder, partition, record)
-        case BudgetsClosed():
-            pass  # LedgerState applies it
+        case BudgetsClosed() | PositionReported():
+            pass  # the Ledger applies it
         case _:
             assert_never(record)
 
@@ -65,7 +66,10 @@ def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecute
     builder.open_if_missing(trade.buyer)
     builder.open_if_missing(trade.seller)
     _exchange_assets(builder, trade)
-    _spend_budgets(builder, partition, trade)
+    if trade.base in builder.state.max_prices:
+        _spend_cash_budgets(builder, partition, trade)
+    else:
+        _spend_budgets(builder, partition, trade)
     _note_late_positions(builder, trade)
     add_rounding_entries(builder)
     _charge_fees(builder, trade)
@@ -111,9 +115,20 @@ def _note_late_positions(builder: TransactionBuilder, trade: TradeExecuted) -> N
 
 def _exchange_assets(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     """Add the four entries of the buyer and the seller."""
-    for asset, to_buyer in ((trade.base, trade.exact_quantity), (trade.quote, -trade.exact_cash)):
-        add_exact_entry(builder, trade.buyer, asset, to_buyer)
-        add_exact_entry(builder, trade.seller, asset, -to_buyer)
+    quantity, cash = trade.exact_quantity, trade.exact_cash
+    add_exact_entry(builder, trade.buyer, trade.base, quantity)
+    add_exact_entry(builder, trade.seller, trade.base, -quantity)
+    buyer_lock = seller_lock = 0
+    if trade.base in builder.state.max_prices:
+        buyer_lock, seller_lock = (_find_lock(builder.state, entry) for entry in builder.entries[-2:])
+    add_exact_entry(builder, trade.buyer, trade.quote, -cash, buyer_lock)
+    add_exact_entry(builder, trade.seller, trade.quote, cash, seller_lock)
+
+
+def _find_lock(state: LedgerState, entry: Entry) -> int:
+    """Return what an entry in a contract adds to its account's collateral, in minor units of the cash."""
+    position, earlier = int(entry.total), int(entry.total) - int(entry.amount)
+    return state.find_collateral(entry.asset, position) - state.find_collateral(entry.asset, earlier)
 
 
 def _spend_budgets(builder: TransactionBuilder, partition: str, trade: TradeExecuted) -> None:
@@ -123,6 +138,25 @@ def _spend_budgets(builder: TransactionBuilder, partition: str, trade: TradeExec
     if trade.seller in builder.state.budgets:
         is_maker = trade.is_auction or not trade.buyer_is_maker
         spend_budget(builder, partition, trade.seller, trade.base, trade.exact_quantity, is_maker)
+
+
+def _spend_cash_budgets(builder: TransactionBuilder, partition: str, trade: TradeExecuted) -> None:
+    """Make both budgets follow the cash outside the collateral, in a trade of a collateralized contract."""
+    state = builder.state
+    buyer_fee, seller_fee = (
+        to_exact(max(0, int(it)), trade.fee_decimals) for it in (trade.buyer_fee, trade.seller_fee)
+    )
+    if trade.buyer == trade.seller:
+        spend_budget(builder, partition, trade.buyer, trade.quote, buyer_fee + seller_fee, is_maker=True)
+        return
+    quantity = trade.exact_quantity // to_exact(1, builder.scale(trade.base))
+    for account, bought, paid, is_maker in (
+        (trade.buyer, quantity, trade.exact_cash + buyer_fee, trade.buyer_is_maker),
+        (trade.seller, -quantity, seller_fee - trade.exact_cash, trade.is_auction or not trade.buyer_is_maker),
+    ):
+        position = builder.ledger.matcher_positions.find(partition, account, trade.base)
+        locked = (max(0, -position - bought) - max(0, -position)) * int(state.max_prices[trade.base])
+        spend_budget(builder, partition, account, trade.quote, paid + locked, is_maker)
 
 
 def _charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
@@ -145,13 +179,23 @@ def add_balance_alerts(builder: TransactionBuilder) -> None:
     """Add an alert for each balance that the entries take beyond its credit line, or out of range."""
     for account, asset, shortfall in builder.find_shortfalls():
         contract = builder.state.contracts.get(asset)
-        if contract is not None and contract.settlement is not None:
-            continue  # the position is about to be converted
+        if contract is not None and (contract.settlement is not None or asset in builder.state.max_prices):
+            continue  # the position is about to be converted, or it has collateral
+        if _is_covered_after_conversion(builder, account, asset):
+            continue
         if shortfall > (line := builder.state.find_credit_line(account, asset)):
             builder.alerts.append(report_overdraft(account, asset, -shortfall, builder.scale(asset), line))
     for entry in builder.find_overflows():
         text = "the amount or the balance is outside the 128-bit range"
         builder.alerts.append(Alert(AlertReason.OUT_OF_RANGE, entry.account, entry.asset, text))
+
+
+def _is_covered_after_conversion(builder: TransactionBuilder, account: str, asset: str) -> bool:
+    """Return whether a bust in a settled contract takes a balance beyond its line only until collateral is released."""
+    state, contract = builder.state, builder.entries[0].asset
+    if contract not in state.max_prices or state.contracts[contract].settlement is None or account not in state.checked:
+        return False
+    return asset not in state.find_overdrafts(account, {it: builder.balance(account, it) for it in (contract, asset)})
 
 
 def report_overdraft(account: str, asset: str, available: int, scale: int, line: int = 0) -> Alert:
@@ -168,11 +212,11 @@ def _define_missing_assets(builder: TransactionBuilder, record: InstrumentListed
             builder.effects.append(AssetDefined(asset, scale))
 
 
-def add_exact_entry(builder: TransactionBuilder, account: str, asset: str, exact: int) -> None:
+def add_exact_entry(builder: TransactionBuilder, account: str, asset: str, exact: int, held_change: int = 0) -> None:
     """Add an entry for a signed exact amount and the account's remainder, rounded down."""
     old = _find_remainder(builder, account, asset)
     amount, new = divmod(old + exact, to_exact(1, builder.scale(asset)))
-    builder.add_entry(account, asset, amount)
+    builder.add_entry(account, asset, amount, held_change)
     if new != old:
         builder.effects.append(Remainder(account, asset, pack_amount(new)))
 

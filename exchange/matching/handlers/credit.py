@@ -6,7 +6,7 @@ from enum import Enum, auto
 from operator import attrgetter
 from typing import Final
 
-from ordinal.exchange.matching.budgets import Budget, Credit, ParkedRequest, find_spent_asset
+from ordinal.exchange.matching.budgets import Budget, Claim, Credit, ParkedRequest, find_spent_asset
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.fees import find_overdue_fees
 from ordinal.exchange.matching.funds import estimate_price
@@ -27,6 +27,7 @@ from ordinal.exchange.records.trading.credit import (
     BudgetReturned,
     BudgetsClosed,
     GrantBudget,
+    PositionReported,
     RecallBudget,
     RevokeBudget,
     decode_budget_instruction,
@@ -81,19 +82,26 @@ class CreditHandler:
             return _SUSPENDED
         if replaced is not None and replaced.keeps_priority(attributes):
             return None  # it needs no more funds and takes no new place in the book
+        instrument = self._market.instruments[attributes.symbol]
         lots = attributes.quantity - (0 if replaced is None else replaced.cum_qty)
-        least, wanted = self._find_costs(
-            participant, attributes, lots, 0 if replaced is None else replaced.market_bound
-        )
-        if attributes.side is Side.BUY and self._market.rules >= Rules.RELEASE_1_1:
-            overdue = find_overdue_fees(self._market, participant, self._market.instruments[attributes.symbol])
-            least, wanted = least + overdue, None if wanted is None else wanted + overdue
         budget = self._funds.find_budget(participant, attributes)
-        available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
-        asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
-        if wanted == 0 and self._market.rules >= Rules.RELEASE_1_1:
-            # A market buy that finds no offers needs no funds, but a blocked account must be rejected all the same.
-            wanted = self._funds.find_cost(participant, attributes, 1, 1)
+        asset = find_spent_asset(instrument, attributes.side)
+        wanted: int | None
+        if instrument.max_price is not None:
+            least, wanted = self._find_needs(participant, attributes, lots, replaced)
+            available = budget.unused + (0 if replaced is None else self._funds.collateral.find_share(replaced))
+            if asset not in credit.confirmed:  # a closing order needs no funds, but a blocked account may not trade
+                self._request(participant, asset, max(0, wanted - available))
+                return MUST_WAIT
+        else:
+            least, wanted = self._find_costs(participant, attributes, lots, replaced)
+            available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
+            if attributes.side is Side.BUY and self._market.rules >= Rules.RELEASE_1_1:
+                overdue = find_overdue_fees(self._market, participant, instrument)
+                least, wanted = least + overdue, None if wanted is None else wanted + overdue
+            if wanted == 0 and self._market.rules >= Rules.RELEASE_1_1:
+                # A market buy that finds no offers needs no funds, but a blocked account must be rejected all the same.
+                wanted = self._funds.find_cost(participant, attributes, 1, 1)
         if (wanted is None or wanted > available) and position > budget.refused_through:
             self._request(participant, asset, None if wanted is None else wanted - available)
             return MUST_WAIT
@@ -109,6 +117,8 @@ class CreditHandler:
             return False
         if attributes.order_type != STOP or attributes.side is not Side.BUY or instrument.auction is not None:
             return False  # its reservation covers all that it can spend now
+        if instrument.max_price is not None:
+            return False  # it has reserved its worst case
         if credit.parked_stops and order.position != next(iter(credit.parked_stops)):
             return True
         budget, bound = self._funds.find_budget(participant, attributes), order.price or None
@@ -122,11 +132,39 @@ class CreditHandler:
         self._request(participant, instrument.quote_asset, None if wanted is None else wanted - available)
         return True
 
+    def _find_needs(
+        self, participant: str, attributes: OrderAttributes, lots: int, replaced: Order | None
+    ) -> tuple[int, int]:
+        """Return the cash without which an order in a collateralized contract is rejected, and that it could use.
+
+        They differ only for a market order that meets the book at once, which trades for as long as its cash lasts.
+        """
+        collateral, instrument = self._funds.collateral, self._market.instruments[attributes.symbol]
+        overdue = find_overdue_fees(self._market, participant, instrument)
+
+        def find_need(price: int | None, lots: int) -> int:
+            at_zero, at_max = collateral.find_claim(participant, attributes, price, lots)
+            claim = Claim(at_zero + overdue, at_max) if attributes.side is Side.BUY else Claim(0, at_max + overdue)
+            return collateral.find_need(participant, attributes.symbol, claim, replaced)
+
+        kept_bound = 0 if replaced is None else replaced.market_bound
+        bound = attributes.price or kept_bound or find_price_bound(attributes, instrument)
+        if not _sweeps_book(attributes, instrument):
+            return (need := find_need(bound, lots)), need
+        _, opposite = instrument.sides[attributes.side]
+        best, worst = opposite.best(), opposite.worst()
+        if best is None or worst is None:
+            return 0, 0
+        reach = worst if opposite.is_within(worst, bound) and not instrument.volatility_auction_s else bound
+        least_lots = lots if attributes.time_in_force == FILL_OR_KILL else max(1, find_minimum(attributes))
+        return find_need(best, least_lots), find_need(reach, lots)
+
     def _find_costs(
-        self, participant: str, attributes: OrderAttributes, lots: int, kept_bound: int
+        self, participant: str, attributes: OrderAttributes, lots: int, replaced: Order | None
     ) -> tuple[int, int | None]:
         """Return the funds without which an order is rejected, and those that it could use: None if any amount."""
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
+        kept_bound = 0 if replaced is None else replaced.market_bound
         price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
         if attributes.side is Side.BUY and _sweeps_book(attributes, instrument):
             least_lots = lots if attributes.time_in_force == FILL_OR_KILL else max(1, find_minimum(attributes))
@@ -204,6 +242,7 @@ class CreditHandler:
         if name not in credit:
             credit[name] = Credit(self._tape.cause, self._market.participants[name])
         elif not participant.credit_check:
+            self._cancel_collateralized(name)
             ended = self._close_budgets(name)
         self.reprice(self._market.participants[name].live_positions.values())
         return ended
@@ -229,6 +268,21 @@ class CreditHandler:
             self._funds.credit[participant] = Credit(self._tape.cause, self._market.participants[participant])
         else:  # the ledger may have missed the end of its check
             self._tape.write_budget_report(BudgetsClosed(participant))
+        for instrument in self._market.instruments.values():
+            if instrument.max_price is not None and instrument.phase is not TradingPhase.DELISTED:
+                self.report_position(participant, instrument.symbol)
+
+    def report_position(self, participant: str, symbol: str) -> None:
+        """Tell the ledger a position that it cannot derive from this partition's trades."""
+        position = self._market.positions.net[symbol].get(participant, 0)
+        self._tape.write_budget_report(PositionReported(participant, symbol, pack_amount(position)))
+
+    def follow_position(self, participant: str, symbol: str) -> None:
+        """Reserve a participant's orders again after a bust has changed its position, and request what they lack."""
+        credit = self._funds.credit.get(participant)
+        if credit is not None and symbol in credit.exposures:
+            self._funds.collateral.follow_position(participant, symbol)
+            self._request_deficit(participant, self._market.instruments[symbol].quote_asset)
 
     def list_affected(self, payload: bytes) -> list[str]:
         """Return the checked participants that a quarantined instruction may concern: all, if it is unreadable."""
@@ -268,8 +322,11 @@ class CreditHandler:
         # The ledger has already dropped a grant for a request from before the budgets were last closed.
         elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
+                if record.request > credit.blocked_through and self._market.rules >= Rules.RELEASE_1_1:
+                    credit.confirmed[record.asset] = None
                 self._apply_grant(record, credit.open_budget(record.asset))
             elif isinstance(record, BlockOrders):
+                credit.blocked_through, credit.confirmed = record.request, {}
                 self._cancel_open_orders(record.account, CancelReason.INSUFFICIENT_CREDIT)
             else:
                 credit.open_budget(record.asset).amount -= int(record.amount)
@@ -280,8 +337,9 @@ class CreditHandler:
     def on_tick(self) -> None:
         """Report the reservations that have changed, and request funds for market buys that cannot wait for them."""
         for instrument in self._market.instruments.values() if self._funds.credit else ():
-            if instrument.auction is not None and instrument.auction.indicated is not None:
-                self._request_for_auction(instrument, instrument.auction.indicated.price)
+            auction = instrument.auction
+            if auction is not None and auction.indicated is not None and instrument.max_price is None:
+                self._request_for_auction(instrument, auction.indicated.price)
         for participant, asset in self._funds.changed:
             credit = self._funds.credit[participant]
             budget = credit.budgets[asset]
@@ -326,9 +384,19 @@ class CreditHandler:
         for _, order in sorted(market.participants[participant].live_positions.items(), reverse=True):
             if budget.unused >= 0:
                 return
+            exposure = market.credit[participant].exposures.get(order.attributes.symbol)
+            if exposure is not None and not exposure.reserved:
+                continue  # the orders in this contract only close a position
             spent = find_spent_asset(market.instruments[order.attributes.symbol], order.attributes.side)
             if spent == asset and not market.is_parked(order):
                 self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
+
+    def _cancel_collateralized(self, participant: str) -> None:
+        """Cancel the orders that only a checked participant may have. Parked ones are rejected when released."""
+        market = self._market
+        for _, order in sorted(market.participants[participant].live_positions.items()):
+            if market.instruments[order.attributes.symbol].max_price is not None and not market.is_parked(order):
+                self._live.cancel(order, CancelReason.CREDIT_CHECK_ENDED, ends_event=True)
 
     def _cancel_open_orders(self, participant: str, reason: CancelReason) -> None:
         for _, order in sorted(self._market.participants[participant].live_positions.items()):

@@ -9,6 +9,7 @@ from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.trading import moved_orders
 from ordinal.exchange.records.trading.entities import Instrument, parse_decimal
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, InstrumentSet
@@ -36,7 +37,9 @@ class ListingHandler:
             self._list(instrument, record.instrument, record.halted)
         else:
             self._change(instrument, record.instrument)
-        self._market.instruments[record.instrument.symbol].quote_scale = record.quote_scale
+        instrument = self._market.instruments[record.instrument.symbol]
+        instrument.quote_scale = record.quote_scale
+        self._market.count_open_lots(instrument)
 
     def on_delisted(self, record: InstrumentDelisted) -> None:
         """Delist an instrument, or repeat its settlement. Reject any other record if it is not listed."""
@@ -50,17 +53,23 @@ class ListingHandler:
             instrument.enter_phase(TradingPhase.DELISTED)
             self._tape.write_phase(instrument)
         if record.settlement_price is not None:
+            self._market.positions.close(record.symbol)
             self._tape.write_settled(record.symbol, parse_decimal(record.settlement_price))
 
     def on_moved_orders(self, payload: bytes) -> None:
-        """Remember the ClOrdIDs of a ClOrdIdsMoved, or reject a malformed one."""
-        record = try_decode(moved_orders.decode_moved_orders, payload)
-        ids = None if record is None else self._market.participants.get(record.participant)
-        if record is None or ids is None:
-            self._tape.write_input_rejected(moved_orders.STREAM)
-        else:
+        """Take the ClOrdIDs or the positions that an instrument brings, or reject a malformed record."""
+        market, record = self._market, try_decode(moved_orders.decode_moved_orders, payload)
+        if isinstance(record, PositionsMoved) and market.positions.since is not None:
+            for participant, quantity in record.quantities.items():
+                is_known = participant in market.participants
+                if is_known and market.positions.carry(record.symbol, record.source, participant, int(quantity)):
+                    self._credit.report_position(participant, record.symbol)
+                    self._credit.follow_position(participant, record.symbol)
+        elif isinstance(record, ClOrdIdsMoved) and (ids := market.participants.get(record.participant)) is not None:
             ids.adopt(record.orders, MOVED_ORDER)
             ids.adopt(record.others, NO_ORDER)
+        else:
+            self._tape.write_input_rejected(moved_orders.STREAM)
 
     def _list(self, delisted: TradedInstrument | None, listing: Instrument, halted: bool) -> None:
         instrument = delisted or TradedInstrument(listing.symbol, listing.units, listing.max_order_qty, None)
@@ -75,8 +84,8 @@ class ListingHandler:
             self._tape.write_phase(instrument)
 
     def _change(self, instrument: TradedInstrument, listing: Instrument) -> None:
-        terms = instrument.units, instrument.base_asset, instrument.quote_asset
-        if terms != (listing.units, listing.base_asset, listing.quote_asset):
+        terms = instrument.units, instrument.base_asset, instrument.quote_asset, instrument.max_price
+        if terms != (listing.units, listing.base_asset, listing.quote_asset, listing.max_price_ticks):
             if instrument.phase is not TradingPhase.HALTED:
                 instrument.enter_phase(TradingPhase.HALTED)
                 self._tape.write_phase(instrument)

@@ -6,11 +6,14 @@ from msgspec import structs
 
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ResolvedOrder, resolve_last_report, resolve_order
 from ordinal.exchange.matching.fees import amend_carried
+from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.handlers.phases import PhaseHandler
+from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.amounts import to_exact
+from ordinal.exchange.records.codec import MAX_INT, decimal_text
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.fees import compute_fee
@@ -116,13 +119,17 @@ class OperatorHandler:
 
 
 class AmendmentHandler:
-    """Changes the totals of a trade's two orders and the last trade price. Books, budgets and stops do not change.
+    """Changes the totals of a trade's two orders, their positions and the last trade price.
 
+    Books, budgets and stops do not change. The reservation of orders in a collateralized contract follows the position.
     Only a sandbox's scripted order gets the busted quantity back, as in the order state matrices of FIX 4.4.
     """
 
-    def __init__(self, partition: str, market: Market, tape: TapeWriter, live: LiveOrders) -> None:
+    def __init__(
+        self, partition: str, market: Market, tape: TapeWriter, live: LiveOrders, credit: CreditHandler
+    ) -> None:
         self._live = live
+        self._credit = credit
         self._partition = partition
         self._market = market
         self._tape = tape
@@ -147,6 +154,10 @@ class AmendmentHandler:
         terms = _convert_terms(command, trade.units, latest.price, latest.quantity)
         if isinstance(terms, Reject):
             return terms
+        if command.price is not None and (
+            reject := _check_price(command.price, self._market.instruments[trade.symbol])
+        ):
+            return reject
         if terms == (latest.price, latest.quantity):
             return Reject(RejectReason.NOTHING_TO_DO, f"{trade_id} has this price and quantity already")
         self._amend(trade, latest, *terms, scripted_status)
@@ -181,6 +192,11 @@ class AmendmentHandler:
         amend_carried(self._market, amended, (latest.maker, latest.taker))
         self._market.trades.add_amendment(amended)
         self._tape.write_trade_amended(amended)
+        change = -removed * to_exact(*trade.units[2:])
+        for half in (trade.maker, trade.taker):
+            self._market.positions.add(trade.symbol, half.participant, half.attributes.side, change, trade.cause)
+        for half in (trade.maker, trade.taker):  # only now, because the two changes of a self-trade cancel out
+            self._credit.follow_position(half.participant, trade.symbol)
         cause, last_price = self._market.trades.find_last_price(trade.symbol) or (0, None)
         self._market.instruments[trade.symbol].restate_last_trade(cause, last_price)
 
@@ -236,6 +252,15 @@ def _add_fee(half: TradeHalf, latest: TradeHalf, price: int, lots: int, units: U
     if (fee := latest.fee) is None or not lots:
         return structs.replace(half, fee=fee)
     return structs.replace(half, fee=compute_fee(fee.rate, price, lots, units, fee.asset, fee.decimals))
+
+
+def _check_price(price: str, instrument: TradedInstrument) -> Reject | None:
+    """Return a reject if a correction's price is above the contract's maximum. The tick size may have changed."""
+    tick, decimals, _, _ = instrument.units
+    if instrument.max_price is None or Fraction(price) * 10**decimals <= instrument.max_price * tick:
+        return None
+    highest = decimal_text(instrument.max_price * tick, decimals).decode()
+    return Reject(RejectReason.PRICE_ABOVE_MAXIMUM, f"price {price} is not allowed; allowed: up to max_price {highest}")
 
 
 def _convert_terms(command: AmendTrade, units: Units, old_price: int, old_quantity: int) -> tuple[int, int] | Reject:

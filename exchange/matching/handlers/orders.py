@@ -33,6 +33,7 @@ from ordinal.exchange.matching.order_validation import (
     build_reject,
     can_stay_open,
     check_max_notional,
+    check_max_price,
     check_min_notional,
     check_min_qty,
     find_peak,
@@ -43,6 +44,7 @@ from ordinal.exchange.matching.order_validation import (
     validate_order_attributes,
     validate_replace_attributes,
 )
+from ordinal.exchange.matching.positions import check_max_position
 from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
@@ -349,6 +351,8 @@ class OrderHandler:
         reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
         if reason is None and not is_plain and (reject := self._check_options(attributes, attributes.options)):
             return reject
+        if reason is None and instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
+            return reject
         if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
             return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
         if reason is None and not is_plain:
@@ -368,7 +372,20 @@ class OrderHandler:
         open_orders = len(source.ids.live)
         if open_orders >= max_open_orders and is_new and can_stay_open(attributes, instrument):
             return Reject(RejectReason.TOO_MANY_OPEN_ORDERS, f"open {open_orders}, limit {max_open_orders}")
+        if instrument.max_position is not None and (
+            reject := self._check_position(source.participant, attributes, quantity)
+        ):
+            return reject
+        if instrument.max_price is not None and source.participant not in self._market.credit:
+            return Reject(RejectReason.CREDIT_CHECK_REQUIRED)
         return None
+
+    def _check_position(self, participant: str, attributes: OrderAttributes, added_lots: int) -> Reject | None:
+        """Check `max_position` for a request that adds to the participant's open lots."""
+        market, symbol = self._market, attributes.symbol
+        lots = market.open_lots[symbol].count(participant, attributes.side) + added_lots
+        position = market.positions.net[symbol].get(participant, 0)
+        return check_max_position(market.instruments[symbol], attributes, position, lots)
 
     def _check_options(
         self, attributes: OrderAttributes, named: OrderOptions | None, is_replace: bool = False
@@ -390,6 +407,8 @@ class OrderHandler:
         is_plain: bool,
     ) -> Reject | None:
         """Check the attributes that a replace would give a live order."""
+        if instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
+            return reject
         if is_plain:
             reason = validate_halt_and_band(attributes.price, instrument)
         elif reject := self._check_options(attributes, request.options, is_replace=True):
@@ -409,7 +428,11 @@ class OrderHandler:
                 return reject
         limits = self._market.limits.get(order.participant)
         reject = None if limits is None else check_max_notional(limits, attributes, instrument)
-        return reject if reject is not None and not order.keeps_priority(attributes) else None
+        if reject is not None and not order.keeps_priority(attributes):
+            return reject
+        if instrument.max_position is not None and (added_lots := attributes.quantity - order.attributes.quantity) > 0:
+            return self._check_position(order.participant, attributes, added_lots)
+        return None
 
     def _validate_replace(self, request: ReplaceOrder, target: ResolvedOrder | None) -> Reject | None:
         instrument = self._market.instruments.get(request.symbol)

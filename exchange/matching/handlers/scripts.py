@@ -12,6 +12,7 @@ from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import IMMEDIATE_OR_CANCEL, LIMIT
 from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.order_entry import (
     BOOK_SIDES,
     CancelOrder,
@@ -139,6 +140,8 @@ class ScriptHandler:
         order.leaves -= step.quantity
         order.notional += other.notional
         self._tape.write_late_trade(order, other, target.terminal_units)
+        quantity = step.quantity * to_exact(*target.terminal_units[2:])
+        self._market.positions.add(terms.symbol, order.participant, order.attributes.side, quantity, self._tape.cause)
         self._amend_totals(order, target.terminal_status)
         return None
 

@@ -99,6 +99,13 @@ class Contract(Payload, frozen=True, tag=Kind.CONTRACT.value):
     has_positions: bool = False
 
 
+class MaxPriceSet(Payload, frozen=True, tag=Kind.MAX_PRICE_SET.value):
+    """An effect: the contract `asset` is collateralized. One minor unit pays at most the exact amount `payout`."""
+
+    asset: str
+    payout: Amount
+
+
 class Remainder(Payload, frozen=True, tag=Kind.REMAINDER.value):
     """An effect: the exact sum of an account's trades in an asset exceeds the sum of their entries by `amount`.
 

@@ -20,6 +20,7 @@ from ordinal.exchange.records.ledger.trades import (
     Contract,
     ConvertPositions,
     MarketRecord,
+    MaxPriceSet,
     Remainder,
     TradeCorrected,
     TradeExecuted,
@@ -166,8 +167,8 @@ class FunctionRun(NamedTuple):
 class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """A change of one balance. `amount` is added to the total, and is 0 if only the amount held changes.
 
-    `total` and `held` are the resulting balance. `previous` is the id of the last earlier transaction with an entry for
-    the account, in any asset, or 0 if there is none.
+    `total` and `held` are the resulting balance, in which `held` includes any collateral. `previous` is the id of the
+    last earlier transaction with an entry for the account, in any asset, or 0 if there is none.
     """
 
     account: str
@@ -236,6 +237,7 @@ Effect = (
     | BudgetInstruction
     | ParticipantChanged
     | Contract
+    | MaxPriceSet
     | Remainder
 )
 """A change of state other than a balance."""

@@ -51,6 +51,15 @@ class BudgetsClosed(Payload, frozen=True, tag=Kind.BUDGETS_CLOSED.value):
     account: _Name
 
 
+class PositionReported(CreditRecord, frozen=True, tag=Kind.POSITION_REPORTED.value):
+    """The matcher takes the exact quantity `position` as the account's position in the contract `asset`.
+
+    It reports that after a move or a reset of the budgets. Otherwise its trades show the position.
+    """
+
+    position: WideAmount
+
+
 class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
     """An effect: adds `amount` to the budget in `partition`, in response to the BudgetRequested `request`.
 
@@ -127,7 +136,7 @@ class ParticipantChanged(Payload, frozen=True, tag=Kind.PARTICIPANT_CHANGED.valu
 
 
 BudgetInstruction = GrantBudget | RevokeBudget | RecallBudget | BlockOrders
-BudgetReport = BudgetRequested | BudgetReturned | BudgetsClosed
+BudgetReport = BudgetRequested | BudgetReturned | BudgetsClosed | PositionReported
 
 decode_budget_instruction: Callable[[bytes], BudgetInstruction] = msgspec.msgpack.Decoder(BudgetInstruction).decode
 """Decode a record of the `credit` stream. Raises one of DECODE_ERRORS if it is malformed."""

@@ -146,13 +146,15 @@ class Instrument(Table, frozen=True, kw_only=True):
     maker_fee: _Rate | None = None
     taker_fee: _Rate | None = None
     cash_settled: bool = False
+    max_price: DecimalText | None = None
+    max_position: Quantity | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("tick", "lot", "price_band"):
             if (value := getattr(self, key)) is not None and not parse_decimal(value)[0]:
                 yield Problem(key, "zero; allowed: a decimal above zero in quotes")
         yield from self.check_quantity("largest_order", self.largest_order, MAX_INT)
-        for key in ("price_protection", "reference_price"):
+        for key in ("price_protection", "reference_price", "max_price"):
             if (price := getattr(self, key)) is not None and not _count_steps(price, self.tick):
                 yield not_allowed(key, price, f"a positive multiple of the tick size {self.tick}")
         if self.volatility_auction_s is not None and self.price_band is None:
@@ -160,6 +162,12 @@ class Instrument(Table, frozen=True, kw_only=True):
         yield from _check_notional("min_notional", self.min_notional)
         if self.cash_settled and self.base is not None:
             yield Problem("base", "not allowed with cash_settled, because a contract is its own asset; remove the key")
+        if self.max_price is not None and not self.cash_settled:
+            yield Problem("max_price", "unused without cash_settled; set cash_settled = true, or remove the key")
+        if self.max_price_ticks and (self.reference_ticks or 0) > self.max_price_ticks:
+            yield not_allowed("reference_price", self.reference_price, f"at most max_price, which is {self.max_price}")
+        if self.max_position is not None:
+            yield from self.check_quantity("max_position", self.max_position, MAX_INT)
 
     def check_quantity(self, key: str, quantity: str, max_lots: int) -> Iterator[Problem]:
         """Yield a problem at `key` unless `quantity` is 1 to `max_lots` whole lots."""
@@ -198,6 +206,16 @@ class Instrument(Table, frozen=True, kw_only=True):
     def reference_ticks(self) -> int | None:
         """The reference price, in ticks."""
         return None if self.reference_price is None else _count_steps(self.reference_price, self.tick)
+
+    @property
+    def max_price_ticks(self) -> int | None:
+        """The most that one unit of a collateralized contract can pay, in ticks."""
+        return None if self.max_price is None else _count_steps(self.max_price, self.tick)
+
+    @property
+    def max_position_lots(self) -> int | None:
+        """The largest long or short position of a participant, in lots."""
+        return None if self.max_position is None else self.count_lots(self.max_position)
 
     @property
     def min_value(self) -> tuple[int, int] | None:

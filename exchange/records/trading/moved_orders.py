@@ -1,6 +1,7 @@
-"""Records of a symbol partition's `moved-orders` stream: the ClOrdIDs that an instrument brings from another partition.
+"""Records of a symbol partition's `moved-orders` stream: what an instrument brings from another partition.
 
-The operator writes them before the instrument is listed, so that an order that is resent after a move is a duplicate.
+The operator writes them before the instrument is listed, so that an order that is resent after a move is a duplicate,
+and so that the first new order is checked against its participant's position.
 Unlike `refdata`, the stream is subject to retention.
 """
 
@@ -8,6 +9,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from ordinal.exchange.records.amounts import WideAmount
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 
@@ -27,5 +29,18 @@ class ClOrdIdsMoved(Payload, frozen=True, tag=Kind.CL_ORD_IDS_MOVED.value):
     others: tuple[str, ...]
 
 
-decode_moved_orders: Callable[[bytes], ClOrdIdsMoved] = msgspec.msgpack.Decoder(ClOrdIdsMoved).decode
+class PositionsMoved(Payload, frozen=True, tag=Kind.POSITIONS_MOVED.value):
+    """For some participants, the exact quantity of `symbol` that each has bought minus sold in the partition `source`.
+
+    A quantity replaces any that an earlier record had for the same source and participant.
+    """
+
+    symbol: str
+    source: str
+    quantities: dict[str, WideAmount]
+
+
+MovedRecord = ClOrdIdsMoved | PositionsMoved
+
+decode_moved_orders: Callable[[bytes], MovedRecord] = msgspec.msgpack.Decoder(MovedRecord).decode
 """Decode and validate a record of the stream. Raises one of DECODE_ERRORS if it is malformed."""

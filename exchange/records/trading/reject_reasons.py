@@ -69,6 +69,8 @@ class RejectReason(IntEnum):
     """StopPx(99) is missing from a stop or stop-limit order, or present in another order."""
     INVALID_MAX_FLOOR = 82
     """MaxFloor(111) exceeds OrderQty(38), or the order cannot rest with a limit price."""
+    PRICE_ABOVE_MAXIMUM = 34
+    """Price(44), StopPx(99) or the price of a correction is above the most that the contract can pay."""
     UNKNOWN_ACCOUNT = 14
     """Account(1) belongs to another participant, or is not one of this participant's registered accounts."""
     ORDER_MOVED = 62
@@ -101,6 +103,10 @@ class RejectReason(IntEnum):
     """The order's value exceeds the participant's maximum notional."""
     TOO_MANY_OPEN_ORDERS = 89
     """The participant has its maximum number of open orders in this partition."""
+    POSITION_LIMIT = 35
+    """With the participant's other open orders, the order could take its position beyond the instrument's limit."""
+    CREDIT_CHECK_REQUIRED = 36
+    """Only credit-checked participants may trade a collateralized contract."""
     CREDIT_UNAVAILABLE = 32
     """The request waited for funds, and the ledger did not respond in time or too many requests were waiting."""
     INSUFFICIENT_CREDIT = 33

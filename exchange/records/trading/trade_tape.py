@@ -71,6 +71,8 @@ class CancelReason(IntEnum):
     """The partition's budget did not cover a market buy that could not wait for the participant's other funds."""
     BUDGETS_SUSPENDED = 35
     """A record about the participant's credit was quarantined, or the operator has reset its budgets."""
+    CREDIT_CHECK_ENDED = 36
+    """The order was in a collateralized contract, and the operator has turned off its participant's credit check."""
     THROTTLED = 51
     """The order needed a long search of the book, and its participant had used up its quota for searches."""
     INSTRUMENT_CHANGED = 60

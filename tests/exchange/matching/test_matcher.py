@@ -622,6 +622,7 @@ def test_snapshot_layout_is_stable() -> None:
         "min_notional": None, "price_band": 150, "protection": 5, "reference_price": 1_000, "volatility_auction_s": 60,
         "phase": 2, "last_trade_price": 990, "prices_start": 1, "band_center": 990, "band_start": 2, "barred": {},
         "orders": [order], "peaks": {}, "waiting": [], "auction_end": None, "indicated": None, "starter": None,
+        "max_price": None, "max_position": 50,
     }  # fmt: skip
     connection = {
         "fencing_token": 1, "gateway": "gateway-1", "instance_id": 1, "cancels": True, "grace_ticks": 0,
@@ -646,7 +647,7 @@ def test_snapshot_layout_is_stable() -> None:
         "trades": ((100_000, 0, 0, 0, ((), ())), (), {"ALFA": (2, 990)}),
         "max_open_orders": 10_000,
         "quotas": (5_000, {"ACME": [(400_000, 1_750_000_000_000_000_000)] * 4}),
-        "credit": {"ACME": (1, {"USD": ("1" + "0" * 38, 2, 0, -1, False)}, {}, (), {}, False)},
+        "credit": {"ACME": (1, {"USD": ("1" + "0" * 38, 2, 0, -1, False)}, {}, (), {}, False, -1, {"USD": None})},
         "changed_budgets": [("ACME", "USD")],
         "fees": ({"ACME": ({"*": 100}, {})}, {}),
         "adopted_ids": {},
@@ -654,6 +655,7 @@ def test_snapshot_layout_is_stable() -> None:
         "limits": {"ACME": ((5, 1), 2)},
         "amended_orders": {},
         "schedule": None,
+        "positions": (0, {"ALFA": {"ACME": "4" + "0" * 36}}, {"ALFA": {"sym-2": {"ACME": "1" + "0" * 36}}}),
     }
     matcher = Matcher("sym-1")
     matcher.restore({"state": encode(expected)})

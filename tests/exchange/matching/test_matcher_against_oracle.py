@@ -56,7 +56,10 @@ REJECTS = (
     RejectReason.CREDIT_UNAVAILABLE, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
     RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED,
 )  # fmt: skip
-CANCELS = sorted(set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED})
+CANCELS = sorted(
+    set(CancelReason)
+    - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED, CancelReason.CREDIT_CHECK_ENDED}
+)
 """test_poss_dup.py covers a loss, test_quotas.py the quota, and the sandbox's tests a scripted cancel."""
 EXPECTED_OUTCOMES = (
     *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),

@@ -69,7 +69,7 @@ def test_amounts_have_a_strict_grammar() -> None:
 async def test_transfer_is_readable_when_it_returns(api: Api) -> None:
     assert await api.request("/v1/operations", transfer("10.5", "r")) == (200, {"transaction": 5, "status": "ok"})
     usd = dict.fromkeys(("total", "available", "net_deposits"), "10.50")
-    usd |= dict.fromkeys(("held", "reserved", "credit_line"), "0.00")
+    usd |= dict.fromkeys(("held", "reserved", "credit_line", "collateral"), "0.00")
     balances = {"account": "bob", "balances": {"USD": usd}}
     assert await api.request("/v1/accounts/bob/balances") == (200, balances)
     assert (await api.request("/v1/transactions/5"))[1] == transfer("10.50", "r") | {
@@ -202,7 +202,7 @@ async def test_holds_reversals_and_chains(api: Api) -> None:
     assert (await ledger.get_transaction(11)).operation["operations"][0]["amount"] == "1.00"
     await ledger.submit(op.Reversal(8))
     assert (await ledger.get_balances("alice")).balances == {
-        "USD": Balance("100.00", "12.30", "0.00", "87.70", "0.00", "100.00")
+        "USD": Balance("100.00", "12.30", "0.00", "87.70", "0.00", "100.00", "0.00")
     }
     first = await ledger.list_history("alice", limit=4)
     second = await ledger.list_history("alice", first.next)
@@ -216,7 +216,7 @@ async def test_functions(api: Api) -> None:
     await ledger.submit(op.CallFunction("split", ("alice", "bob", "@fees"), ("USD",), ("10000", "250")))
     await ledger.submit(op.RemoveFunction("split"))
     assert (await ledger.get_balances("@fees")).balances == {
-        "USD": Balance("2.50", "0.00", "0.00", "2.50", "0.00", "2.50")
+        "USD": Balance("2.50", "0.00", "0.00", "2.50", "0.00", "2.50", "0.00")
     }
     assert (await ledger.get_transaction(5)).operation["digest"] == digest
     assert (await ledger.get_transaction(6)).functions == [FunctionRun("split", 1, digest, 0)]

@@ -165,6 +165,9 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.BUDGETS_SUSPENDED), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=BUDGETS_SUSPENDED: the venue must start the participant's credit budgets afresh|"),
+    (amend(UNSOLICITED, reason=CancelReason.CREDIT_CHECK_ENDED), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=CREDIT_CHECK_ENDED: only credit-checked participants may trade this contract|"),
     (TRIGGERED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
      "636=Y|378=99|58=TRIGGERED: a trade reached the stop price|"),

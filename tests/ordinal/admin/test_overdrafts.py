@@ -323,3 +323,47 @@ async def test_author_cannot_displace_the_idempotency_keys_of_another(
         ben = AdminClient(partial(service.call, "user:ben"), f"key-{number}")
         await (ben.halt if number % 2 else ben.resume)(coin)
     assert await ada.halt(coin) == first
+
+
+async def find_refusal(command: Awaitable[object]) -> tuple[str, str]:
+    with pytest.raises(ApiError) as caught:
+        await command
+    return caught.value.code, caught.value.message
+
+
+async def test_collateralized_contract_keeps_its_terms_and_follows_a_move_and_a_bust(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1")
+    seller, buyer = await desk.add_member({"USD": "60"}), await desk.add_member({"USD": "40"})
+    trade_id = await trade(seller, buyer, rain, 100, "0.40")
+
+    assert await find_refusal(desk.admin.change_participant(seller.name, {"credit_check": False})) == (
+        "conflict",
+        f"participant[{seller.name}].credit_check: false is not allowed while it has a position of -100 in {rain}; "
+        "close or settle that first",
+    )
+    cash = (await desk.ledger.get_balances(seller.name)).balances["USD"]
+    assert (cash.total, cash.held, cash.collateral, cash.available) == ("100.00", "0.00", "100.00", "0.00")
+    assert await find_refusal(desk.admin.change_instrument(rain, {"max_price": "2"})) == (
+        "conflict",
+        f'instrument[{rain}].max_price: changed to "2"; must keep the published value "1", '
+        "so add a contract with a new symbol",
+    )
+    assert await find_refusal(desk.admin.change_participant(buyer.name, {"credit_lines": {rain: "5"}})) == (
+        "invalid_request",
+        f"participant[{buyer.name}].credit_lines.{rain}: not allowed for a contract with max_price, "
+        "which needs only cash; state an amount in USD",
+    )
+    assert await find_refusal(desk.admin.settle(rain, "1.01")) == (
+        "invalid_request",
+        f'price: "1.01" is not allowed; allowed: 0 to 1, the max_price of {rain}',
+    )
+
+    await desk.admin.halt(rain)
+    await desk.admin.change_instrument(rain, {"partition": "sym-2"})
+    await desk.admin.resume(rain)
+    assert (await buyer.sell(rain, 100, "0.50")).status == "new"  # it has no cash, but a position
+    await desk.admin.bust(trade_id)
+    async with asyncio.timeout(DEADLINE_S):
+        while await buyer.list_orders():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    assert (await seller.get_balances())["USD"].collateral == 0

@@ -1,0 +1,48 @@
+"""The ledger's account of the positions that each matcher knows (docs/internals/credit.md, decision 182).
+
+A fill in a collateralized contract changes a budget by an amount that depends on the position. The ledger must use the
+same position as the matcher, or their two accounts of the budget would drift apart. Its own balance will not do around
+a move: the trades of two partitions can then arrive in either order, and a bust in the old partition reaches the new
+matcher later than the ledger.
+"""
+
+import msgspec
+
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
+from ordinal.exchange.records.ledger.names import TRADES_PREFIX
+from ordinal.exchange.records.ledger.trades import SettleContract, TradeExecuted
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
+from ordinal.exchange.records.trading.credit import PositionReported
+
+
+class MatcherPositions(msgspec.Struct, array_like=True):
+    """The positions in collateralized contracts, as each matcher knows them."""
+
+    minor_units: dict[str, dict[tuple[str, str], Amount]] = {}
+    """By contract, and then by partition and account."""
+
+    def find(self, partition: str, account: str, contract: str) -> int:
+        """Return a position in minor units."""
+        return int(self.minor_units.get(contract, {}).get((partition, account), 0))
+
+    def apply(self, state: LedgerState, transaction: Transaction) -> None:
+        """Follow a transaction that `state` has applied."""
+        record, partition = transaction.operation, transaction.source.removeprefix(TRADES_PREFIX)
+        if isinstance(record, TradeExecuted):
+            for entry in transaction.entries:
+                if entry.asset in state.max_prices:
+                    position = self.find(partition, entry.account, entry.asset) + int(entry.amount)
+                    self._set(partition, entry.account, entry.asset, position)
+        elif isinstance(record, PositionReported) and record.asset in state.max_prices:
+            position = int(record.position) // to_exact(1, state.assets[record.asset])
+            self._set(partition, record.account, record.asset, position)
+        elif isinstance(record, SettleContract) and transaction.status is Status.OK:
+            self.minor_units.pop(record.asset, None)
+
+    def _set(self, partition: str, account: str, contract: str, position: int) -> None:
+        positions = self.minor_units.setdefault(contract, {})
+        if position:
+            positions[partition, account] = pack_amount(position)
+        else:
+            positions.pop((partition, account), None)

@@ -1,0 +1,171 @@
+"""What orders in a collateralized contract need of their participant's cash (docs/internals/credit.md, decision 181).
+
+One unit of such a contract pays between 0 and M, its `max_price`. Whoever is short must be able to pay M, so the
+ledger locks M for each unit as **collateral**. Whoever is long owes nothing more. A participant's cash must also cover
+the worst that its open orders can do, and there are two candidates:
+
+    Only the buys fill, and the contract pays 0:    sum of (price + fee) x quantity
+    Only the sells fill, and the contract pays M:   sum of (M - price + fee) x quantity, minus M x position
+
+The larger is the **requirement**. The collateral is always part of it, and the orders reserve only the rest.
+For example, with M = 1:
+
+    Position   Open order          Requirement   Collateral   Reserved
+           0   sell 100 at 0.40             60            0         60
+        -100   none                        100          100          0
+        -100   buy 100 at 0.70             100          100          0
+         100   sell 300 at 0.40             80            0         80
+
+A buy whose price plus fee exceeds M loses money even if the contract pays M, so that excess counts in both sums.
+
+No fill takes more from the cash than from the requirement. That keeps every remaining order covered, provided that the
+budget follows the cash outside the collateral in both directions. Unlike in other instruments, the proceeds of a sale
+therefore join the budget at once, and so does released collateral.
+"""
+
+from bisect import bisect_left
+from collections.abc import Mapping
+
+from ordinal.exchange.matching.budgets import Claim, Credit, Exposure
+from ordinal.exchange.matching.fee_rates import FeeRates
+from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.positions import Positions
+from ordinal.exchange.records.amounts import to_exact
+from ordinal.exchange.records.trading.entities import RATE_DECIMALS
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+
+_WHOLE: int = 10**RATE_DECIMALS
+
+
+class Collateral:
+    """The part of Funds for instruments with `max_price`. Prices are in ticks, and amounts are exact."""
+
+    def __init__(
+        self,
+        instruments: Mapping[str, TradedInstrument],
+        fees: FeeRates,
+        positions: Positions,
+        credit: Mapping[str, Credit],
+        changed: dict[tuple[str, str], None],
+    ) -> None:
+        self._instruments = instruments
+        self._fees = fees
+        self._positions = positions
+        self._credit = credit
+        self._changed = changed
+
+    def find_claim(self, participant: str, attributes: OrderAttributes, price: int | None, lots: int) -> Claim:
+        """Return what `lots` of an order add to the two sums. Without a price, they may fill at the worst one."""
+        instrument, is_buy = self._instruments[attributes.symbol], attributes.side is Side.BUY
+        assert instrument.max_price is not None
+        value = _find_value(instrument, price or (instrument.max_price if is_buy else 0), lots)
+        payout = _find_value(instrument, instrument.max_price, lots)
+        fee = value * max(0, *self._fees.find(participant, instrument)) // _WHOLE
+        return Claim(value + fee, max(0, value + fee - payout)) if is_buy else Claim(0, payout - value + fee)
+
+    def find_need(self, participant: str, symbol: str, claim: Claim, replaced: Order | None = None) -> int:
+        """Return what a claim adds to the reservation of a participant's other orders, which exclude `replaced`."""
+        exposure, payout = self._find_exposure(participant, symbol), self._find_payout(participant, symbol)
+        return exposure.find_reservation(payout, replaced, claim) - exposure.find_reservation(payout, replaced)
+
+    def find_share(self, order: Order) -> int:
+        """Return what the end of a live order would free of its participant's budget."""
+        participant, symbol = order.participant, order.attributes.symbol
+        exposure = self._find_exposure(participant, symbol)
+        return exposure.reserved - exposure.find_reservation(self._find_payout(participant, symbol), order)
+
+    def count_affordable(self, order: Order, price: int) -> int:
+        """Return the lots of an incoming order that its participant's unused budget covers at `price`."""
+        if self._is_affordable(order, price, order.leaves):
+            return order.leaves
+        return bisect_left(range(1, order.leaves), True, key=lambda lots: not self._is_affordable(order, price, lots))
+
+    def find_affordable_limit(self, order: Order, limit: int | None, lots: int) -> int:
+        """Return the worst price, within `limit`, at which the budget covers `lots` of an incoming order.
+
+        If there is none, the result is a price that no resting order has.
+        """
+        highest = self._instruments[order.attributes.symbol].max_price
+        assert highest is not None
+        if order.attributes.side is Side.BUY:
+            prices = range(1, (limit or highest) + 1)
+            return bisect_left(prices, True, key=lambda price: not self._is_affordable(order, price, lots))
+        prices = range(limit or 1, highest + 1)
+        return prices.start + bisect_left(prices, True, key=lambda price: self._is_affordable(order, price, lots))
+
+    def reserve(self, order: Order, lots: int) -> None:
+        """Make a live order claim the present cost of `lots`, in place of what it has claimed."""
+        participant, attributes = order.participant, order.attributes
+        exposure = self._credit[participant].exposures.setdefault(attributes.symbol, Exposure())
+        exposure.set_claim(order, self.find_claim(participant, attributes, order.price, lots) if lots else None)
+        self.follow_position(participant, attributes.symbol)
+
+    def follow_position(self, participant: str, symbol: str) -> None:
+        """Bring the reservation of a participant's orders in line with their claims and with its position."""
+        credit = self._credit[participant]
+        if (exposure := credit.exposures.get(symbol)) is None:
+            return
+        asset = self._instruments[symbol].quote_asset
+        reserved = exposure.find_reservation(self._find_payout(participant, symbol))
+        credit.open_budget(asset).reserved += reserved - exposure.reserved
+        exposure.reserved = reserved
+        self._changed[participant, asset] = None
+        if exposure.is_empty:
+            del credit.exposures[symbol]
+
+    def spend(self, order: Order, price: int, lots: int, fee: int) -> None:
+        """Apply a fill to the budget, after it has changed the position. `fee` is not negative."""
+        participant, instrument = order.participant, self._instruments[order.attributes.symbol]
+        earlier_payout = self._find_payout(participant, instrument.symbol) - _find_payout_change(
+            instrument, order, lots
+        )
+        change = _find_budget_change(instrument, order, earlier_payout, price, lots) - fee
+        self._credit[participant].open_budget(instrument.quote_asset).amount += change
+        self.follow_position(participant, instrument.symbol)
+
+    def find_spare(self, order: Order, price: int, lots: int, fee: int, rest: Claim) -> int:
+        """Return the budget that will be unused after a fill that has yet to change it and the position.
+
+        `rest` is what the order will claim after the fill.
+        """
+        participant, instrument = order.participant, self._instruments[order.attributes.symbol]
+        exposure = self._find_exposure(participant, instrument.symbol)
+        payout = self._find_payout(participant, instrument.symbol)
+        reserved = exposure.find_reservation(payout + _find_payout_change(instrument, order, lots), order, rest)
+        unused = self._credit[participant].open_budget(instrument.quote_asset).unused
+        return unused + _find_budget_change(instrument, order, payout, price, lots) - fee + exposure.reserved - reserved
+
+    def _is_affordable(self, order: Order, price: int, lots: int) -> bool:
+        participant, attributes = order.participant, order.attributes
+        unused = self._credit[participant].open_budget(self._instruments[attributes.symbol].quote_asset).unused
+        claim = self.find_claim(participant, attributes, price, lots)
+        return self.find_need(participant, attributes.symbol, claim) <= unused
+
+    def _find_exposure(self, participant: str, symbol: str) -> Exposure:
+        return self._credit[participant].exposures.get(symbol) or Exposure()
+
+    def _find_payout(self, participant: str, symbol: str) -> int:
+        """Return M x position: what the participant would get at `max_price`. It is negative for a short position."""
+        instrument = self._instruments[symbol]
+        assert instrument.max_price is not None
+        tick, tick_decimals, _, _ = instrument.units
+        unit: int = 10**tick_decimals
+        return self._positions.net[symbol].get(participant, 0) * instrument.max_price * tick // unit
+
+
+def _find_value(instrument: TradedInstrument, price: int, lots: int) -> int:
+    tick, tick_decimals, lot, lot_decimals = instrument.units
+    return to_exact(price * tick * lots * lot, tick_decimals + lot_decimals)
+
+
+def _find_payout_change(instrument: TradedInstrument, order: Order, lots: int) -> int:
+    assert instrument.max_price is not None
+    return _find_value(instrument, instrument.max_price, lots if order.attributes.side is Side.BUY else -lots)
+
+
+def _find_budget_change(instrument: TradedInstrument, order: Order, payout: int, price: int, lots: int) -> int:
+    """Return what a fill adds to the cash outside the collateral, without its fee. `payout` is that before the fill."""
+    cash = _find_value(instrument, price, -lots if order.attributes.side is Side.BUY else lots)
+    released = max(0, -payout) - max(0, -payout - _find_payout_change(instrument, order, lots))
+    return cash + released

@@ -1,0 +1,127 @@
+"""Each participant's position in each instrument, and the limit `max_position` (docs/members/rules.md).
+
+A position is what the participant has bought minus what it has sold. It is kept as an exact quantity of the base asset,
+and not in lots, because the lot size can change.
+
+An instrument that moves leaves its trades behind, and they can still be busted there. Each matcher therefore answers
+only for its own trades. A move tells the new partition the sum of those of each earlier one, and a later bust tells it
+again. The new sum replaces the old one, so repeating a record is harmless (decision 182).
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
+from ordinal.exchange.records.codec import decimal_text
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+
+
+class PositionsSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """The attributes of Positions, without the quantities that are 0."""
+
+    since: int
+    net: dict[str, dict[str, Amount]]
+    carried: dict[str, dict[str, dict[str, Amount]]]
+
+
+class Positions:
+    """The positions that a matcher knows. The Executor adds each fill to `net` itself, to save a call."""
+
+    def __init__(self) -> None:
+        self.since: int | None = None
+        """The log position from which trades count. None under the rules of release 1.0, which count none."""
+        self.net: defaultdict[str, defaultdict[str, int]] = defaultdict(lambda: defaultdict(int))
+        """By symbol and participant. A short position is negative."""
+        self._carried: dict[str, dict[str, dict[str, int]]] = {}
+        """The part of `net` that comes from other partitions, by symbol, partition and participant."""
+
+    def add(self, symbol: str, participant: str, side: Side, quantity: int, cause: int) -> None:
+        """Add an exact quantity to a fill of the log position `cause`. A bust adds a negative one."""
+        if self.since is not None and cause >= self.since:
+            self.net[symbol][participant] += quantity if side is Side.BUY else -quantity
+
+    def carry(self, symbol: str, source: str, participant: str, quantity: int) -> bool:
+        """Set the sum of a participant's trades in the partition `source`. Return whether its position has changed."""
+        carried = self._carried.setdefault(symbol, {}).setdefault(source, {})
+        change = quantity - carried.get(participant, 0)
+        carried[participant] = quantity
+        self.net[symbol][participant] += change
+        return change != 0
+
+    def find_own(self, symbol: str, participant: str) -> int:
+        """Return the sum of a participant's trades in this partition."""
+        carried = sum(each.get(participant, 0) for each in self._carried.get(symbol, {}).values())
+        return self.net[symbol].get(participant, 0) - carried
+
+    def close(self, symbol: str) -> None:
+        """Forget the positions in a contract that has been settled."""
+        self.net.pop(symbol, None)
+        self._carried.pop(symbol, None)
+
+    def state(self) -> PositionsSnapshot | None:
+        """Return the state for a snapshot."""
+        if self.since is None:
+            return None
+        carried = {symbol: packed for symbol in sorted(self._carried) if (packed := _pack(self._carried[symbol]))}
+        return PositionsSnapshot(self.since, _pack(self.net), carried)
+
+    def restore(self, state: PositionsSnapshot) -> None:
+        """Take the result of `state`."""
+        self.since = state.since
+        for symbol, quantities in _unpack(state.net).items():
+            self.net[symbol].update(quantities)
+        self._carried = {symbol: _unpack(tables) for symbol, tables in state.carried.items()}
+
+
+def _pack(tables: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, Amount]]:
+    """Sort tables of quantities and drop their zeros, so that the bytes do not depend on what has been looked up."""
+    packed = {
+        key: {name: pack_amount(quantity) for name, quantity in sorted(table.items()) if quantity}
+        for key, table in sorted(tables.items())
+    }
+    return {key: table for key, table in packed.items() if table}
+
+
+def _unpack(tables: Mapping[str, Mapping[str, Amount]]) -> dict[str, dict[str, int]]:
+    return {key: {name: int(quantity) for name, quantity in table.items()} for key, table in tables.items()}
+
+
+class OpenLots:
+    """The open lots of each participant in an instrument with `max_position`. They follow from the live orders."""
+
+    def __init__(self, orders: Iterable[Order]) -> None:
+        self._by_order: dict[int, int] = {}
+        self._sums: defaultdict[tuple[str, bool], int] = defaultdict(int)
+        for order in orders:
+            self.set(order, order.leaves)
+
+    def set(self, order: Order, lots: int) -> None:
+        """Count `lots` for an order, in place of what it had."""
+        self._sums[order.participant, order.attributes.side is Side.BUY] += lots - self._by_order.pop(order.position, 0)
+        if lots:
+            self._by_order[order.position] = lots
+
+    def count(self, participant: str, side: Side) -> int:
+        """Return the lots of a participant's open buys, or those of its open sells."""
+        return self._sums.get((participant, side is Side.BUY), 0)
+
+
+def check_max_position(
+    instrument: TradedInstrument, attributes: OrderAttributes, position: int, lots: int
+) -> Reject | None:
+    """Return a reject if filling `lots` on the order's side would take an exact `position` beyond the limit."""
+    assert instrument.max_position is not None
+    is_buy = attributes.side is Side.BUY
+    reach = lots * instrument.lot_quantity + (position if is_buy else -position)
+    limit = instrument.max_position * instrument.lot_quantity
+    if reach <= limit:
+        return None
+    decimals = instrument.units[3]
+    reach_text, limit_text = (decimal_text(-(-it // to_exact(1, decimals)), decimals).decode() for it in (reach, limit))
+    direction, orders = ("long", "buys") if is_buy else ("short", "sells")
+    return Reject(RejectReason.POSITION_LIMIT, f"{direction} {reach_text} with all open {orders}, limit {limit_text}")

@@ -1,0 +1,137 @@
+"""A CreditVenue with collateralized contracts, which can move between its partitions."""
+
+from collections.abc import Collection
+
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.ledger.operations import DefineAsset, Operation
+from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, InstrumentSet, LimitSet
+from ordinal.exchange.records.trading.trade_tape import (
+    CommandRejected,
+    OrderCanceled,
+    OrderRejected,
+    ReplaceRejected,
+    Trade,
+    decode_tape,
+)
+from tests.exchange.ledger.risk.credit_venue import SYMBOL_PARTITIONS, CreditVenue
+from tests.kit.records import instrument_set
+
+MEMBERS = ("DUNE", "ECHO", "FORD")
+CENTS: Units = (1, 2, 1, 0)
+
+
+class ContractVenue(CreditVenue):
+    """The MEMBERS are credit-checked and have no funds. A contract is listed in sym-1 until it moves."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.listings: dict[str, InstrumentSet] = {}
+        self.homes: dict[str, str] = {}
+        self._read = dict.fromkeys(SYMBOL_PARTITIONS, 0)
+        self.set_participant("FORD", credit_check=True)
+        for name in self.logs:
+            self.put(name, "refdata", LimitSet("remembered_trades", 10_000))
+
+    @property
+    def state(self) -> LedgerState:
+        return self.stages["transactor:clearing"].decoder.ledger.state
+
+    def list_contract(self, symbol: str, units: Units = CENTS, **keys: object) -> None:
+        """List a contract that pays up to 1 USD, or change it."""
+        listing = instrument_set(symbol, units, **{"cash_settled": True, "max_price": "1", **keys})
+        if symbol not in self.listings:
+            self.put("clearing", "refdata", DefineAsset(symbol, units[3]))
+            self.put("clearing", "refdata", listing)
+        self.listings[symbol] = listing
+        self.put(self.homes.setdefault(symbol, "sym-1"), "refdata", listing)
+
+    def move(self, symbol: str) -> None:
+        """Move a contract to the other partition, as the operator service does. Only the old matcher runs meanwhile."""
+        source = self.homes[symbol]
+        (target,) = set(SYMBOL_PARTITIONS) - {source}
+        self.put(source, "refdata", InstrumentDelisted(symbol, moved_to=target))
+        self.homes[symbol] = target
+        self.carry_positions(symbol, source)
+        self.put(target, "refdata", InstrumentSet(self.listings[symbol].instrument, halted=True))
+        self.put(target, "operator", InstrumentResumed(symbol, "ada", ""))
+        for log in self.logs.values():
+            log.settled = len(log.records)
+
+    def carry_positions(self, symbol: str, source: str) -> None:
+        matcher = self.stages[f"matcher:{source}"]
+        matcher.read()
+        self.put(self.homes[symbol], "moved-orders", matcher.decoder.export_positions(symbol))
+
+    def settle(self, symbol: str, price: str) -> None:
+        self.put(self.homes[symbol], "refdata", InstrumentDelisted(symbol, settlement_price=price))
+
+    def request(self, participant: str, symbol: str, schema: type[Payload], *fields: object) -> Payload:
+        if symbol not in self.homes:
+            return super().request(participant, symbol, schema, *fields)
+        self.requests += 1
+        record = schema(1, self.requests, b"", f"C{self.requests}", *fields)
+        self.put(self.homes[symbol], f"orders/{participant}/{participant}-1", record)
+        return record
+
+    def send(
+        self,
+        member: str,
+        side: int,
+        lots: int,
+        price: int | None,
+        lifetime: int = 0,
+        symbol: str = "RAIN",
+        **options: int,
+    ) -> NewOrder:
+        """Sequence a limit or market order in a contract. With `stop_price` it is a stop order."""
+        order_type = (1 if price is None else 2) + (2 if "stop_price" in options else 0)
+        named = OrderOptions(**options) if options else None
+        attributes = OrderAttributes(None, symbol, side, order_type, lifetime, lots, price, named)
+        order = self.request(member, symbol, NewOrder, attributes, self.listings[symbol].instrument.units)
+        self.orders.append((member, order))
+        return order
+
+    def list_trades(self, partition: str = "sym-1") -> list[Trade]:
+        return [it for it in map(decode_tape, self.logs[partition].streams["tape"]) if isinstance(it, Trade)]
+
+    def amend(
+        self, trade: Trade, price: str | None = None, quantity: str | None = "0", partition: str = "sym-1"
+    ) -> None:
+        self.put(partition, "operator", AmendTrade(trade.cause, trade.number, price, quantity, "ada", ""))
+
+    def execute(self, operation: Operation) -> str:
+        """Submit an operation, and return the name of its status."""
+        self.submit(operation)
+        self.run()
+        return [each for each in self.list_transactions() if each.source == "operations/ledger"][-1].status.name
+
+    def list_transactions(self) -> list[Transaction]:
+        return [*map(decode_transaction, self.logs["clearing"].streams["transactions"])]
+
+    def list_alerts(self) -> list[str]:
+        return [f"{it.account}: {it.text}" for each in self.list_transactions() for it in each.details.alerts]
+
+    def read_cash(self, member: str) -> tuple[int, int]:
+        """Return a member's total and held cents."""
+        return self.state.accounts[member].balances.get("USD", (0, 0))
+
+    def read_reports(self, stopped: Collection[str] = ()) -> list[str]:
+        """Run, and describe the rejects, cancels and trades since the last call."""
+        self.run(stopped)
+        reports = []
+        for partition, start in self._read.items():
+            payloads = self.logs[partition].streams["tape"]
+            self._read[partition] = len(payloads)
+            for record in map(decode_tape, payloads[start:]):
+                if isinstance(record, OrderRejected | ReplaceRejected | CommandRejected):
+                    reports.append(f"{record.reject_reason.name}: {record.detail}")
+                elif isinstance(record, OrderCanceled):
+                    reports.append(f"canceled: {record.reason.name}")
+                elif isinstance(record, Trade):
+                    reports.append(f"{record.quantity} at {record.price}")
+        return reports
