@@ -1,16 +1,18 @@
 """Lists every route of the monitor's ports that needs no token. Adding a line here publishes a route."""
 
 import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
-from aiohttp import web
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp import ClientSession, web
 
 from ordinal.admin.service import OperatorService
 from ordinal.config.deployment import Deployment
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
+from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.public_api.server import PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
@@ -62,13 +64,25 @@ def build(directory: Path, monitor: Monitor | None = None) -> tuple[web.Applicat
     return build_applications(monitor, api, operator, Members(monitor, demo_venue(), dict), Valuer(monitor, source))
 
 
+@asynccontextmanager
+async def serve(application: web.Application, headers: dict[str, str] | None = None) -> AsyncIterator[ClientSession]:
+    limits = ListenerLimits(1_000, 10_000, 1_000)
+    listening = bind_tcp("127.0.0.1", 0, limits)
+    listener = HttpListener(listening, application, limits)
+    try:
+        async with ClientSession(f"http://127.0.0.1:{listening.getsockname()[1]}", headers=headers) as client:
+            yield client
+    finally:
+        await listener.close()
+
+
 def list_routes(application: web.Application) -> set[tuple[str, str]]:
     return {(route.method, route.resource.canonical) for route in application.router.routes() if route.resource}
 
 
 async def list_open_routes(application: web.Application) -> set[str]:
     found = set()
-    async with TestClient(TestServer(application)) as client:
+    async with serve(application) as client:
         for method, path in list_routes(application):
             async with client.request(method, re.sub(r"\{\w+\}", "x", path)) as response:
                 if response.status != 401:
@@ -95,7 +109,7 @@ async def test_a_foreign_host_reaches_only_metrics_and_health(tmp_path: Path) ->
     main, public, _ = build(tmp_path)
     for application, expected in ((main, {"/metrics", "/health/live", "/health/ready"}), (public, set())):
         served = set()
-        async with TestClient(TestServer(application), headers={"Host": "evil.test"}) as client:
+        async with serve(application, headers={"Host": "evil.test"}) as client:
             for method, path in list_routes(application):
                 async with client.request(method, re.sub(r"\{\w+\}", "x", path)) as response:
                     served |= set() if response.status == 403 else {path}
@@ -103,7 +117,7 @@ async def test_a_foreign_host_reaches_only_metrics_and_health(tmp_path: Path) ->
 
 
 async def test_a_token_for_some_accounts_gets_no_operator_data(tmp_path: Path) -> None:
-    async with TestClient(TestServer(build(tmp_path)[0])) as client:
+    async with serve(build(tmp_path)[0]) as client:
         for path in ("/metrics", "/api/v1/operator/kill-switches"):
             responses = [await client.get(path, headers={"Authorization": f"Bearer {secret}"}) for secret in "MV"]
             assert [response.status for response in responses] == [403, 200]
@@ -113,7 +127,7 @@ async def test_every_place_that_takes_a_secret_counts_a_wrong_one(tmp_path: Path
     monitor = create_monitor(tmp_path)
     main, public, _ = build(tmp_path, monitor)
     wrong = {"Authorization": "Bearer wrong"}
-    async with TestClient(TestServer(main)) as own, TestClient(TestServer(public)) as anyone:
+    async with serve(main) as own, serve(public) as anyone:
         for path in ("/metrics", "/api/v1/operator/sessions", "/api/v1/admin/tokens", "/api/v1/orders"):
             assert (await own.get(path, headers=wrong)).status == 401
         assert (await own.post("/api/v1/sign-in?code=wrong")).status == 401
