@@ -9,6 +9,7 @@ from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.configs import CONFIGS, SINGLE
 from tests.kit.operations import run_admin
 from tests.kit.program import ordinal
+from tests.kit.quickfix_binding import needs_quickfix
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
 from tests.kit.waiting import DEADLINE_S
@@ -16,6 +17,7 @@ from tests.kit.waiting import DEADLINE_S
 ROOT = CONFIGS.parent
 
 
+@needs_quickfix
 def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Path) -> None:
     guide = (ROOT / "docs" / "members" / "fix.md").read_text()
     (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", guide, re.DOTALL)

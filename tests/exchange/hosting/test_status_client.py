@@ -176,7 +176,7 @@ async def test_monitor_reads_balances_on_one_connection(
     configs, started, start = plan_processes(venue, tmp_path), [], Connection.start
     config, ledger = configs["ledger-1"], MonitorLedger(configs["monitor-1"])
     async with funded_venue(tmp_path) as funded, open_relay(config.jetstream, "ledger-1") as relay:
-        ApiServer(funded.service, config.path, LedgerApiLimits()).listen_relay(relay, "ledger-1")
+        ApiServer(funded.service, config.path, LedgerApiLimits(), WrongTokens(30)).listen_relay(relay, "ledger-1")
         monkeypatch.setattr(Connection, "start", lambda self: started.append(start(self)))
         found = await asyncio.gather(*(ledger.read(lambda it: it.get_balances("alice")) for _ in range(5)))
         await ledger.close()
