@@ -14,6 +14,9 @@ from msgspec import Meta
 ACCEPTS_INTEGER = Meta(extra={"accepts_integer": True})
 """Marks a field of decimal text that may also be written as an integer."""
 
+ACCEPTS_DATE_TIME = Meta(extra={"accepts_date_time": True})
+"""Marks a field of RFC 3339 text that may also be written as a date-time of TOML, without quotes."""
+
 LISTED_PROBLEMS = 100
 """The most problems that an error describes. A small request could otherwise cause a very large reply."""
 
@@ -64,6 +67,7 @@ class Key(NamedTuple):
     default: object
     allowed: str
     accepts_integer: bool
+    accepts_date_time: bool
     is_list: bool
     is_map: bool
     nested: type[Table] | None
@@ -83,10 +87,13 @@ def list_keys(model: type[Table]) -> Mapping[str, Key]:
         nested = next((part for part in parts if isinstance(part, type) and issubclass(part, Table)), None)
         allowed = next(filter(None, map(_describe, parts)))
         accepts_integer = any(part is ACCEPTS_INTEGER for part in parts)
+        accepts_date_time = any(part is ACCEPTS_DATE_TIME for part in parts)
         is_list = any(get_origin(part) is tuple for part in parts)
         is_map = any(get_origin(part) is dict for part in parts)
         default = {} if is_map else field.default
-        keys[field.name] = Key(field.type, default, allowed, accepts_integer, is_list, is_map, nested)
+        keys[field.name] = Key(
+            field.type, default, allowed, accepts_integer, accepts_date_time, is_list, is_map, nested
+        )
     return keys
 
 
@@ -128,12 +135,13 @@ def _read_keys(model: type[Table], values: Mapping[str, object], is_partial: boo
             if key.default is msgspec.NODEFAULT and not is_partial:
                 problems.append(Problem(name, f"missing; allowed: {key.allowed}"))
             continue
+        given = msgspec.to_builtins(values[name]) if key.accepts_date_time else values[name]
         try:
-            value = _read_value(key, values[name])
+            value = _read_value(key, given)
         except InvalidKeysError as error:
             problems += (Problem(f"{name}.{problem.key}", problem.message) for problem in error.problems)
         except (msgspec.ValidationError, UnicodeError):
-            problems.append(not_allowed(name, _find_culprit(key, values[name]), key.allowed))
+            problems.append(not_allowed(name, _find_culprit(key, given), key.allowed))
         else:
             if value != key.default:  # msgspec omits a default by identity, so an equal value would be encoded
                 read[name] = value

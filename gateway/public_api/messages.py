@@ -66,7 +66,8 @@ class Instrument(Response, frozen=True):
 
     `close` is the closing price of the current trading day, and null until the instrument has closed. `previous_close`
     is the closing price of the last earlier day that has a trade. `settlement_price` is null unless the instrument is a
-    contract that has been settled.
+    contract that has been settled. `announced_price` is the result that will be paid at `settles_at`, unless the
+    operator replaces it. `open_interest` is the sum of a contract's long positions, or null if that is not known.
     """
 
     symbol: str
@@ -87,6 +88,14 @@ class Instrument(Response, frozen=True):
     previous_close: Decimal | None
     indication: Indication | None
     settlement_price: Decimal | None
+    cash_settled: bool = False
+    description: str | None = None
+    max_price: Decimal | None = None
+    max_position: Decimal | None = None
+    closes_at: Time | None = None
+    open_interest: Decimal | None = None
+    announced_price: Decimal | None = None
+    settles_at: Time | None = None
 
 
 class Instruments(Response, frozen=True):

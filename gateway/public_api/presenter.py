@@ -15,7 +15,7 @@ from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import encode_slice
 from ordinal.gateway.public_api import messages
@@ -40,14 +40,14 @@ _ACTIONS: Mapping[UpdateAction, messages.Action] = {
 class MarketPresenter(NamedTuple):
     """The feed's state at one moment: instruments by symbol, and partitions by name.
 
-    `delisted` is reference data by symbol, which has the settlement prices. With `later`, a book lacks its levels until
-    the steps that it adds to that list have run.
+    `venue` is the reference data. With `later`, a book lacks its levels until the steps that it adds to that list have
+    run.
     """
 
     instruments: Mapping[str, InstrumentState]
     partitions: Mapping[str, MarketState]
     stale_partitions: Collection[str]
-    delisted: Mapping[str, InstrumentDelisted] = {}
+    venue: VenueState | None = None
     later: list[Step] | None = None
 
     def get_presenter(self, symbol: str) -> "InstrumentPresenter":
@@ -80,10 +80,13 @@ class InstrumentPresenter:
         self._units = instrument.definition.units
         self._status = present_phase(instrument.phase)
 
-    def present_instrument(self, delisting: InstrumentDelisted | None = None) -> messages.Instrument:
+    def present_instrument(self, venue: VenueState | None = None) -> messages.Instrument:
         """Return the definition, the best prices and the statistics."""
         instrument = self._instrument
         minimum = instrument.definition.min_notional
+        listing = None if venue is None else venue.last_settings.get(self._symbol)
+        delisting = None if venue is None else venue.delisted.get(self._symbol)
+        closing_time = None if listing is None else listing.closing_time
         return messages.Instrument(
             symbol=self._symbol,
             name=instrument.definition.name,
@@ -103,6 +106,11 @@ class InstrumentPresenter:
             previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
             settlement_price=None if delisting is None else delisting.settlement_price,
+            cash_settled=listing is not None and listing.cash_settled,
+            description=None if listing is None else listing.description,
+            max_price=None if listing is None else listing.max_price,
+            max_position=None if listing is None else listing.max_position,
+            closes_at=None if closing_time is None else time_text(closing_time),
         )
 
     def present_book(self, depth: int) -> messages.Book:

@@ -49,7 +49,7 @@ class MarketDataSource:
         if self._feed is None:
             raise ApiError("not_ready", self._reason)
         stale = self._feed.stale_partitions(time.time_ns(), MonotonicNs(time.monotonic_ns()))
-        return MarketPresenter(self._feed.instruments, self._feed.markets, stale, self._get_state().delisted)
+        return MarketPresenter(self._feed.instruments, self._feed.markets, stale, self._get_state())
 
     async def run(self) -> None:
         """Follow the market until cancelled."""

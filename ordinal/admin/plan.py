@@ -234,7 +234,7 @@ class _Planner:
     def _set_instrument(self, new: Instrument) -> None:
         key, old = f"instrument[{new.symbol}]", self._state.last_settings.get(new.symbol)
         record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
-        for name in ("max_price", "max_position"):
+        for name in ("max_price", "max_position", "description", "closes_at"):
             if getattr(new, name) is not None:
                 self._require_release_1_1(f"{key}.{name}")
         if old is None:

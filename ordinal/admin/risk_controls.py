@@ -65,6 +65,7 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
         "volatility_auction_s": _always,
         "min_notional": _always,
         "max_position": _always,
+        "closes_at": _always,
         "maker_fee": _is_charge,
         "taker_fee": _is_charge,
     },
@@ -106,7 +107,7 @@ OWN_RATES = ("maker_fees", "taker_fees")
 OTHER_KEYS: Mapping[type[Table], tuple[str, ...]] = {
     Instrument: (
         "symbol", "name", "identifiers", "partition", "tick", "lot", "largest_order", "base", "quote", "cash_settled",
-        "max_price",
+        "max_price", "description",
     ),
     Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard"),
     Session: (

@@ -118,6 +118,8 @@ async def add_instrument(
         str | None, typer.Option(help="The most that a contract can pay. Sellers then give collateral.")
     ] = None,
     max_position: Annotated[str | None, typer.Option(help="Largest long or short position of a member.")] = None,
+    description: Annotated[str | None, typer.Option(help="Text for members, such as what decides the result.")] = None,
+    closes_at: Annotated[str | None, typer.Option(help="When trading ends, such as 2027-03-01T17:00:00Z.")] = None,
     confirm: Confirm = False,
     why: Why = "",
 ) -> Result:
@@ -127,7 +129,7 @@ async def add_instrument(
         "price_band": price_band, "base": base, "quote": quote, "price_protection": price_protection,
         "reference_price": reference_price, "volatility_auction_s": volatility_auction_s, "min_notional": min_notional,
         "name": name, "maker_fee": maker_fee, "taker_fee": taker_fee, "cash_settled": cash_settled,
-        "max_price": max_price, "max_position": max_position,
+        "max_price": max_price, "max_position": max_position, "description": description, "closes_at": closes_at,
     }  # fmt: skip
     instrument = _read_table(Instrument, f"instrument[{symbol}]", table)
     is_delisted = symbol in (await admin.list_instruments()).delisted

@@ -15,7 +15,16 @@ from typing import Annotated, Literal, get_args
 from msgspec import Meta, structs
 
 from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE, decimal_text
-from ordinal.exchange.records.tables import ACCEPTS_INTEGER, Problem, Table, list_keys, matching, not_allowed
+from ordinal.exchange.records.tables import (
+    ACCEPTS_DATE_TIME,
+    ACCEPTS_INTEGER,
+    Problem,
+    Table,
+    list_keys,
+    matching,
+    not_allowed,
+)
+from ordinal.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
 
 Units = tuple[int, int, int, int]
 """(tick mantissa, tick decimals, lot mantissa, lot decimals): a tick of 0.05 and a lot of 1 are (5, 2, 1, 0)."""
@@ -94,6 +103,23 @@ _Amounts = Annotated[
     ACCEPTS_INTEGER,
 ]
 _Title = Annotated[str, matching(r"[^\x00-\x1f\x7f-\x9f]{1,128}", "1 to 128 printable characters in quotes")]
+_Description = Annotated[
+    str,
+    matching(r"[^\x00-\x09\x0b-\x1f\x7f-\x9f]{1,1000}", "1 to 1000 printable characters or line breaks, in quotes"),
+]
+_CLOCK = "(?:[01][0-9]|2[0-3]):[0-5][0-9]"
+_MOMENT = re.compile(
+    rf"(2[01][0-9]{{2}}-[0-9]{{2}}-[0-9]{{2}})[Tt ]({_CLOCK}:[0-5][0-9])(?:\.([0-9]{{1,9}}))?(?:[Zz]|([+-])({_CLOCK}))"
+)
+_MOMENT_TEXT = 'an RFC 3339 time with its offset from UTC, such as "2027-03-01T17:00:00Z", from 2000 to 2199'
+_Moment = Annotated[
+    str,
+    matching(
+        _MOMENT.pattern,
+        _MOMENT_TEXT,
+    ),
+    ACCEPTS_DATE_TIME,
+]
 _SymbolPartition = Annotated[str, matching(_NAME, "the name of a symbol partition")]
 _CompId = Annotated[str, matching(f"{_NAME}(@{_NAME})?", "1 to 32 of A-Z a-z 0-9 _ . - in quotes")]
 """Only the sessions of member tokens have the second part (`name_token_session`)."""
@@ -148,6 +174,8 @@ class Instrument(Table, frozen=True, kw_only=True):
     cash_settled: bool = False
     max_price: DecimalText | None = None
     max_position: Quantity | None = None
+    description: _Description | None = None
+    closes_at: _Moment | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("tick", "lot", "price_band"):
@@ -168,6 +196,8 @@ class Instrument(Table, frozen=True, kw_only=True):
             yield not_allowed("reference_price", self.reference_price, f"at most max_price, which is {self.max_price}")
         if self.max_position is not None:
             yield from self.check_quantity("max_position", self.max_position, MAX_INT)
+        if self.closes_at is not None and self.closing_time is None:
+            yield not_allowed("closes_at", self.closes_at, _MOMENT_TEXT)
 
     def check_quantity(self, key: str, quantity: str, max_lots: int) -> Iterator[Problem]:
         """Yield a problem at `key` unless `quantity` is 1 to `max_lots` whole lots."""
@@ -216,6 +246,11 @@ class Instrument(Table, frozen=True, kw_only=True):
     def max_position_lots(self) -> int | None:
         """The largest long or short position of a participant, in lots."""
         return None if self.max_position is None else self.count_lots(self.max_position)
+
+    @property
+    def closing_time(self) -> UtcNs | None:
+        """The time from which the instrument does not trade."""
+        return None if self.closes_at is None else _parse_moment(self.closes_at)
 
     @property
     def min_value(self) -> tuple[int, int] | None:
@@ -480,6 +515,20 @@ def _format_quantity(mantissa: int, decimals: int) -> str:
     """Format a quantity as a config value: `100` or `"0.5"`."""
     whole, _, fraction = decimal_text(mantissa, decimals).decode().partition(".")
     return f'"{whole}.{fraction.rstrip("0")}"' if fraction.strip("0") else whole
+
+
+def _parse_moment(text: str) -> UtcNs | None:
+    """Convert an RFC 3339 time, rounded down to a microsecond. Return None if there is no such date or time."""
+    if (match := _MOMENT.fullmatch(text)) is None:
+        return None
+    day, time_of_day, fraction, sign, offset = match.groups("0")
+    try:
+        days = (date.fromisoformat(day) - date(1970, 1, 1)).days
+    except ValueError:
+        return None
+    offset_s = -_parse_time_of_day(offset) if sign == "-" else _parse_time_of_day(offset)
+    seconds = days * DAY_S + _parse_time_of_day(time_of_day) - offset_s
+    return seconds * SECOND_NS + int(fraction[:6].ljust(6, "0")) * MICROSECOND_NS
 
 
 def _parse_time_of_day(text: str) -> int:

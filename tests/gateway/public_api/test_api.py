@@ -109,7 +109,9 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
         "symbol": symbol, "partition": "sym-1", "status": "continuous", "stale": False, "tick": "0.5", "lot": "0.001",
         "base": "BTC", "quote": "USD", "bid": bids[0], "ask": asks[0], "statistics": totals | {"last": "101.0"},
         "close": None, "previous_close": None, "indication": None, "min_notional": "0.05",
-        "name": "Bitcoin", "identifiers": {"ric": "BTC="}, "settlement_price": None,
+        "name": "Bitcoin", "identifiers": {"ric": "BTC="}, "settlement_price": None, "cash_settled": False,
+        "description": None, "max_price": None, "max_position": None, "closes_at": None, "open_interest": None,
+        "announced_price": None, "settles_at": None,
     } in (await api.get("instruments"))[1]["instruments"]  # fmt: skip
 
 
