@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 
 from ordinal.cli.app import run_command
+from ordinal.client import connect_admin
 from ordinal.client.ledger import connect
 from ordinal.exchange.telemetry.log import structlog
 from tests.kit.configs import CLUSTER, write_cluster
@@ -187,6 +188,12 @@ def test_console_on_a_node_without_a_ledger_or_matcher(venue: RunningVenue, orde
 
 
 @pytest.mark.usefixtures("order_ids")
+async def test_monitor_lists_entities_and_orders(venue: RunningVenue, order_ids: list[str]) -> None:
+    async with connect_admin(f"http://127.0.0.1:{venue.port_base + 81}", "demo") as admin:
+        assert (await admin.get_participant("ACME")).name == "ACME"
+        assert [order.open_quantity for order in (await admin.list_orders(symbol="BETA")).orders][-1:] == ["70"]
+
+
 def test_trading_metrics_and_healthcheck(venue: RunningVenue) -> None:
     expected = {
         'ordinal_orders_total{partition="sym-1",symbol="BETA"} 5.0',

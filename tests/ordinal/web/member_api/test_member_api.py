@@ -435,3 +435,9 @@ def test_the_demo_lists_its_member_tokens(venue: RunningVenue) -> None:
         "tokens": [{"token": "acme", "participant": "ACME"}, {"token": "bolt", "participant": "BOLT"}],
         "operator": "demo",
     }
+
+
+async def test_list_of_several_slices_has_each_selected_order_once(acme: MemberClient) -> None:
+    entered = [await acme.enter("buy", "1", "1.00", symbol="BETA" if n % 128 else "ALFA") for n in range(260)]
+    for symbol, expected in (({}, entered), ({"symbol": "ALFA"}, entered[::128]), ({"symbol": "GAMA"}, [])):
+        assert (await acme.expect("GET", "orders", **symbol))["orders"] == expected
