@@ -24,7 +24,9 @@ _HEADER_COUNT = 32
 _READ_BYTES = 64 * 1024
 _ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}, 503: {"Retry-After": "1"}}
 _BEARER = re.compile(rb"\r\nauthorization: *bearer +([!-~]+)", re.IGNORECASE)
-_PEEK_AGAIN_S = 0.02
+_REQUEST_LINE = re.compile(rb"[A-Z]{3,7} /")
+_GRACE_S, _GRACES = 1, 30
+"""The timeout for a request is extended this often, by this much, while the server is late in reading it."""
 _SILENT = logging.Logger("http", logging.CRITICAL)
 """aiohttp logs malformed input with a traceback, so anyone could flood the log."""
 
@@ -53,19 +55,22 @@ class HttpConnection(MeteredSocket):
     def create_protocol(self) -> asyncio.Protocol:
         return _HttpProtocol(self._server, self)
 
-    def leave_crowd(self, get_tokens: Callable[[], Tokens | None], may_wait: bool = True) -> None:
-        """Let a plain request with a valid token, or for health, pass a flood of connections from its own address."""
-        if not self.is_in_crowd:
-            return
-        if not (head := self.peek()):
-            if may_wait:
-                asyncio.get_running_loop().call_later(_PEEK_AGAIN_S, self.leave_crowd, get_tokens, False)
-        elif head.startswith((b"GET /health/", b"HEAD /health/")):
+    def on_crowded(self, waiting: bytes) -> None:
+        """Let a request with a valid token, or for health, pass a flood from its own address."""
+        if waiting.startswith((b"GET /health/", b"HEAD /health/")):
             self.share.move_to(self.origin.lane.find_peer(self.address, ("health", site_of(self.address))))
-        elif (match := _BEARER.search(head)) and not is_guessable(secret := match[1].decode()):
-            token = (get_tokens() or {}).get(hash_token(secret))
+        elif _REQUEST_LINE.match(waiting) and (bearer := _BEARER.search(waiting)):
+            token = self.table.recognize(bearer[1].decode())
             if token is not None:
-                self.share.move_to(_find_holder(token))
+                self.charge_to(token)
+
+    def charge_to(self, token: Token | None) -> None:
+        """Have a token's participant pay from now on, or else the token, or else the address."""
+        peer = self.origin
+        if token is not None and self.table.port is not None:
+            name = f"token {token.name}" if token.participant is None else f"participant {token.participant}"
+            peer = get_turns().authenticated.find_peer(name)
+        self.share.move_to(peer)
 
     def on_tls_failed(self, reason: str) -> None:
         self.table.disconnects.add(Disconnect.TLS_FAILED, peer=self.address, port=self.table.port, reason=reason)
@@ -90,6 +95,15 @@ class _HttpProtocol(web.RequestHandler):
             auto_decompress=False,
         )
         self.connection = connection
+        self._graces = 0
+
+    def _process_keepalive(self) -> None:
+        """Close an idle connection, but not one whose request has arrived and waits for a busy server."""
+        if self._graces < _GRACES and self.connection.has_waiting_input():
+            self._graces += 1
+            self._keepalive_handle = self._loop.call_later(_GRACE_S, self._process_keepalive)
+        else:
+            super()._process_keepalive()
 
     async def start(self) -> None:
         """Serve the connection's requests, and close it if aiohttp cannot build one."""
@@ -102,6 +116,7 @@ class _HttpProtocol(web.RequestHandler):
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: MonotonicSeconds | None
     ) -> tuple[web.StreamResponse, bool]:
         """Write a response that its handler has only returned."""
+        self._graces = 0
         return await self.connection.share.meter(super().finish_response(request, resp, start_time))
 
     def handle_error(
@@ -122,17 +137,30 @@ class ConnectionTable:
     evict the others behind the same address.
     """
 
-    def __init__(self, limits: ListenerLimits, port: int | None, disconnects: Disconnects) -> None:
+    def __init__(
+        self,
+        limits: ListenerLimits,
+        port: int | None,
+        disconnects: Disconnects,
+        get_tokens: Callable[[], Tokens | None],
+    ) -> None:
+        self._get_tokens = get_tokens
         self.limits = limits
         self.port = port
         self.disconnects = disconnects
-        self._lane = get_turns().authenticated if port is None else Lane(get_turns(), port)
+        self._lane = Lane(get_turns(), port)
+        """A Unix socket has its own too, because the monitor reads the ledger through one for all members."""
         self._anonymous: ConnectionsByAddress[HttpConnection] = ConnectionsByAddress()
         self._protected: ConnectionsByAddress[HttpConnection] = ConnectionsByAddress()
 
     def find_origin(self, address: str) -> Peer:
         """Return the peer of an address. Only the venue's own user can connect to a Unix socket."""
         return self._lane.find_peer(address, site_of(address)) if address else self._lane.find_peer("Unix socket")
+
+    def recognize(self, secret: str) -> Token | None:
+        """Return the token that should pay for a request. One that may be guessed must pass `WrongTokens` first."""
+        tokens = self._get_tokens()
+        return None if not tokens or is_guessable(secret) else tokens.get(hash_token(secret))
 
     def abort_unopened(self) -> None:
         """Close the connections that aiohttp does not know of yet."""
@@ -175,17 +203,12 @@ class ConnectionTable:
 def renew_connection(request: web.BaseRequest, is_protected: bool, token: Token | None = None) -> None:
     """Record that a request has arrived on its connection, or that it protects the connection from anonymous ones.
 
-    Until the next request, the participant of `token` pays for the connection, or else the token, or else the address.
+    `token` pays for the connection until its next request.
     """
     if isinstance(request.protocol, _HttpProtocol):
         connection = request.protocol.connection
         connection.table.renew(connection, is_protected, None if token is None else name_holder(token))
-        connection.share.move_to(connection.origin if token is None else _find_holder(token))
-
-
-def _find_holder(token: Token) -> Peer:
-    name = f"token {token.name}" if token.participant is None else f"participant {token.participant}"
-    return get_turns().authenticated.find_peer(name)
+        connection.charge_to(token)
 
 
 def get_share(request: web.BaseRequest) -> Share:

@@ -18,7 +18,7 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.connections import ConnectionTable, HttpConnection, get_share, renew_connection
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
-from ordinal.gateway.http.tokens import Tokens
+from ordinal.gateway.http.tokens import Tokens, read_secret
 from ordinal.gateway.transport.turns import Stopwatch, get_turns
 
 _RETRY_S = 0.02
@@ -56,7 +56,7 @@ def bind_unix(path: Path) -> socket.socket:
 class HttpListener:
     """Serves an application on a listening socket. At a limit, a new connection evicts another one.
 
-    `get_tokens` only decides which new connections go first. The application checks the tokens itself.
+    `get_tokens` only decides who pays for a request. The application checks the tokens itself.
     """
 
     def __init__(
@@ -68,13 +68,12 @@ class HttpListener:
         disconnects: Disconnects | None = None,
         get_tokens: Callable[[], Tokens | None] = lambda: None,
     ) -> None:
-        self._get_tokens = get_tokens
         self._listening = listening
         self._runner = web.AppRunner(application, shutdown_timeout=_SHUTDOWN_S)
         self._limits = limits
         self._tls = tls
         port = None if listening.family == socket.AF_UNIX else listening.getsockname()[1]
-        self._table = ConnectionTable(limits, port, disconnects or Disconnects())
+        self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens)
         listening.setblocking(False)
         self._accepting = asyncio.create_task(self._accept_forever())
 
@@ -90,7 +89,7 @@ class HttpListener:
         await self._runner.setup()
         server = self._runner.server
         assert server is not None
-        server.request_handler = partial(_handle_request, server.request_handler)
+        server.request_handler = partial(_handle_request, server.request_handler, self._table)
         while True:
             try:
                 self._admit(server, *await asyncio.get_running_loop().sock_accept(self._listening))
@@ -113,19 +112,20 @@ class HttpListener:
         connection = HttpConnection(server, accepted, address, self._tls, self._table)
         self._table.admit(connection)
         connection.open()
-        if self._tls is None:
-            connection.leave_crowd(self._get_tokens)
         get_turns().charge(connection.origin, stopwatch.read())
 
 
 async def _handle_request(
-    handler: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]], request: web.BaseRequest
+    handler: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
+    table: ConnectionTable,
+    request: web.BaseRequest,
 ) -> web.StreamResponse:
     async def handle_in_turn() -> web.StreamResponse:
         await share.wait_for_turn()
         if request.transport is None and request.method in ("GET", "HEAD"):  # closed, so it has had no turn
             return web.Response()
-        renew_connection(request, is_protected=False)  # a reverse proxy uses one connection for several clients
+        token = table.recognize(read_secret(request.headers.get("Authorization", "")))
+        renew_connection(request, is_protected=False, token=token)  # a proxy has several clients on a connection
         return await handler(request)
 
     share = get_share(request)

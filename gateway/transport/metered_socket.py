@@ -4,6 +4,7 @@ The event loop's own TLS would decrypt all that has arrived at once, and do so b
 """
 
 import asyncio
+import select
 import socket
 import ssl
 from collections.abc import Callable, Iterable
@@ -22,6 +23,7 @@ _HANDSHAKE_TURNS = 4
 """For opening the transport, the client's two flights of messages, and the read that follows them."""
 _CROWD = 32
 """The number of a peer's waiting connections above which it is taken to be flooding."""
+_PEEK_AGAIN_S = 0.02
 
 log = logger()
 _opening: set[asyncio.Task[None]] = set()
@@ -56,6 +58,9 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         """Return the protocol. This is called in the first turn, so that a connection costs little until then."""
         raise NotImplementedError
 
+    def on_crowded(self, waiting: bytes) -> None:
+        """Look at plain input that waits behind many other connections, and perhaps move `share` to another peer."""
+
     def on_tls_failed(self, reason: str) -> None:
         """Handle a failed handshake. The connection is then closed."""
 
@@ -68,6 +73,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         """Start to serve the socket, in its first turn."""
         self.share.setup_turns = 2 if self._context is None else _HANDSHAKE_TURNS
         self.share.run_in_turn(self._start_opening)
+        if self._context is None:
+            self._peek(may_wait=True)
 
     @property
     def is_open(self) -> bool:
@@ -75,19 +82,20 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         return self._protocol is not None
 
     @property
-    def is_in_crowd(self) -> bool:
-        """Whether the connection waits for its first turn, among many others of its peer."""
-        return not (self._is_opening or self._is_closing) and len(self.share.peer.waiting) > _CROWD
+    def _is_in_crowd(self) -> bool:
+        return len(self.share.peer.waiting) > _CROWD
 
-    def peek(self) -> bytes:
-        """Return the start of the input, without consuming it. Call it only while `is_in_crowd`."""
+    def _peek(self, may_wait: bool) -> None:
+        if self._is_opening or self._is_closing or not self._is_in_crowd:
+            return
         try:
-            return self._socket.recv(SLICE_BYTES, socket.MSG_PEEK | socket.MSG_DONTWAIT)
-        except OSError:
-            return b""
+            self.on_crowded(self._socket.recv(SLICE_BYTES, socket.MSG_PEEK | socket.MSG_DONTWAIT))
+        except OSError:  # nothing has arrived yet
+            if may_wait:
+                asyncio.get_running_loop().call_later(_PEEK_AGAIN_S, self._peek, False)
 
     def _start_opening(self) -> None:
-        if self.is_in_crowd and has_hung_up(self._socket):  # nobody would read the response
+        if self._is_in_crowd and has_hung_up(self._socket):  # nobody would read the response
             self.abort()
             return
         self._is_opening = True
@@ -151,6 +159,14 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
 
     # --- input
 
+    def has_waiting_input(self) -> bool:
+        """Return whether input has arrived that has not been processed."""
+        if self._raw is None or self.is_closing():
+            return False
+        poll = select.poll()
+        poll.register(self._raw.get_extra_info("socket"), select.POLLIN)
+        return bool(self._held_bytes or poll.poll(0))
+
     def get_buffer(self, sizehint: int) -> bytearray:
         return self._slice
 
@@ -158,6 +174,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self._held_bytes = nbytes
         if not self.share.run_in_turn(self._process_slice) and self._raw is not None:
             self._raw.pause_reading()
+            if self._tls is None and self._is_in_crowd:
+                self.on_crowded(bytes(self._slice[:nbytes]))
 
     def _process_slice(self) -> None:
         data, self._held_bytes = bytes(self._slice[: self._held_bytes]), 0

@@ -21,12 +21,15 @@ from ordinal.times import SECOND_NS, MonotonicNs
 ANONYMOUS_PERCENT = 50
 """The share of the loop's time for the peers of one port that have not authenticated."""
 AUTHENTICATED_PERCENT = 80
-"""The share for all that have. A command needs many iterations of the loop, and they are quick during the pauses."""
+"""The share for all that have, and that of a Unix socket.
+
+A command needs many iterations of the loop, and they are quick during the pauses.
+"""
 _BURST_NS = 100_000_000
 _PREEMPTION_NS = 20_000_000
 """The most time off the CPU that counts for one piece of work. More means that the process was suspended."""
 
-_ROUND_NS, _LONGEST_ROUND_NS = 1_000_000, 20_000_000
+_ROUND_NS, _LONGEST_ROUND_NS = 1_000_000, 4_000_000
 """A round lasts as long as the loop's other work since the last one, within these bounds."""
 _MIN_TURN_NS = 200_000
 """The part of a round that a turn takes at least. The request that it has read runs in a later iteration."""
@@ -132,7 +135,7 @@ class Peer(_Entrant):
 
 
 class Lane:
-    """The anonymous peers of one port or, without a port, all that have authenticated."""
+    """The anonymous peers of one port or, without a port, those of a Unix socket or all that have a token."""
 
     def __init__(self, turns: "Turns", port: int | None) -> None:
         self.turns = turns

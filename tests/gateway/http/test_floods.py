@@ -15,11 +15,10 @@ import trustme
 from aiohttp import web
 
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.connections import renew_connection
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
-from ordinal.gateway.http.tokens import hash_token, read_secret
+from ordinal.gateway.http.tokens import hash_token
 from tests.kit.load.http_flood import create_client_context, request
 from tests.kit.ports import HOST
 from tests.kit.waiting import DEADLINE_S
@@ -47,10 +46,7 @@ class Server:
     disconnects: Disconnects = field(default_factory=Disconnects)
 
     async def handle(self, received: web.Request) -> web.StreamResponse:
-        token, address = TOKENS.get(hash_token(read_secret(received.headers.get("Authorization", "")))), received.remote
-        assert address is not None
-        if token is not None:
-            renew_connection(received, is_protected=True, token=token)
+        address = received.remote or ""
         if received.path == "/costly":
             end = time.thread_time() + 0.002
             while time.thread_time() < end:
@@ -85,7 +81,7 @@ class Server:
 
 
 @asynccontextmanager
-async def serve(has_tls: bool = False) -> AsyncIterator[Server]:
+async def serve(has_tls: bool = False, limits: ListenerLimits = LIMITS) -> AsyncIterator[Server]:
     context = None
     if has_tls:
         trustme.CA().issue_cert(HOST).configure_cert(context := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
@@ -93,7 +89,7 @@ async def serve(has_tls: bool = False) -> AsyncIterator[Server]:
         listening, application = bind_tcp(HOST, 0, LIMITS), web.Application()
         server = Server(stack, create_client_context() if has_tls else None, listening.getsockname()[1])
         application.router.add_route("*", "/{path:.*}", server.handle)
-        listener = HttpListener(listening, application, LIMITS, context, server.disconnects, lambda: TOKENS)
+        listener = HttpListener(listening, application, limits, context, server.disconnects, lambda: TOKENS)
         stack.push_async_callback(listener.close)
         yield server
 
@@ -164,6 +160,14 @@ async def test_log_names_the_flooding_peer(headers: str, peer: str) -> None:
                 await asyncio.sleep(0.05)
                 await server.probe()
     assert (lines[0]["event"], lines[0]["peer"]) == ("busy peer slowed down", peer)
+
+
+async def test_request_that_waits_for_a_busy_server_does_not_time_out() -> None:
+    headers = f"Padding: {'x' * 1_000}\r\n" * 20  # several slices
+    async with serve(limits=LIMITS._replace(timeout_ms=1)) as server:
+        for connection in server.pile_up(30, request("/costly", headers)):
+            connection.setblocking(False)
+            assert (await asyncio.get_running_loop().sock_recv(connection, 12)) == b"HTTP/1.1 200"
 
 
 async def test_failed_handshake_is_counted() -> None:

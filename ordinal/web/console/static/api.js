@@ -7,9 +7,16 @@ const VERDICT_STATUSES = [400, 409, 422]; // these depend on the request itself
 const ADMISSION_CODES = ["THROTTLED", "GATE_CLOSED", "NOT_ENTITLED"]; // but these depend on the moment
 const TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
+const UNEXECUTED_CODES = ["not_ready", "overloaded"];
+const REPEAT_MS = 15_000; // how long after a click its request may be sent again (decision 173)
+const ATTEMPT_MS = 15_000; // longer than the venue lets a request wait
+const MAX_READS = 4; // a browser has six connections to a host, and an order must find a free one
 
 /** A failed request. `status` is 0 if the venue did not respond. */
 export class ApiError extends Error {
+  /** For a request that was repeated: whether none of its attempts can have taken effect. */
+  verdict = null;
+
   constructor(status, code, message) {
     super(message);
     Object.assign(this, { status, code });
@@ -17,7 +24,7 @@ export class ApiError extends Error {
 
   /** Whether the venue has rejected the request. Otherwise it, or an earlier attempt, may have taken effect. */
   get isFinal() {
-    return this.status >= 400 && this.status < 500 && this.status !== 429;
+    return this.verdict ?? (this.status >= 400 && this.status < 500 && this.status !== 429);
   }
 
   /** Whether the rejection of a retry also holds for the earlier attempts. A token may have been valid then. */
@@ -42,9 +49,30 @@ export function randomId() {
   return [...crypto.getRandomValues(new Uint8Array(8))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
+/** Return the header with the token for a path. A public read needs none, but is then not metered by address. */
+function authorize(path, method = "GET") {
+  const hasUse = MEMBER_PATH.test(path) || method === "GET";
+  const token = OPERATOR_PATH.test(path) ? operatorToken.get() : hasUse && memberToken.get();
+  return token ? { Authorization: `Bearer ${token}` } : {};
+}
+
+let reads = 0;
+const waitingReads = [];
+
+/** Run `read` once fewer than MAX_READS are in progress. */
+async function inTurn(read) {
+  if (reads < MAX_READS) reads++;
+  else await new Promise((resolve) => waitingReads.push(resolve));
+  try {
+    return await read();
+  } finally {
+    if (waitingReads.length) waitingReads.shift()();
+    else reads--;
+  }
+}
+
 async function request(path, options) {
-  const token = OPERATOR_PATH.test(path) ? operatorToken.get() : MEMBER_PATH.test(path) && memberToken.get();
-  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...options.headers };
+  const headers = { ...authorize(path, options.method), ...options.headers };
   let response, body;
   try {
     response = await fetch(`api/v1/${path}`, { ...options, headers });
@@ -60,9 +88,9 @@ async function request(path, options) {
 export async function get(path, query, signal) {
   const isOperators = OPERATOR_PATH.test(path);
   // The monitor limits the time of operator queries, some of which are slow.
-  const limited = isOperators ? signal : AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
+  const limit = () => (isOperators ? signal : AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]));
   try {
-    return await request(`${path}?${new URLSearchParams(query)}`, { signal: limited });
+    return await inTurn(() => request(`${path}?${new URLSearchParams(query)}`, { signal: limit() }));
   } catch (error) {
     signal.throwIfAborted();
     if (error.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal));
@@ -75,6 +103,24 @@ export async function get(path, query, signal) {
 /** Send a request that changes something, and return its JSON. `body` is text. Throws ApiError. */
 export function send(method, path, body, headers) {
   return request(path, { method, body, headers });
+}
+
+/** Like `send`, for a member's request that takes effect only once. It is repeated for a while if it has no outcome. */
+export async function sendUntilAnswered(method, path, body) {
+  const [headers, end] = [authorize(path, method), Date.now() + REPEAT_MS];
+  let isInDoubt = false;
+  for (;;) {
+    try {
+      return await request(path, { method, body, headers, signal: AbortSignal.timeout(ATTEMPT_MS) });
+    } catch (error) {
+      const isRejected = error.isFinal;
+      isInDoubt ||= !isRejected && !UNEXECUTED_CODES.includes(error.code);
+      error.verdict = !isInDoubt || error.isFinalForRetry;
+      if (isRejected) throw error;
+      await sleep(RETRY_MS * (0.5 + Math.random()));
+      if (Date.now() > end) throw error;
+    }
+  }
 }
 
 /** Exchange the code of a sign-in link for a token, and keep that. Throws an Error with a message for the user. */

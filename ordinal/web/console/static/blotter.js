@@ -1,6 +1,6 @@
 // The blotter: a member's open orders with cancel and amend, its fills, and its positions.
 
-import { ApiError, memberToken, randomId, send } from "./api.js";
+import { ApiError, memberToken, randomId, send, sendUntilAnswered } from "./api.js";
 import { closeButton, openDialog } from "./dialog.js";
 import { el, patch } from "./dom.js";
 import { grouped, listAmounts, subtract, timeOfDay, toLabel } from "./format.js";
@@ -76,9 +76,9 @@ export function showBlotter(member, report) {
     body.classList.toggle("outdated", Boolean(member.participant) && !member.isLive);
   }
 
-  async function cancel(path, describe) {
+  async function cancel(sendCancel, path, describe) {
     try {
-      report(describe(await send("DELETE", path)));
+      report(describe(await sendCancel("DELETE", path)));
     } catch (error) {
       report(describeReject(error, "Cancel"));
     }
@@ -91,8 +91,11 @@ export function showBlotter(member, report) {
     },
     signIn: openSignIn,
     amend: (id) => member.orders.has(id) && openAmendment(member.orders.get(id), report),
-    cancel: (id) => cancel(`orders/${id}`, (order) => [el("b", "Canceled: "), describeOrder(order)]),
-    cancelAll: () => confirmCancelAll(member, () => cancel("orders", ({ canceled }) => `Orders canceled: ${canceled}`)),
+    cancel: (id) =>
+      cancel(sendUntilAnswered, `orders/${id}`, (order) => [el("b", "Canceled: "), describeOrder(order)]),
+    // A repeated request could cancel an order that was entered in between.
+    cancelAll: () =>
+      confirmCancelAll(member, () => cancel(send, "orders", ({ canceled }) => `Orders canceled: ${canceled}`)),
   });
   filter.addEventListener("input", render);
   member.addEventListener("change", render);
@@ -207,7 +210,8 @@ function openAmendment(order, report) {
     request ??= JSON.stringify({ client_order_id: `web-${randomId()}`, ...Object.fromEntries(changes) });
     [button.ariaDisabled, fields.disabled] = ["true", true];
     try {
-      report([el("b", "Amended: "), describeOrder(await send("PATCH", `orders/${order.order_id}`, request))]);
+      const amended = await sendUntilAnswered("PATCH", `orders/${order.order_id}`, request);
+      report([el("b", "Amended: "), describeOrder(amended)]);
       dialog.close();
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;

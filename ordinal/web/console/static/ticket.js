@@ -1,7 +1,7 @@
 // The order ticket. A submission has one client_order_id, which every retry repeats.
 // Every order has a limit, and that is never worse than a price that the user has had time to read (decision 166).
 
-import { ApiError, memberToken, randomId, send, sleep } from "./api.js";
+import { ApiError, memberToken, randomId, sendUntilAnswered, sleep } from "./api.js";
 import { el, patch } from "./dom.js";
 import { decimalsOf, formatLike, grouped, toLabel } from "./format.js";
 import { READ_MS, explainClick } from "./reading.js";
@@ -276,7 +276,7 @@ export class Ticket {
     patch(this.#report, "Sending…");
     this.#render();
     try {
-      const outcome = await send("POST", "orders", JSON.stringify(order));
+      const outcome = await sendUntilAnswered("POST", "orders", JSON.stringify(order));
       this.#finish([describeOutcome(outcome, this.#instrument?.tick), note]);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;

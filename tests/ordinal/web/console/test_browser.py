@@ -351,7 +351,8 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     async def send_wrong_token(route: Route) -> None:
         await route.continue_(headers={"Authorization": "Bearer wrong"})
 
-    await page.route("**/api/v1/orders", lose_reply, times=1)
+    await page.route("**/api/v1/orders", send_wrong_token, times=1)
+    await page.route("**/api/v1/orders", lose_reply, times=1)  # the later route goes first
     await page.goto(f"{traded.url}/#/market?symbol=DLTA")
     await expect(page.locator(".ticket header")).to_contain_text("Demo, as ACME")
     await enter_terms(page, "3", "4.90")
@@ -365,6 +366,43 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     await expect(page.locator(".report")).to_have_text("Accepted: Buy 3 DLTA at 4.90.")
     await expect_rows(page, ".blotter tr:has-text('DLTA')", "DLTA Buy 3 4.90 0 * Amend Cancel")
     await expect_rows(page, ".level:has(.own)", "4.903 3 * 1")
+    failed_requests.clear()
+
+
+async def test_order_and_cancel_without_an_outcome_are_repeated_and_reads_leave_connections_free(
+    page: Page, traded: TradedVenue, failed_requests: list[str]
+) -> None:
+    attempts: list[str | None] = []
+
+    async def fail_at_first(route: Route) -> None:
+        attempts.append(route.request.post_data)
+        if len(attempts) == 1:
+            await route.fulfill(status=503, json={"code": "not_ready", "message": "busy"})
+        elif len(attempts) in (2, 4):
+            await route.fetch()
+            await route.abort()
+        else:
+            await route.continue_()
+
+    await sign_in(page, traded, "ACME", "market?symbol=GAMA")
+    await expect(page.locator(".ticket header")).to_contain_text("ACME")
+    await page.route(re.compile(r"/api/v1/orders(/[^?]*)?$"), fail_at_first)
+    await enter_terms(page, "7", "0.70")
+    await page.keyboard.press("Enter")
+    await expect(page.locator(".report")).to_have_text("Accepted: Buy 7 GAMA at 0.70.")
+    assert attempts == [attempts[0]] * 3
+    await page.locator(".blotter tr:has-text('0.70')").get_by_role("button", name="Cancel").click()
+    await expect(page.locator(".report")).to_have_text("Canceled: Buy 7 GAMA at 0.70")
+
+    most_reads = """async () => {
+      const { get } = await import("./static/api.js");
+      const original = fetch;
+      let [open, most] = [0, 0];
+      window.fetch = (...given) => ((most = Math.max(most, ++open)), original(...given).finally(() => open--));
+      await Promise.all([...Array(12)].map(() => get("pipeline", {}, new AbortController().signal)));
+      return most;
+    }"""
+    assert await page.evaluate(most_reads) == 4
     failed_requests.clear()
 
 

@@ -24,6 +24,7 @@ import {
 } from "../widgets.js";
 
 const INTERVALS_S = { "1s": 1, "5s": 5, "1m": 60, "5m": 300, "1h": 3600 };
+const CHART_MS = 1000; // how often trades refresh the chart; every console of a class does so
 const FEED_DEPTH = 20;
 const LADDER_ROW_PX = 22;
 const MIN_5S_CANDLES = 24; // with fewer, the chart opens at 1s
@@ -80,6 +81,7 @@ class MarketScreen {
   #subscription = new AbortController();
   #interval = null;
   #chartKey = null;
+  #chartedAt = 0;
   #ticket;
   #member;
   #parts = {
@@ -214,10 +216,12 @@ class MarketScreen {
     const [interval, limit] = [this.#interval ?? "5s", this.chart.capacity];
     const key = [interval, limit, this.#feed.book.trades.at(-1)?.id, this.#feed.book.amendedAt].join();
     if (key === this.#chartKey) return;
+    const isSameView = this.#chartKey?.startsWith(`${interval},${limit},`);
+    if (isSameView && performance.now() - this.#chartedAt < CHART_MS) return;
     const { candles } = await get("candles", { symbol, interval, limit }, signal);
     this.#interval ??= candles.length < MIN_5S_CANDLES ? "1s" : "5s";
     if (this.#interval !== interval) return;
-    this.#chartKey = key;
+    [this.#chartKey, this.#chartedAt] = [key, performance.now()];
     this.chart.show(candles, INTERVALS_S[interval], tick);
     patch(
       this.#parts.overlay,
