@@ -63,7 +63,7 @@ class Server:
 
     async def connect(self, address: str = HOST) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         reader, writer = await asyncio.open_connection(HOST, self.port, ssl=self.tls, local_addr=(address, 0))
-        self.stack.callback(writer.transport.abort)
+        self.stack.callback(lambda: writer.transport.abort())  # noqa: PLW0108 - a writer closes itself when freed
         return reader, writer
 
     async def probe(self, path: str = "/", headers: str = "") -> int:
