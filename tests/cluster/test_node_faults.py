@@ -1,6 +1,7 @@
 """Whole nodes of a JetStream venue are killed, paused and partitioned while stock FIX clients trade.
 
-During each fault, a kill switch must work on every node that trades.
+During each fault, a kill switch must work on every node that trades. While a node is paused or cut off, so must the
+member API of the others.
 
 ACME's sessions have a short HeartBtInt, so they fail over quickly. BOLT-1 has the usual one and cancel on disconnect:
 it must stay connected unless its own gateway is lost. The environment variable FAULTS sets the number of node faults.
@@ -23,6 +24,7 @@ from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.records.positions import Record
 from tests.cluster import checks
 from tests.cluster.emergencies import KILLED_SESSION, Operator
+from tests.cluster.member_api import add_member_token, check_member_api
 from tests.cluster.members import FailoverClient, OrderFlow
 from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection
 from tests.kit.cluster import Cluster, Node, running_cluster, until_clear
@@ -63,6 +65,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 @pytest.mark.parametrize("count", [5, pytest.param(50, marks=pytest.mark.soak)])
 async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_path: Path, count: int) -> None:
     await cluster.wait_until_healthy()
+    token = await add_member_token(cluster.nodes["n3"])
     order_entry, drop_copy = cluster.list_addresses("order_entry"), cluster.list_addresses("drop_copy")
     with (
         FailoverClient(tmp_path, "ACME-1", order_entry, heart_bt_int=3) as acme,
@@ -70,7 +73,7 @@ async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_p
         FailoverClient(tmp_path, "ACME-DC", drop_copy, heart_bt_int=3) as copies,
     ):
         flow = OrderFlow([acme, bolt], [copies])
-        faults = FaultInjector(cluster, flow, bolt)
+        faults = FaultInjector(cluster, flow, bolt, token)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(flow.run())
             await faults.run(int(os.environ.get("FAULTS", count)))
@@ -85,10 +88,11 @@ async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_p
 class FaultInjector:
     """Applies one fault at a time, and waits for full recovery. `steady` is the client with cancel on disconnect."""
 
-    def __init__(self, cluster: Cluster, flow: OrderFlow, steady: FailoverClient) -> None:
+    def __init__(self, cluster: Cluster, flow: OrderFlow, steady: FailoverClient, member_token: str) -> None:
         self._cluster = cluster
         self._flow = flow
         self._steady = steady
+        self._member_token = member_token
 
     async def run(self, count: int) -> None:
         """Apply `count` node faults, and two leader elections in every second round."""
@@ -158,6 +162,7 @@ class FaultInjector:
     async def _cut_off(self, node: Node, fault: Literal["pause"] | Loss, number: int) -> None:
         """Pause or partition a node until the others trade, and have taken over its sessions."""
         others, is_paused = self._list_others(node), fault == "pause"
+        await check_member_api(self._cluster.nodes.values(), self._member_token)
         stale = await StaleConnection.open(node, number) if "order_entry" in node.ports else None
         clients = list(self._flow.clients)
         # Its HeartBtInt outlasts the fault. Only one partition waits for a gateway in the minority to disconnect it.
@@ -173,6 +178,7 @@ class FaultInjector:
         await self._flow.wait_until_trading(clients)
         for other in others:
             await other.wait_for_health("degraded")
+        await check_member_api(others, self._member_token)
         operator = Operator(self._cluster, others)
         await operator.check_kill_switches(only_http=number <= _FIRST_PARTITION)
         if fault == "large":
@@ -220,6 +226,7 @@ async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:
     market = [record for name in cluster.venue.symbol_partitions for record in records[name]]
     orders = checks.list_sequenced_orders(market)
     del orders[KILLED_SESSION]
+    orders = {session: ids for session, ids in orders.items() if "@" not in session}  # without the member API's
     assert [cl_ord_id for cl_ord_id in orders.pop(SESSION, ()) if cl_ord_id.startswith(STALE_ORDER)] == []
     assert {session: sorted(ids, key=int) for session, ids in orders.items()} == flow.sent
     reports = [report for name in cluster.venue.user_partitions for report in render_reports(records[name])]

@@ -16,6 +16,8 @@ from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Venue as VenueConfig
 from ordinal.exchange.hosting.engine import open_relay
 from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.gateway.transport import acceptor
 from ordinal.gateway.transport.fix_connection import PauseReason
 from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, serve_hop
@@ -28,7 +30,7 @@ from tests.kit.in_process_venue import Venue, rejected_logons, venue
 from tests.kit.nats_cluster import running_server
 from tests.kit.ports import free_port_base, is_free
 from tests.kit.waiting import DEADLINE_S, until
-from tests.ordinal.web.member_api.token_sessions import PASSWORD, SESSION, add_token_session
+from tests.ordinal.web.member_api.token_sessions import PASSWORD, SECRET, SESSION, add_token_session
 
 
 @asynccontextmanager
@@ -94,6 +96,18 @@ async def test_a_new_logon_replaces_the_connection_that_the_monitor_gave_up() ->
                 await second.reader.readuntil(b"\x0135=A\x01")
                 await first.reader.read()
                 assert rejected_logons(running) == []
+
+
+async def test_the_public_port_accepts_a_monitor_of_release_1_0_until_the_rules_change() -> None:
+    async with venue() as running:
+        await add_token_session(running)
+        logon = f"98=0|108=30|141=Y|554={SECRET}|"
+        old_monitor = await running.logging_on(SESSION, body=logon)
+        assert (await old_monitor.first_frame()).startswith("35=A|")
+        await old_monitor.log_off()
+        await running.publish(LimitSet(RULES, Rules.RELEASE_1_1.value, "config", "upgrade"))
+        assert await (await running.logging_on(SESSION, body=logon)).until_closed() == []
+        assert running.gateway.status().rejections == {"TOKEN_SESSION": 1}
 
 
 async def test_a_full_public_port_leaves_room_for_tokens() -> None:
