@@ -14,6 +14,7 @@ import aiohttp
 import pytest
 
 from ordinal.admin import ledger_accounts
+from ordinal.admin.replays import ListCommands
 from ordinal.admin.service import OperatorService
 from ordinal.cli.app import run_command
 from ordinal.client import AdminClient, ApiError, OpenAccount, Token, connect, connect_admin
@@ -50,9 +51,11 @@ class Api:
 
     async def fail(self, request: str, body: Any = None, headers: dict[str, str] | None = None) -> str:
         """Return the status, the code and the message of a request that must change nothing."""
-        before = await self.expect("GET commands?limit=1")
+        # The monitor would start an interpreter for each list.
+        list_latest = partial(ListCommands(1).run, load_deployment(self.venue.data))
+        before = list_latest()
         status, response = await self.send(request, body, headers)
-        assert status != 200 and await self.expect("GET commands?limit=1") == before, response
+        assert status != 200 and list_latest() == before, response
         return f"{status} {response['code']} {response['message']}"
 
     def create_direct_client(self) -> AdminClient:
