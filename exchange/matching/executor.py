@@ -25,8 +25,7 @@ from ordinal.exchange.matching.order_types import (
 from ordinal.exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
 from ordinal.exchange.matching.self_trade import (
     FILL_OR_KILL_ORDERS,
-    find_mode,
-    has_same_owner,
+    find_prevention,
     list_own_orders,
     search_minimum,
 )
@@ -64,6 +63,7 @@ class Executor:
         self._market = market
         self._tape = tape
         self._live = live
+        self._self_trade_modes = market.self_trade_modes
         self._cause = -1
         self._refills = 0
         """The refills that the input record at position `_cause` has caused."""
@@ -109,7 +109,7 @@ class Executor:
             band_limit = self._limit_to_funds(order, band_limit, min(minimum, order.leaves))
         if minimum and self._cancel_unless_fillable(order, opposite, band_limit, min(minimum, order.leaves)):
             return
-        if options is None and not opposite.icebergs and not is_limited:
+        if options is None and not (opposite.icebergs or is_limited or order.participant in self._self_trade_modes):
             if fills := opposite.match(band_limit, order.leaves):
                 self._apply_fills(instrument, order, fills)
         else:
@@ -133,7 +133,8 @@ class Executor:
         """Accept and execute a new plain order. This is `write_accepted` and `execute`, but faster."""
         attributes = order.attributes
         own, opposite = instrument.sides[attributes.side]
-        if (opposite.icebergs or instrument.volatility_auction_s) and opposite.is_marketable(order.price):
+        has_conditions = opposite.icebergs or instrument.volatility_auction_s
+        if (has_conditions or order.participant in self._self_trade_modes) and opposite.is_marketable(order.price):
             self._tape.write_accepted(order, request)
             self.execute(order)
             return
@@ -233,7 +234,8 @@ class Executor:
             if not opposite.is_within(maker.price, limit):
                 break
             if not is_post_only:
-                if find_mode(taker.attributes) is not None and has_same_owner(taker, maker):
+                prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
+                if prevention is not None and prevention.covers(maker):
                     break  # self-trade prevention comes first
                 can_start = _can_join_auction(attributes) and may_start_auction(market, instrument, taker, now)
                 if can_start and not is_barred(market, instrument, maker, now):
@@ -243,7 +245,8 @@ class Executor:
     def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
         """Cancel an order that cannot trade `lots` at once. Return whether it was canceled."""
         max_visits = self._find_search_limit(taker.participant)
-        can_fill, visits = search_minimum(taker, opposite, limit, lots, max_visits)
+        prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
+        can_fill, visits = search_minimum(prevention, opposite, limit, lots, max_visits)
         if can_fill:  # it has visited only orders that now end, and those have paid for that
             return False
         self._charge_search(taker.participant, visits)
@@ -259,7 +262,7 @@ class Executor:
         if self._market.instruments[taker.attributes.symbol].max_price is not None:
             return funds.collateral.find_affordable_limit(taker, limit, lots)
         # Self-trade prevention can make the order reach further than the levels suggest.
-        has_prevention = find_mode(taker.attributes) is not None
+        has_prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes) is not None
         cost = None if has_prevention else self.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
         if cost is not None and cost <= funds.find_budget(taker.participant, taker.attributes).unused:
             return limit
@@ -290,13 +293,13 @@ class Executor:
         """
         if self._cause != self._tape.cause:
             self._cause, self._refills = self._tape.cause, 0
-        mode = find_mode(taker.attributes)
+        prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
         lowest, highest = 1, MAX_INT
         if instrument.volatility_auction_s:  # the band as it is now, because each trade moves it
             lowest, highest = instrument.lowest_price, instrument.highest_price
         while taker.leaves and (maker := opposite.first()) is not None and opposite.is_within(maker.price, limit):
-            if mode is not None and has_same_owner(taker, maker):
-                if not self._prevent_self_trade(taker, maker, mode):
+            if prevention is not None and prevention.covers(maker):
+                if not self._prevent_self_trade(taker, maker, prevention.mode):
                     return False
                 continue
             if not lowest <= maker.price <= highest:
@@ -335,15 +338,16 @@ class Executor:
         if is_limited and self._market.funds.count_affordable(taker, price) < lots:
             self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
             return False
-        if (mode := find_mode(taker.attributes)) is not None:  # now, because the uncross prevents no self-trade
+        prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
+        if prevention is not None:  # now, because the uncross prevents no self-trade
             max_visits = self._find_search_limit(taker.participant)
-            own_orders, visits = list_own_orders(taker, opposite, limit, max_visits)
+            own_orders, visits = list_own_orders(taker, prevention, opposite, limit, max_visits)
             self._charge_search(taker.participant, visits)
             if visits == max_visits == SHORT_SEARCH:
                 self._live.cancel_remainder(taker, CancelReason.THROTTLED)
                 return False
             for own, ahead in own_orders:
-                if ahead < taker.leaves and not self._prevent_self_trade(taker, own, mode):
+                if ahead < taker.leaves and not self._prevent_self_trade(taker, own, prevention.mode):
                     return False
         start_auction(self._market, instrument, taker, maker, self._tape)
         return True

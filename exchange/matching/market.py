@@ -25,7 +25,7 @@ from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
+from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, SelfTradeMode
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     AccountSet,
@@ -144,6 +144,8 @@ class Market:
         """The commands that activated them, by target, in order of activation."""
         self.limits: dict[str, ParticipantLimits] = {}
         """By participant, for those with a limit."""
+        self.self_trade_modes: dict[str, SelfTradeMode] = {}
+        """By participant, for those with `self_trade_prevention`."""
         self.expire_times = Expiries(self.participants, "expire_time")
         self.expire_dates = Expiries(self.participants, "expire_date")
         self.accounts = Accounts()
@@ -198,6 +200,10 @@ class Market:
             self.limits.pop(name, None)
         else:
             self.limits[name] = ParticipantLimits(participant.max_value, participant.max_open_orders)
+        if participant.self_trade_prevention is None:
+            self.self_trade_modes.pop(name, None)
+        else:
+            self.self_trade_modes[name] = SelfTradeMode[participant.self_trade_prevention.upper()]
 
     def find_source(self, stream: str) -> OrderSource | None:
         """Parse a stream name of the form `orders/<participant>/<session>`. Return None for any other form."""

@@ -1,6 +1,9 @@
-"""Self-trade prevention: which resting orders an incoming order may not trade with (decision 88)."""
+"""Self-trade prevention: which resting orders an incoming order may not trade with (decisions 88 and 186)."""
 
+from collections.abc import Mapping
 from itertools import islice
+
+import msgspec
 
 from ordinal.exchange.matching.order_book import BookSide, Order
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode
@@ -12,25 +15,39 @@ FILL_OR_KILL_ORDERS = 10_000
 """The maximum number of resting orders that self-trade prevention checks ahead: for FOK, MinQty or an auction."""
 
 
-def find_mode(attributes: OrderAttributes) -> SelfTradeMode | None:
-    """Return the mode of an incoming order, or None if it may trade with its owner."""
+class Prevention(msgspec.Struct, frozen=True, gc=False):
+    """The mode of an incoming order, and its owner: a participant, or only its orders with one `self_trade_id`."""
+
+    mode: SelfTradeMode
+    participant: str
+    self_trade_id: str | None = None
+
+    def covers(self, maker: Order) -> bool:
+        """Return whether a resting order has the same owner."""
+        if maker.participant != self.participant:
+            return False
+        options = maker.attributes.options
+        return self.self_trade_id is None or (options is not None and options.self_trade_id == self.self_trade_id)
+
+
+def find_prevention(
+    participant: str, attributes: OrderAttributes, participant_modes: Mapping[str, SelfTradeMode]
+) -> Prevention | None:
+    """Return the prevention of an incoming order, or None if it may trade with its participant's other orders.
+
+    If the operator has given the participant a mode, an order can choose another one, but its ID exempts no order.
+    """
     options = attributes.options
-    if options is None:
+    mode = None if options is None else options.self_trade_mode
+    if participant in participant_modes:
+        return Prevention(mode or participant_modes[participant], participant)
+    if options is None or (mode is None and options.self_trade_id is None):
         return None
-    return options.self_trade_mode or (None if options.self_trade_id is None else SelfTradeMode.CANCEL_NEWEST)
-
-
-def has_same_owner(taker: Order, maker: Order) -> bool:
-    """Return whether the resting order belongs to the owner of an incoming order that has a mode."""
-    if maker.participant != taker.participant:
-        return False
-    ours, theirs = taker.attributes.options, maker.attributes.options
-    assert ours is not None
-    return ours.self_trade_id is None or (theirs is not None and theirs.self_trade_id == ours.self_trade_id)
+    return Prevention(mode or SelfTradeMode.CANCEL_NEWEST, participant, options.self_trade_id)
 
 
 def list_own_orders(
-    taker: Order, opposite: BookSide, limit: int | None, max_visits: int
+    taker: Order, prevention: Prevention, opposite: BookSide, limit: int | None, max_visits: int
 ) -> tuple[list[tuple[Order, int]], int]:
     """Return the owner's orders that an incoming order could reach in an uncross, and the number of orders visited.
 
@@ -41,7 +58,7 @@ def list_own_orders(
         if ahead >= taker.leaves or not opposite.is_within(maker.price, limit):
             break
         visits += 1
-        if has_same_owner(taker, maker):
+        if prevention.covers(maker):
             own.append((maker, ahead))
         else:
             ahead += maker.leaves
@@ -49,14 +66,13 @@ def list_own_orders(
 
 
 def search_minimum(
-    taker: Order, opposite: BookSide, limit: int | None, quantity: int, max_visits: int
+    prevention: Prevention | None, opposite: BookSide, limit: int | None, quantity: int, max_visits: int
 ) -> tuple[bool, int]:
     """Return whether an incoming order would trade `quantity` lots before self-trade prevention stops or reduces it.
 
     Also return the number of price levels or orders that the search has visited, at most `max_visits`.
     """
-    mode = find_mode(taker.attributes)
-    if mode is None:
+    if prevention is None:
         return opposite.search(limit, quantity, min(max_visits, FILL_OR_KILL_LEVELS))
     visits = 0
     for level in islice(opposite.levels(), FILL_OR_KILL_LEVELS):
@@ -68,13 +84,13 @@ def search_minimum(
             if visits == max_visits:
                 return False, visits
             visits += 1
-            if not has_same_owner(taker, maker):
+            if not prevention.covers(maker):
                 displayed = maker.displayed
                 quantity -= displayed
                 hidden += maker.leaves - displayed
                 if quantity <= 0:
                     return True, visits
-            elif mode is not SelfTradeMode.CANCEL_OLDEST:
+            elif prevention.mode is not SelfTradeMode.CANCEL_OLDEST:
                 return False, visits
             maker = maker.next
         quantity -= hidden

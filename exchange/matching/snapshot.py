@@ -22,7 +22,7 @@ from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route, SelfTradeMode
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
@@ -114,6 +114,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     rules: int = Rules.RELEASE_1_0
     """Like every later field, it has a default because the snapshots of release 1.0 lack it."""
     positions: PositionsSnapshot | None = None
+    self_trade_modes: dict[str, SelfTradeMode] = {}
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -143,6 +144,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.schedule, market.rules = state.schedule, state.rules
     market.limits, market.fees.overrides = state.limits, state.fees.overrides
     market.fees.carried = state.fees.carried
+    market.self_trade_modes.update(state.self_trade_modes)
     for account, participant in state.account_owners.items():
         market.accounts.add(account, participant)
     for participant, (older, younger) in state.participants.items():
@@ -180,6 +182,7 @@ def _encode_state(market: Market) -> bytes:
         rules=market.rules,
         positions=market.positions.state(),
         limits=market.limits,
+        self_trade_modes=market.self_trade_modes,
         fees=market.fees,
         trades=market.trades.state(),
         amended_orders={

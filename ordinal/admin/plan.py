@@ -290,6 +290,8 @@ class _Planner:
     def _set_participant(self, new: Participant) -> None:
         key, record = f"participant[{new.name}]", self._state.participants.get(new.name)
         old = None if record is None else record.participant
+        if new.self_trade_prevention is not None:
+            self._require_release_1_1(f"{key}.self_trade_prevention")
         if old is not None:
             self._keep(f"{key}.user_partition", old.user_partition, new.user_partition)
             # They were deposited once, so a later change of other settings need not repeat them.

@@ -69,7 +69,12 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
         "maker_fee": _is_charge,
         "taker_fee": _is_charge,
     },
-    Participant: {"credit_check": _always, "max_notional": _always, "max_open_orders": _is_below_venue_limit},
+    Participant: {
+        "credit_check": _always,
+        "max_notional": _always,
+        "max_open_orders": _is_below_venue_limit,
+        "self_trade_prevention": _always,
+    },
     Session: {
         "committed": _always,
         "cancel_on_disconnect": _always,

@@ -209,6 +209,9 @@ async def add_participant(
     credit_check: Annotated[bool, typer.Option("--credit-check", help="Limit its orders to its ledger funds.")] = False,
     max_notional: Annotated[str | None, typer.Option(help="Largest value of an order, in its quote asset.")] = None,
     max_open_orders: Annotated[int | None, typer.Option(help="Most open orders in each symbol partition.")] = None,
+    self_trade_prevention: Annotated[
+        str | None, typer.Option(help="cancel_newest, cancel_oldest, cancel_both or decrement. Default: none.")
+    ] = None,
     options: _Assignments = None,
     confirm: Confirm = False,
     why: Why = "",
@@ -216,7 +219,8 @@ async def add_participant(
     """Add a participant. Add its sessions afterwards."""
     table = {
         "name": name, "user_partition": user_partition, "max_notional": max_notional,
-        "max_open_orders": max_open_orders, **({"credit_check": True} if credit_check else {}),
+        "max_open_orders": max_open_orders, "self_trade_prevention": self_trade_prevention,
+        **({"credit_check": True} if credit_check else {}),
     } | _parse_assignments(options or ())  # fmt: skip
     _read_table(Participant, f"participant[{name}]", table)
     return await admin.add_participant(name, table | ({"confirm": True} if confirm else {}), why)

@@ -15,7 +15,7 @@ from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET, STOP, find_minimum
-from ordinal.exchange.matching.self_trade import find_mode
+from ordinal.exchange.matching.self_trade import find_prevention
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.amounts import pack_amount, round_up, to_exact
 from ordinal.exchange.records.codec import decimal_text, try_decode
@@ -198,10 +198,10 @@ class CreditHandler:
 
     def _may_pass_offers(self, participant: str, attributes: OrderAttributes) -> bool:
         """Return whether self-trade prevention may make a market buy need funds for more than the best offers."""
-        mode = find_mode(attributes)
-        if mode is not None and find_minimum(attributes):
+        prevention = find_prevention(participant, attributes, self._market.self_trade_modes)
+        if prevention is not None and find_minimum(attributes):
             return True  # its whole minimum must be covered at the worst price
-        if mode is not SelfTradeMode.CANCEL_OLDEST:
+        if prevention is None or prevention.mode is not SelfTradeMode.CANCEL_OLDEST:
             return False
         own_orders = self._market.participants[participant].group_live_orders()
         return any(symbol == attributes.symbol and BOOK_SIDES[side] == Side.SELL for _, symbol, side in own_orders)

@@ -15,7 +15,7 @@ from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import LIMIT, MARKET, STOP, find_minimum
 from ordinal.exchange.matching.order_validation import validate_halt_and_band
-from ordinal.exchange.matching.self_trade import find_mode
+from ordinal.exchange.matching.self_trade import find_prevention
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.trade_tape import CancelReason
@@ -86,7 +86,7 @@ class StopHandler:
         return self._executed < MAX_STOPS_PER_RECORD
 
     def _execute(self, instrument: TradedInstrument, order: Order) -> None:
-        self._executed += SCANNING_STOP_WEIGHT if _scans_orders(order, instrument) else 1
+        self._executed += SCANNING_STOP_WEIGHT if _scans_orders(self._market, order, instrument) else 1
         self._live.take_out(order)
         order_type = MARKET if order.attributes.order_type == STOP else LIMIT
         order.attributes = structs.replace(order.attributes, order_type=order_type)
@@ -97,7 +97,8 @@ class StopHandler:
             self._live.cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
 
 
-def _scans_orders(order: Order, instrument: TradedInstrument) -> bool:
+def _scans_orders(market: Market, order: Order, instrument: TradedInstrument) -> bool:
     """Return whether self-trade prevention may check ahead, for a minimum quantity or for a volatility auction."""
     may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
-    return (find_minimum(order.attributes) > 0 or may_interrupt) and find_mode(order.attributes) is not None
+    looks_ahead = find_minimum(order.attributes) > 0 or may_interrupt
+    return looks_ahead and find_prevention(order.participant, order.attributes, market.self_trade_modes) is not None

@@ -282,6 +282,10 @@ class Asset(Table, frozen=True, kw_only=True):
     scale: Annotated[int, Meta(ge=0, le=MAX_SCALE, description=f"the number of decimal places, 0 to {MAX_SCALE}")]
 
 
+SelfTradePrevention = Literal["cancel_newest", "cancel_oldest", "cancel_both", "decrement"]
+"""The names of the members of SelfTradeMode, in lower case."""
+
+
 class Participant(Table, frozen=True, kw_only=True):
     """A member of the venue, whose reports go to `user_partition`."""
 
@@ -295,6 +299,7 @@ class Participant(Table, frozen=True, kw_only=True):
     credit_lines: _Amounts = {}
     opening_balances: _Amounts = {}
     leaderboard: bool = False
+    self_trade_prevention: SelfTradePrevention | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         return _check_notional("max_notional", self.max_notional)
@@ -343,7 +348,7 @@ class Session(Table, frozen=True, kw_only=True):
     default_account: Annotated[str, matching(_NAME, "an account of the same participant")] | None = None
     stale_after_s: Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400; 0: never")] = 30
     orders_at_logon: bool = False
-    self_trade_prevention: Literal["cancel_newest", "cancel_oldest", "cancel_both", "decrement"] | None = None
+    self_trade_prevention: SelfTradePrevention | None = None
     scope_participants: Annotated[tuple[Name, ...], Meta(description="names of participants, in brackets")] = ()
     scope_accounts: Annotated[
         tuple[Name, ...], Meta(description='accounts in brackets and quotes, such as ["A1"]')

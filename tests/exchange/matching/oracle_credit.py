@@ -227,7 +227,7 @@ class SlowCredit(SlowLimits):
 
     def find_wanted(self, order: SlowOrder, bound: int | None) -> Fraction:
         """Return the funds for which a market buy waits in continuous trading."""
-        instrument, offers, mode = self.instruments[order.symbol], self.opposite(order), prevention_of(order)
+        instrument, offers, mode = self.instruments[order.symbol], self.opposite(order), self.prevention_of(order)
         band = instrument.band if instrument.options.volatility_auction_s and offers else None
         own = [it for it in self.orders if it.leaves and it.participant == order.participant and it.side != BUY]
         if band and bound and (bound > band[-1] or offers[0].price < band[0]):
@@ -379,11 +379,6 @@ def pack(amount: int) -> int | str:
 
 def minimum_of(order: SlowOrder) -> int:
     return order.quantity if order.time_in_force == FILL_OR_KILL else order.terms.min_qty
-
-
-def prevention_of(order: SlowOrder) -> SelfTradeMode | None:
-    has_id = order.terms.self_trade_id is not None
-    return order.terms.self_trade_mode or (SelfTradeMode.CANCEL_NEWEST if has_id else None)
 
 
 def describe_shortfall(grant: GrantBudget, required: Fraction, available: Fraction) -> str:

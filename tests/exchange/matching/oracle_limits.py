@@ -5,6 +5,7 @@ from fractions import Fraction
 from typing import Any
 
 from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.order_entry import SelfTradeMode
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.oracle_books import (
@@ -51,6 +52,17 @@ class SlowLimits(SlowBooks):
         mantissa, decimals = instrument.options.min_value or (0, 0)
         if price and value(order.units, price, largest_peak(order)) * 10**decimals < mantissa:
             yield RejectReason.NOTIONAL_TOO_SMALL
+
+    def prevention_of(self, order: SlowOrder) -> SelfTradeMode | None:
+        name = self.limits[order.participant].self_trade_prevention
+        if name is None and order.terms.self_trade_id is not None:
+            name = "cancel_newest"
+        return order.terms.self_trade_mode or (SelfTradeMode[name.upper()] if name else None)
+
+    def is_own(self, taker: SlowOrder, maker: SlowOrder) -> bool:
+        ignores_ids = self.limits[taker.participant].self_trade_prevention is not None
+        has_same_id = ignores_ids or taker.terms.self_trade_id in (None, maker.terms.self_trade_id)
+        return maker.participant == taker.participant and has_same_id
 
     def validate_limits(self, order: SlowOrder, is_new: bool) -> Iterator[RejectReason]:
         """Check a new order, one that has waited for funds, or the state that a replace would give to an order."""

@@ -25,7 +25,7 @@ from tests.exchange.matching.oracle_books import (
     SlowOrder,
     sign,
 )
-from tests.exchange.matching.oracle_credit import SlowCredit, prevention_of
+from tests.exchange.matching.oracle_credit import SlowCredit
 
 FILL_OR_KILL_LEVELS = 1_000
 FILL_OR_KILL_ORDERS = 10_000
@@ -87,7 +87,7 @@ class SlowTrading(SlowCredit):
             return False
         if taker.terms.post_only:
             return True
-        if prevention_of(taker) and is_own(taker, maker):
+        if self.prevention_of(taker) and self.is_own(taker, maker):
             return False
         end = self.now + self.instruments[taker.symbol].options.volatility_auction_s * SECOND
         is_immediate = taker.time_in_force in (IMMEDIATE_OR_CANCEL, FILL_OR_KILL) or taker.terms.min_qty > 0
@@ -127,7 +127,7 @@ class SlowTrading(SlowCredit):
 
     def can_trade(self, order: SlowOrder, bound: int | None, band: range | None, minimum: int) -> bool:
         """Return whether an order passes the check for FOK or MinQty."""
-        if self.is_limited_by_funds(order) and prevention_of(order):
+        if self.is_limited_by_funds(order) and self.prevention_of(order):
             bound = min(bound or 2**63, self.count_affordable(order, 1) // minimum)
         elif self.is_limited_by_funds(order):
             cost = self.sweep_cost(order, self.reachable(order, bound, band), minimum)
@@ -149,8 +149,8 @@ class SlowTrading(SlowCredit):
         if self.is_limited_by_funds(order) and self.count_affordable(order, price) < lots:
             return [self.mark_canceled(order, UNSOLICITED, self.explain_unfunded(order))]
         tape, ahead = [], 0
-        for maker in makers[:FILL_OR_KILL_ORDERS] if prevention_of(order) else []:
-            if not is_own(order, maker):
+        for maker in makers[:FILL_OR_KILL_ORDERS] if self.prevention_of(order) else []:
+            if not self.is_own(order, maker):
                 ahead += maker.leaves
             elif ahead < order.leaves:
                 tape += self.prevent(order, maker)
@@ -182,10 +182,10 @@ class SlowTrading(SlowCredit):
         prices = list(dict.fromkeys(maker.price for maker in makers))
         self.reached["level bound"] += len(prices) > FILL_OR_KILL_LEVELS
         makers = [maker for maker in makers if maker.price in prices[:FILL_OR_KILL_LEVELS]]
-        mode = prevention_of(order)
+        mode = self.prevention_of(order)
         if mode is None:
             return sum(maker.leaves for maker in makers)
-        own = [maker for maker in makers if is_own(order, maker)]
+        own = [maker for maker in makers if self.is_own(order, maker)]
         self.reached["minimum with prevention"] += bool(own)
         self.reached["order bound"] += len(makers) > FILL_OR_KILL_ORDERS
         obstacles = makers[FILL_OR_KILL_ORDERS:] + ([] if mode == SelfTradeMode.CANCEL_OLDEST else own)
@@ -198,7 +198,7 @@ class SlowTrading(SlowCredit):
         tape: list[Any] = []
         while taker.leaves and (makers := self.reachable(taker, bound, None)):
             maker = makers[0]
-            if prevention_of(taker) and is_own(taker, maker):
+            if self.prevention_of(taker) and self.is_own(taker, maker):
                 tape += self.prevent(taker, maker)
                 continue
             if band is not None and maker.price not in band:
@@ -221,7 +221,7 @@ class SlowTrading(SlowCredit):
         return tape
 
     def prevent(self, taker: SlowOrder, maker: SlowOrder) -> list[Any]:
-        mode, lots = prevention_of(taker), min(taker.leaves, maker.leaves)
+        mode, lots = self.prevention_of(taker), min(taker.leaves, maker.leaves)
         self.reached[mode.name] += 1
         affected = {SelfTradeMode.CANCEL_NEWEST: [taker], SelfTradeMode.CANCEL_OLDEST: [maker]}
         tape: list[Any] = []
@@ -262,7 +262,7 @@ class SlowTrading(SlowCredit):
     def execute_stop(self, instrument: SlowInstrument, order: SlowOrder) -> list[Any]:
         has_minimum = order.time_in_force == FILL_OR_KILL or order.terms.min_qty
         may_interrupt = instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS
-        self.stops_executed += 20 if (has_minimum or may_interrupt) and prevention_of(order) else 1
+        self.stops_executed += 20 if (has_minimum or may_interrupt) and self.prevention_of(order) else 1
         order.order_type = MARKET if order.order_type == STOP else LIMIT
         order.place = Place.INCOMING
         triggered = OrderTriggered(*self.report(order))
@@ -290,7 +290,3 @@ class SlowTrading(SlowCredit):
 
 def has_reached(price: int, side: int, stop_price: int) -> bool:
     return price >= stop_price if side == BUY else price <= stop_price
-
-
-def is_own(taker: SlowOrder, maker: SlowOrder) -> bool:
-    return maker.participant == taker.participant and taker.terms.self_trade_id in (None, maker.terms.self_trade_id)

@@ -282,6 +282,40 @@ def test_fok_counts_only_what_self_trade_prevention_lets_it_trade(mode: SelfTrad
     )
 
 
+@pytest.mark.parametrize(
+    ("options", "canceled"),
+    [
+        ({}, ["A1"]),
+        ({"self_trade_id": "other"}, ["A1"]),
+        ({"self_trade_id": "other", "self_trade_mode": SelfTradeMode.CANCEL_BOTH}, ["A1", "A2"]),
+        ({"self_trade_mode": SelfTradeMode.CANCEL_NEWEST}, ["A2"]),
+    ],
+)
+def test_an_order_can_change_its_participants_mode_but_not_escape_it(options: Any, canceled: list[str]) -> None:
+    market = SymbolPartition()
+    market.put("refdata", participant_set("ACME", self_trade_prevention="cancel_oldest"))
+    send(market, "A1", SELL, 5, 100, self_trade_id="one")
+    market.restart()
+    records = send(market, "A2", BUY, 5, 100, **options)
+    assert trades(records) == []
+    assert [record.cl_ord_id for record in records if isinstance(record, OrderCanceled)] == canceled
+
+
+def test_a_participants_mode_applies_at_once_to_its_earlier_stops_and_orders() -> None:
+    market = SymbolPartition()
+    send(market, "A1", SELL, 5, 101)
+    send(market, "A2", BUY, 1, None, STOP, stop_price=100)
+    send(market, "A3", BUY, 1, 90)
+    market.put("refdata", participant_set("ACME", self_trade_prevention="cancel_newest"))
+    send(market, "B1", SELL, 1, 100)
+    triggered = send(market, "C1", BUY, 1, 100)
+    assert (triggered[-1].cl_ord_id, triggered[-1].reason) == ("A2", CancelReason.SELF_TRADE)
+    reprice = ReplaceOrder(1, 1, b"", "A4", "A3", None, "ALFA", None, BUY, LIMIT, None, None, 101, UNITS, None)
+    assert market.put("orders/ACME/ACME-2", reprice)[-1].reason is CancelReason.SELF_TRADE
+    market.put("refdata", participant_set("ACME"))
+    assert trades(send(market, "A5", BUY, 1, 101)) == [("A1", "A5", 101, 1)]
+
+
 def test_fok_with_self_trade_prevention_checks_at_most_10000_orders() -> None:
     market = SymbolPartition()
     for number in range(10_001):

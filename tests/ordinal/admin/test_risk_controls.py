@@ -79,7 +79,11 @@ def test_every_key_is_classified_and_every_control_is_documented(model: type[Tab
     ("model", "controls", "others"),
     [
         (Instrument, STRICT_INSTRUMENT, {}),
-        (Participant, {"credit_check": True, "max_notional": "5", "max_open_orders": 1_999}, {}),
+        (
+            Participant,
+            {"credit_check": True, "max_notional": "5", "max_open_orders": 1_999, "self_trade_prevention": "decrement"},
+            {},
+        ),
         (Session, STRICT_SESSION, {}),
         (
             Session,
