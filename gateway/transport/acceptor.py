@@ -20,8 +20,10 @@ from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import MessageLog
 from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors
-from ordinal.gateway.transport.fix_connection import LINGER_S, ConnectionHandler, ConnectionOwner, FixConnection
+from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
+from ordinal.gateway.transport.fix_connection import ConnectionHandler, ConnectionOwner, FixConnection
+from ordinal.gateway.transport.metered_socket import MeteredSocket
+from ordinal.gateway.transport.turns import Lane, get_turns
 from ordinal.times import SECOND_NS
 
 _MAX_RECENT = 100
@@ -63,8 +65,25 @@ class RejectedLogons:
         log.warning("logon rejected", **{key: value for key, value in asdict(rejected).items() if key != "time"})
 
 
-_handshakes: set[asyncio.Task[None]] = set()
-"""The loop holds tasks only weakly. `FixConnection.run` could cancel one before a transport has taken its socket."""
+class _TlsSocket(MeteredSocket):
+    """The TLS transport of a connection. Until the Logon, its address pays for the handshake and for decryption."""
+
+    def __init__(
+        self, accepted: socket.socket, lane: Lane, tls: ssl.SSLContext, served: FixConnection, rejected: RejectedLogons
+    ) -> None:
+        super().__init__(accepted, lane.find_peer(served.address, site_of(served.address)), tls)
+        self._connection = served
+        self._rejected = rejected
+
+    def create_protocol(self) -> asyncio.Protocol:
+        return self._connection
+
+    def on_tls_failed(self, reason: str) -> None:
+        self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason), self._connection.peer)
+
+    def on_closed(self) -> None:
+        if self._connection.transport is None:  # it has not had its first turn
+            self._connection.connection_lost(None)
 
 
 class TlsHandshake(asyncio.Protocol):
@@ -79,43 +98,26 @@ class TlsHandshake(asyncio.Protocol):
         connection: FixConnection,
         owner: ConnectionOwner,
         context: ssl.SSLContext,
-        timeout_s: int,
+        lane: Lane,
         rejected: RejectedLogons,
     ) -> None:
         self._connection = connection
         self._owner = owner
         self._context = context
-        self._timeout_s = timeout_s
+        self._lane = lane
         self._rejected = rejected
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         try:
             if self._owner.admit(self._connection, transport):
                 # Not start_tls: uvloop may read the ClientHello from this transport before a task can call it.
-                accepted = self._connection.tls_socket = transport.get_extra_info("socket").dup()
-                task = asyncio.get_running_loop().create_task(self._negotiate(accepted))
-                _handshakes.add(task)
-                task.add_done_callback(_handshakes.discard)
+                accepted, connection = transport.get_extra_info("socket").dup(), self._connection
+                connection.tls_socket = _TlsSocket(accepted, self._lane, self._context, connection, self._rejected)
+                connection.tls_socket.open()
         except OSError as error:
             self._fail(reason_of(error))
         finally:
             cast(asyncio.Transport, transport).abort()
-
-    async def _negotiate(self, accepted: socket.socket) -> None:
-        try:
-            await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: self._connection,
-                accepted,
-                ssl=self._context,
-                ssl_handshake_timeout=self._timeout_s,
-                ssl_shutdown_timeout=LINGER_S,
-            )
-        except ssl.SSLError as error:
-            self._fail(error.reason or reason_of(error))
-        except OSError:  # closed by the peer, evicted or timed out
-            self._connection.connection_lost(None)
-        except Exception as error:
-            self._connection.failed(error)
 
     def _fail(self, reason: str) -> None:
         self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason), self._connection.peer)
@@ -159,11 +161,13 @@ class Acceptor:
     async def listen(self, host: str, port: int, select_tls: Callable[[], ssl.SSLContext] | None = None) -> None:
         """Start listening. `select_tls` gives each connection's context. Gateways on one node may share a port."""
 
+        lane = Lane(get_turns(), port)
+
         def accept() -> asyncio.Protocol:
             connection = self.create_connection()
             if select_tls is None:
                 return connection
-            return TlsHandshake(connection, self, select_tls(), self._limits.logon_timeout_s, self._rejected)
+            return TlsHandshake(connection, self, select_tls(), lane, self._rejected)
 
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(accept, host, port, reuse_port=True, backlog=_BACKLOG)

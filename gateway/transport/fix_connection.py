@@ -1,7 +1,6 @@
 """One accepted socket: its I/O, timer, tasks and flow control. A handler interprets the bytes."""
 
 import asyncio
-import socket
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -14,12 +13,15 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import ConnectionLog, MessageLog
 from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE, Allowance
+from ordinal.gateway.transport.metered_socket import MeteredSocket
 from ordinal.times import SECOND_NS, DeadlineNs, Instant
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close."""
 _SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
+_ANONYMOUS_READ_COST = 400
+"""The number of messages that a read before the Logon counts as. A client needs only one or two."""
 _HELD_INPUT_POLL_S = 0.005
 log = logger()
 
@@ -80,7 +82,7 @@ class FixConnection(asyncio.Protocol):
     def __init__(self, owner: ConnectionOwner, limits: GatewayLimits, message_log: MessageLog | None = None) -> None:
         self.handler: ConnectionHandler | None = None
         self.transport: asyncio.Transport | None = None
-        self.tls_socket: socket.socket | None = None
+        self.tls_socket: MeteredSocket | None = None
         """Set on a TLS port, where a connection is admitted before it has a transport."""
         self.address = ""
         self.peer = ""
@@ -110,6 +112,8 @@ class FixConnection(asyncio.Protocol):
         """Mark the connection as authenticated. `on_closing` is called once, when it starts to close."""
         self._session_name, self._allowance, self._on_closing = session_name, allowance, on_closing
         self._owner.authenticated(self)
+        if self.tls_socket is not None:
+            self.tls_socket.stop_metering()
 
     # --- socket I/O
 
@@ -122,6 +126,10 @@ class FixConnection(asyncio.Protocol):
             self.handler.on_time(instant())
 
     def data_received(self, data: bytes) -> None:
+        if self._session_name is None:
+            self.charge(_ANONYMOUS_READ_COST)
+            if self.handler is None and self._allowance.is_overdrawn(instant().monotonic):
+                self.pause_reading(PauseReason.ALLOWANCE)  # until the linger timer aborts the connection
         if self.handler is None:
             return
         self._held_input += data
@@ -152,7 +160,7 @@ class FixConnection(asyncio.Protocol):
         return False
 
     def connection_lost(self, error: Exception | None) -> None:
-        self.transport = None
+        self.transport = self.tls_socket = None
         self._detach("by peer" if error is None else reason_of(error))
         if self._linger_timer is not None:
             self._linger_timer.cancel()
@@ -169,7 +177,10 @@ class FixConnection(asyncio.Protocol):
             self._pause_reasons.clear()
             self.is_paused = False
             transport.resume_reading()
-        if not transport.can_write_eof():  # TLS has no half-close; close() sends buffered output first
+        if self.tls_socket is not None:
+            self.tls_socket.linger()
+            return
+        if not transport.can_write_eof():
             transport.close()
             return
         with suppress(OSError):  # the peer may already have reset the connection
@@ -181,8 +192,7 @@ class FixConnection(asyncio.Protocol):
         if self.transport is not None:
             self.transport.abort()
         elif self.tls_socket is not None:
-            with suppress(OSError):  # already closed
-                self.tls_socket.shutdown(socket.SHUT_RDWR)
+            self.tls_socket.abort()
 
     def failed(self, error: BaseException) -> None:
         """Log an internal error and abort this connection only."""

@@ -18,6 +18,7 @@ from ordinal.gateway.transport.turns import Peer, Share
 
 SLICE_BYTES = 4_096
 """The input of one turn. Even as one-byte chunks or TLS records, it takes only about a millisecond."""
+_UNMETERED_SLICE_BYTES = 64 * 1024
 _RECORD_BYTES = 16 * 1024
 _HANDSHAKE_TURNS = 4
 """For opening the transport, the client's two flights of messages, and the read that follows them."""
@@ -49,6 +50,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self._held_bytes = 0
         """The size of the input that waits for a turn. The socket is not read meanwhile."""
         self._is_paused = False
+        self._is_metered = True
+        self._is_lingering = False
         self._is_opening = False
         self._is_closing = False
 
@@ -75,6 +78,10 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self.share.run_in_turn(self._start_opening)
         if self._context is None:
             self._peek(may_wait=True)
+
+    def stop_metering(self) -> None:
+        """Process further input without turns, because the protocol limits it."""
+        self._is_metered = False
 
     @property
     def is_open(self) -> bool:
@@ -141,12 +148,32 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         if self._raw is None:
             self.abort()
         elif not self.is_closing():
-            if self._tls is not None and not self._is_negotiating:
-                with suppress(ssl.SSLError):  # the peer's close_notify is not awaited
-                    self._tls.unwrap()
-                self._flush()
+            self._end_tls()
             self._is_closing = True
             self._raw.close()
+
+    def can_write_eof(self) -> bool:
+        return False
+
+    def linger(self) -> None:
+        """End the output, and discard input until the peer closes, so that no reset destroys the last output."""
+        if self._raw is not None and not (self.is_closing() or self._is_lingering):
+            self._end_tls()
+            self._is_lingering = self._is_metered = True
+            with suppress(OSError):  # the peer may already have reset the connection
+                self._raw.write_eof()
+            self.resume_reading()
+
+    def _end_tls(self) -> None:
+        if self._tls is not None and not (self._is_negotiating or self._is_lingering):
+            with suppress(ssl.SSLError):  # the peer's close_notify is not awaited
+                self._tls.unwrap()
+            self._flush()
+
+    def eof_received(self) -> None:
+        if self._protocol is not None and not self._is_lingering:
+            self._protocol.eof_received()
+        self.close()
 
     def abort(self) -> None:
         """Close the connection, and discard unsent data."""
@@ -172,14 +199,19 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._held_bytes = nbytes
-        if not self.share.run_in_turn(self._process_slice) and self._raw is not None:
+        if not self._is_metered:
+            self._process_slice()
+            if len(self._slice) == nbytes == SLICE_BYTES:
+                self._slice = bytearray(_UNMETERED_SLICE_BYTES)
+        elif not self.share.run_in_turn(self._process_slice) and self._raw is not None:
             self._raw.pause_reading()
             if self._tls is None and self._is_in_crowd:
                 self.on_crowded(bytes(self._slice[:nbytes]))
 
     def _process_slice(self) -> None:
         data, self._held_bytes = bytes(self._slice[: self._held_bytes]), 0
-        if self._protocol is None or self.is_closing():
+        if self._protocol is None or self._is_lingering or self.is_closing():
+            self._resume_if_ready()
             return
         try:
             if self._tls is None:
@@ -199,8 +231,12 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
             if self._is_negotiating:
                 tls.do_handshake()
                 self._is_negotiating = False
-            while record := tls.read(_RECORD_BYTES):
+            while self._incoming.pending or tls.pending():  # this avoids an exception for most reads
+                if not (record := tls.read(_RECORD_BYTES)):
+                    break
                 records.append(record)
+            else:
+                has_ended = False
         except ssl.SSLWantReadError:
             has_ended = False
         except ssl.SSLError as error:
@@ -210,7 +246,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         if records:
             receive(b"".join(records))
         if has_ended:
-            self.close()
+            self.eof_received()
 
     def pause_reading(self) -> None:
         self._is_paused = True
@@ -228,7 +264,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
     # --- output
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if self._raw is None or self.is_closing():
+        if self._raw is None or self._is_lingering or self.is_closing():
             return
         if self._tls is None:
             self._raw.write(data)
@@ -243,7 +279,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self.write(b"".join(list_of_data))
 
     def _flush(self) -> None:
-        if self._raw is not None and self._outgoing.pending and not self.is_closing():
+        if self._raw is not None and self._outgoing.pending and not (self._is_lingering or self.is_closing()):
             self._raw.write(self._outgoing.read())
 
     def pause_writing(self) -> None:
@@ -253,6 +289,10 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
     def resume_writing(self) -> None:
         if self._protocol is not None:
             self._protocol.resume_writing()
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        if self._raw is not None:
+            self._raw.set_write_buffer_limits(high, low)
 
     def get_write_buffer_size(self) -> int:
         return 0 if self._raw is None else self._raw.get_write_buffer_size()

@@ -35,3 +35,16 @@ async def test_failed_handshake_is_recorded_as_a_rejected_logon(running: Venue) 
         "TLS_FAILED: the TLS handshake failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
         "TLS_FAILED: the TLS handshake failed (WRONG_VERSION_NUMBER)",
     ]
+
+
+async def test_records_before_the_logon_are_decrypted_in_small_slices(running: Venue) -> None:
+    tls = client_context(await enable_mutual_tls(running), running.directory / "venue.pem")
+    _, flood = await asyncio.open_connection("127.0.0.1", running.port, ssl=tls)
+    (served,) = running.fix_port().acceptor.connections
+    sizes: list[int] = []
+    served.data_received = lambda data: sizes.append(len(data))  # type: ignore[method-assign]
+    for _ in range(5_000):
+        flood.write(b"8")
+    await until(lambda: sum(sizes) == 5_000)
+    assert max(sizes) < 200  # a record has 23 bytes, and a turn 4,096
+    flood.transport.abort()
