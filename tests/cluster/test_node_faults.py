@@ -181,8 +181,8 @@ class FaultInjector:
         await check_member_api(others, self._member_token)
         operator = Operator(self._cluster, others)
         await operator.check_kill_switches(only_http=number <= _FIRST_PARTITION)
-        if fault == "large":
-            await operator.check_other_commands(others[0] if number < len(ROUND) else None)
+        if number > _FIRST_PARTITION + 1:  # the default run tries them once, in its one-way cut
+            await operator.check_other_commands(None if number % 2 else others[0])
         if is_paused:
             node.host.signal_all(signal.SIGCONT)
         else:
