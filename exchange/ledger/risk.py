@@ -1,5 +1,7 @@
 """The risk decoder, which relays the ledger's instructions about budgets to the matchers (docs/internals/credit.md).
 
+It also relays each converted position, of which its holder must hear (decision 187).
+
 The transactor decides them, but cannot send them itself: it reads unsettled input, and a matcher must never spend funds
 that a crash can still take back (architecture, rule 3).
 """
@@ -11,14 +13,14 @@ from ordinal.exchange.records.codec import DECODE_ERRORS, encode
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, decode_transaction
 from ordinal.exchange.records.positions import Outputs
-from ordinal.exchange.records.trading.credit import CREDIT, BudgetInstruction
+from ordinal.exchange.records.trading.credit import CREDIT, RelayedEffect
 from ordinal.times import UtcNs
 
 VERSION = 5
 """Increment when the output or snapshot bytes of the risk decoder change (docs/internals/decoder-versions.md)."""
 
 _OWN_SOURCE = OWN_SOURCE.encode()
-"""Occurs in every encoded transaction that adjusts budgets, so that the others need not be decoded."""
+"""Occurs in every encoded transaction that adjusts budgets or converts positions. The others are not decoded."""
 
 
 class RiskDecoder:
@@ -34,14 +36,14 @@ class RiskDecoder:
     def apply(
         self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
-        """Return the budget instructions of a transaction. Ignore a malformed record."""
+        """Return the effects of a transaction that concern a matcher. Ignore a malformed record."""
         if _OWN_SOURCE not in payload:
             return ()
         try:
             effects = decode_transaction(payload).details.effects
         except DECODE_ERRORS:
             return ()
-        return [((each.partition, CREDIT), encode(each)) for each in effects if isinstance(each, BudgetInstruction)]
+        return [((each.partition, CREDIT), encode(each)) for each in effects if isinstance(each, RelayedEffect)]
 
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes

@@ -42,6 +42,7 @@ from ordinal.exchange.records.trading.credit import (
     BudgetsClosed,
     GrantBudget,
     ParticipantChanged,
+    PositionConverted,
     RecallBudget,
     RevokeBudget,
 )
@@ -132,6 +133,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """Those that are beyond a line, each with the id of the transaction since which it has been."""
     max_prices: dict[str, Amount] = {}
     """For each collateralized contract, the most that one minor unit can pay, as an exact amount."""
+    converting: dict[str, str] = {}
+    """For each contract with positions to convert, the symbol partition through which their holders hear of that."""
 
     @property
     def count(self) -> int:
@@ -236,6 +239,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         details = transaction.details
         for effect in details.effects:
             self._apply_effect(effect, transaction.id)
+            if type(effect) is Contract and self.rules >= Rules.RELEASE_1_1:
+                self._note_conversion(effect, transaction.source)
         self.apply_entries(transaction.id, transaction.entries, isinstance(transaction.operation, _TRADING))
         if type(transaction.operation) is ParticipantSet and self.rules >= Rules.RELEASE_1_1:
             self._set_check(transaction.operation.participant)
@@ -264,6 +269,12 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                     is_beyond_line = deficit > 0 and deficit > self.find_credit_line(entry.account, entry.asset)
                     if is_beyond_line or entry.account in self.overdrawn:
                         self._review(entry.account)
+
+    def _note_conversion(self, contract: Contract, source: str) -> None:
+        if contract.has_positions:  # after a settlement or a later bust, which both come from a symbol partition
+            self.converting[contract.asset] = source.removeprefix(TRADES_PREFIX)
+        else:
+            self.converting.pop(contract.asset, None)
 
     def _set_check(self, participant: Participant) -> None:
         if participant.credit_check and participant.name in self.accounts:
@@ -327,7 +338,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 self.remainders[effect.account, effect.asset] = effect.amount
             case Remainder():
                 del self.remainders[effect.account, effect.asset]
-            case GrantBudget() | RevokeBudget() | RecallBudget() | BlockOrders():
+            case GrantBudget() | RevokeBudget() | RecallBudget() | BlockOrders() | PositionConverted():
                 pass
             case TransactionReversed():
                 self.reversals.add(effect.transaction, transaction_id)

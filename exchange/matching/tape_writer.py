@@ -17,7 +17,7 @@ from ordinal.exchange.matching.order_book import MakerFill, Order, OrderQueue
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Destination
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.credit import BudgetReport
+from ordinal.exchange.records.trading.credit import BudgetReport, PositionConverted
 from ordinal.exchange.records.trading.entities import Instrument, Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import (
@@ -65,6 +65,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderRestated,
     OrderStatus,
     OrderTriggered,
+    PositionSettled,
     ReplaceRejected,
     Requester,
     StatusUnknown,
@@ -396,6 +397,11 @@ class TapeWriter:
     def write_settled(self, symbol: str, price: tuple[int, int]) -> None:
         """Write a ContractSettled."""
         self._append(ContractSettled(*self._header(), symbol, price))
+
+    def write_position_settled(self, converted: PositionConverted) -> None:
+        """Write a PositionSettled."""
+        amounts = converted.position, converted.price, converted.payment
+        self._append(PositionSettled(*self._header(), converted.account, converted.asset, *amounts, converted.quote))
 
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
         # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.

@@ -16,6 +16,7 @@ from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reference_data import ParticipantSet, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import (
     ContractSettled,
+    PositionSettled,
     Report,
     TapeRecord,
     Trade,
@@ -34,12 +35,13 @@ from ordinal.exchange.records.trading.user_feed import (
 )
 from ordinal.times import UtcNs
 
-VERSION = 8
+VERSION = 9
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _ADDED = Liquidity.ADDED
 _REMOVED = Liquidity.REMOVED
 _AUCTION = Liquidity.AUCTION
+_ADDRESSED = (Report, PositionSettled)
 _TAPE = trade_tape.STREAM
 _INPUT_STREAMS = (_TAPE, clock.HEARTBEAT_STREAM, reference_data.STREAM)
 _STATE = "state"
@@ -78,7 +80,7 @@ class UserPartitioner:
                 return ()
             if type(record) is Trade:
                 return self._deliver_fills(split_trade(record))
-            if isinstance(record, Report):
+            if isinstance(record, _ADDRESSED):
                 destination = self._destinations.get(record.participant)
                 return () if destination is None else ((destination, payload),)
             if isinstance(record, ContractSettled):  # only the ledger knows which participants have a position

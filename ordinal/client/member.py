@@ -26,14 +26,14 @@ import msgspec
 from ordinal.client import member_messages as messages
 from ordinal.client.http import NotSentError, convert_client_errors, format_target, open_http
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
-from ordinal.client.member_messages import Fill, MemberIdentity, Order, OrderEvent, OrderType, TimeInForce
+from ordinal.client.member_messages import Fill, MemberIdentity, Order, OrderEvent, OrderType, Settlement, TimeInForce
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import REJECTED, TEMPORARY_CODES, ApiError, Error
 from ordinal.gateway.public_api.messages import Side
 
 __all__ = [
     "ApiError", "AsyncClient", "Balance", "Book", "Client", "Fill", "Level", "MemberIdentity", "Order", "OrderEvent",
-    "Position", "Positions", "RejectError",
+    "Position", "Positions", "RejectError", "Settlement",
 ]  # fmt: skip
 
 Number = Decimal | int | str | float
@@ -82,13 +82,17 @@ class Balance(msgspec.Struct, frozen=True):
 
 
 class Position(msgspec.Struct, frozen=True):
-    """The holding of one asset. `price` and `value` are None if no trade has given the asset a price."""
+    """The holding of one asset. `price` and `value` are None if no trade has given the asset a price.
+
+    `collateral` is the part of `quantity` that is locked for short positions.
+    """
 
     asset: str
     quantity: Decimal
     net_deposits: Decimal
     price: Decimal | None
     value: Decimal | None
+    collateral: Decimal = Decimal(0)
 
 
 class Positions(msgspec.Struct, frozen=True):

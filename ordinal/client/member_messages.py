@@ -30,7 +30,7 @@ OrderStatus = Literal[
 ]  # fmt: skip
 EventKind = Literal[
     "accepted", "rejected", "fill", "correction", "bust", "replaced", "canceled", "expired", "restated", "triggered",
-    "reduced", "cancel_rejected", "replace_rejected",
+    "reduced", "cancel_rejected", "replace_rejected", "settlement",
 ]  # fmt: skip
 
 REMEDIES = {
@@ -173,6 +173,20 @@ class Fills(Response, frozen=True):
     history_removed: bool = False
 
 
+class Settlement(Response, frozen=True):
+    """A position in a contract that the ledger has closed at the final `price`, and the `payment` that it has booked.
+
+    `position` and `payment` are negative for a short position. `price` and `payment` are in `asset`. If a trade is
+    busted or reduced afterwards, a further settlement has the difference.
+    """
+
+    symbol: str
+    position: Decimal
+    price: Decimal
+    payment: Decimal
+    asset: str
+
+
 # --- WebSocket
 
 
@@ -223,7 +237,8 @@ class OrderEvent(Response, frozen=True, tag="event"):
     """A report to the participant. Resume from `cursor` to receive exactly the events after this one.
 
     `order` is the state after the event, and null for a rejected cancel or replace. `client_order_id` is the order's,
-    or that of the rejected request. `code` and `message` explain a reject.
+    or that of the rejected request. `code` and `message` explain a reject. A settlement concerns no order: it has
+    `settlement`, and an empty `client_order_id`.
     """
 
     event: EventKind
@@ -236,6 +251,7 @@ class OrderEvent(Response, frozen=True, tag="event"):
     fill: Fill | None
     code: str | None
     message: str | None
+    settlement: Settlement | None = None
 
 
 class EventWithheld(Response, frozen=True, tag="withheld"):

@@ -10,8 +10,11 @@ from msgspec.structs import replace
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.trades import add_balance_alerts, add_exact_entry, add_rounding_entries
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.names import SETTLEMENT
 from ordinal.exchange.records.ledger.trades import Contract
+from ordinal.exchange.records.ledger.transactions import Entry
+from ordinal.exchange.records.trading.credit import PositionConverted
 
 POSITIONS_PER_TRANSACTION = 64
 
@@ -39,7 +42,25 @@ def convert_positions(builder: TransactionBuilder, contract: Contract, holders: 
         builder.add_entry(account, asset, -position)
         released = 0 if account == SETTLEMENT else builder.state.find_collateral(asset, position)
         add_exact_entry(builder, account, contract.quote, position * value, -released)
+        if account != SETTLEMENT and asset in builder.state.converting:
+            builder.effects.append(_report_conversion(builder, contract, position, builder.entries[-1]))
     add_rounding_entries(builder)
     add_balance_alerts(builder)
     if is_last:
         builder.effects.append(replace(contract, has_positions=False))
+
+
+def _report_conversion(
+    builder: TransactionBuilder, contract: Contract, position: int, payment: Entry
+) -> PositionConverted:
+    terms = contract.settlement
+    assert terms is not None
+    return PositionConverted(
+        account=payment.account,
+        asset=contract.asset,
+        partition=builder.state.converting[contract.asset],
+        position=decimal_text(position, builder.scale(contract.asset)).decode(),
+        price=decimal_text(int(terms.price), terms.price_decimals).decode(),
+        payment=decimal_text(int(payment.amount), builder.scale(contract.quote)).decode(),
+        quote=contract.quote,
+    )

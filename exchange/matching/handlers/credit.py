@@ -27,10 +27,11 @@ from ordinal.exchange.records.trading.credit import (
     BudgetReturned,
     BudgetsClosed,
     GrantBudget,
+    PositionConverted,
     PositionReported,
     RecallBudget,
     RevokeBudget,
-    decode_budget_instruction,
+    decode_relayed_effect,
 )
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, SelfTradeMode, Side
@@ -286,7 +287,9 @@ class CreditHandler:
 
     def list_affected(self, payload: bytes) -> list[str]:
         """Return the checked participants that a quarantined instruction may concern: all, if it is unreadable."""
-        record = try_decode(decode_budget_instruction, payload)
+        record = try_decode(decode_relayed_effect, payload)
+        if isinstance(record, PositionConverted):
+            return []  # it changes no budget
         return [name for name in self._funds.credit if record is None or name == record.account]
 
     def _close_budgets(self, participant: str) -> Credit:
@@ -311,7 +314,10 @@ class CreditHandler:
 
     def on_instruction(self, payload: bytes) -> BudgetInstruction | None:
         """Apply an instruction of the ledger. Return it if the participant's parked requests may now proceed."""
-        record = try_decode(decode_budget_instruction, payload)
+        record = try_decode(decode_relayed_effect, payload)
+        if isinstance(record, PositionConverted):
+            self._tape.write_position_settled(record)
+            return None
         if record is None or (isinstance(record, GrantBudget | RevokeBudget) and int(record.amount) < 0):
             self._tape.write_input_rejected(CREDIT)
             return None

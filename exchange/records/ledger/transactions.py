@@ -31,8 +31,8 @@ from ordinal.exchange.records.trading.credit import (
     AdjustBudgets,
     BlockAccount,
     BudgetChanged,
-    BudgetInstruction,
     ParticipantChanged,
+    RelayedEffect,
 )
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.times import UtcNs
@@ -234,7 +234,7 @@ Effect = (
     | FunctionChanged
     | ValueSet
     | BudgetChanged
-    | BudgetInstruction
+    | RelayedEffect
     | ParticipantChanged
     | Contract
     | MaxPriceSet

@@ -15,6 +15,7 @@ from ordinal.exchange.records.kinds import Kind
 
 _Name = Annotated[str, msgspec.Meta(max_length=32)]
 """A participant, an asset of an instrument, or a symbol partition."""
+_SignedText = Annotated[str, msgspec.Meta(pattern=r"\A-?[0-9]{1,150}(\.[0-9]{1,18})?\Z")]
 
 CREDIT = "credit"
 """The stream of a symbol partition in which the risk decoder relays the ledger's instructions to the matcher."""
@@ -135,8 +136,24 @@ class ParticipantChanged(Payload, frozen=True, tag=Kind.PARTICIPANT_CHANGED.valu
     credit_lines: dict[str, Amount] = {}
 
 
+class PositionConverted(CreditRecord, frozen=True, tag=Kind.POSITION_CONVERTED.value):
+    """An effect: the ledger has closed the account's `position` in the contract `asset`, and booked `payment`.
+
+    The matcher of `partition` passes it on to the participant. The amounts are decimal text, and negative for a short
+    position. `price` and `payment` are in the asset `quote`.
+    """
+
+    partition: _Name
+    position: _SignedText
+    price: _SignedText
+    payment: _SignedText
+    quote: _Name
+
+
 BudgetInstruction = GrantBudget | RevokeBudget | RecallBudget | BlockOrders
 BudgetReport = BudgetRequested | BudgetReturned | BudgetsClosed | PositionReported
+RelayedEffect = BudgetInstruction | PositionConverted
+"""A record of the `credit` stream."""
 
-decode_budget_instruction: Callable[[bytes], BudgetInstruction] = msgspec.msgpack.Decoder(BudgetInstruction).decode
+decode_relayed_effect: Callable[[bytes], RelayedEffect] = msgspec.msgpack.Decoder(RelayedEffect).decode
 """Decode a record of the `credit` stream. Raises one of DECODE_ERRORS if it is malformed."""

@@ -446,6 +446,17 @@ class ContractSettled(TapeRecord, frozen=True, tag=Kind.CONTRACT_SETTLED.value):
     price: tuple[int, int]
 
 
+class PositionSettled(TapeRecord, frozen=True, tag=Kind.POSITION_SETTLED.value):
+    """The ledger has paid out a participant's position in a settled contract. See PositionConverted for the amounts."""
+
+    participant: str
+    symbol: str
+    position: str
+    price: str
+    payment: str
+    quote: str
+
+
 class BudgetReported(TapeRecord, frozen=True, tag=Kind.BUDGET_REPORTED.value):
     """A report for the ledger, which must receive it in order with the trades. It takes no ordinal."""
 
@@ -504,6 +515,7 @@ TapePayload = (
     | InstrumentStateChanged
     | ListingChanged
     | ContractSettled
+    | PositionSettled
     | BudgetReported
     | KillSwitchChanged
     | CommandRejected

@@ -1,8 +1,8 @@
 """Records of the `<symbol partition>/<participant>` streams in a user partition: each participant's reports.
 
 Tape records about a participant's orders and requests arrive unchanged, except that a Trade becomes one Fill per side
-that the participant owns, without the counterparty. Every participant receives a ContractSettled. Records about the
-symbol partition itself are written once, to `<symbol partition>/*`.
+that the participant owns, without the counterparty. Every participant receives a ContractSettled, and each holder
+then a PositionSettled. Records about the symbol partition itself are written once, to `<symbol partition>/*`.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,13 @@ from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.trade_tape import ContractSettled, OrderReport, ReportPayload, TapeRecord
+from ordinal.exchange.records.trading.trade_tape import (
+    ContractSettled,
+    OrderReport,
+    PositionSettled,
+    ReportPayload,
+    TapeRecord,
+)
 from ordinal.times import UtcNs
 
 ALL_PARTICIPANTS = "*"
@@ -86,7 +92,7 @@ class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):
     symbol_position: int
 
 
-UserFeedPayload = ReportPayload | Fill | FillAmended | ContractSettled | FeedHeartbeat | NotDelivered
+UserFeedPayload = ReportPayload | Fill | FillAmended | ContractSettled | PositionSettled | FeedHeartbeat | NotDelivered
 """A record of a user stream."""
 
 decode_user_feed: Callable[[bytes], UserFeedPayload] = msgspec.msgpack.Decoder(UserFeedPayload).decode

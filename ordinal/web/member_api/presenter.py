@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal, cast
 
-from ordinal.client.member_messages import EventKind, Fill, Order, OrderEvent, OrderStatus
+from ordinal.client.member_messages import EventKind, Fill, Order, OrderEvent, OrderStatus, Settlement
 from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading import trade_tape as tape
@@ -48,7 +48,7 @@ _EVENTS: Mapping[type, EventKind] = {
     user_feed.Fill: "fill",
     user_feed.FillAmended: "correction",
 }
-"""The records that are events. The others answer status requests and mass requests."""
+"""The records that are events of orders. The others answer status requests and mass requests."""
 _NO_OPTIONS = OrderOptions()
 
 
@@ -177,8 +177,17 @@ def explain_reject(record: tape.OrderRejected | tape.RequestRejected | tape.Mass
     return code, message
 
 
+def _present_settlement(partition: str, record: tape.PositionSettled, cursor: str) -> OrderEvent:
+    position, price, payment = map(_as_number, (record.position, record.price, record.payment))
+    settlement = Settlement(record.symbol, position, price, payment, record.quote)
+    exec_id, time = format_exec_id(partition, record.cause, record.ordinal), _present_time(record.transact_time)
+    return OrderEvent("settlement", cursor, exec_id, time, None, "", None, None, None, None, settlement)
+
+
 def present_event(partition: str, record: user_feed.UserFeedPayload, cursor: str) -> OrderEvent | None:
     """Return the event of a record, or None if it is not one."""
+    if type(record) is tape.PositionSettled:
+        return _present_settlement(partition, record, cursor)
     kind = _EVENTS.get(type(record))
     if kind is None:
         return None

@@ -15,7 +15,13 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.credit import BlockOrders, BudgetInstruction, RecallBudget, RevokeBudget
+from ordinal.exchange.records.trading.credit import (
+    BlockOrders,
+    BudgetInstruction,
+    PositionConverted,
+    RecallBudget,
+    RevokeBudget,
+)
 from ordinal.exchange.records.trading.entities import Participant, parse_decimal
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
@@ -73,6 +79,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderRestated,
     OrderStatus,
+    PositionSettled,
     ReplaceRejected,
     Requester,
     StatusUnknown,
@@ -192,6 +199,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return tape
 
     def dispatch(self, stream: str, request: Any) -> list[Any]:
+        if isinstance(request, PositionConverted):
+            amounts = request.position, request.price, request.payment, request.quote
+            return [*self.apply_deadlines(), PositionSettled(*self.head(), request.account, request.asset, *amounts)]
         if stream == "credit":
             return self.apply_deadlines() + self.on_instruction(request)
         if isinstance(request, ParticipantSet):

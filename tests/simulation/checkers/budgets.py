@@ -14,7 +14,7 @@ from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.credit import CREDIT, BudgetInstruction, BudgetReport
+from ordinal.exchange.records.trading.credit import CREDIT, BudgetReport, RelayedEffect
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from ordinal.exchange.records.trading.trade_tape import BudgetReported, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
@@ -65,14 +65,14 @@ def _select(evidence: Evidence, partition: str, stream: str) -> Iterator[_Event]
             yield payload.symbol, extent  # the balances checker compares the other fields
         elif isinstance(payload, BudgetReported):
             yield payload.report, extent
-        elif isinstance(payload, BudgetInstruction | BudgetReport):
+        elif isinstance(payload, RelayedEffect | BudgetReport):
             yield payload, extent
 
 
 def _find_instructions(evidence: Evidence, partition: str) -> Iterator[_Event]:
     for record, transaction in zip(evidence.stream(CLEARING, TRANSACTIONS), evidence.transactions, strict=True):
         for effect in transaction.details.effects:
-            if isinstance(effect, BudgetInstruction) and effect.partition == partition:
+            if isinstance(effect, RelayedEffect) and effect.partition == partition:
                 yield effect, evidence.extents[CLEARING][record.position]
 
 

@@ -8,8 +8,10 @@ The derivation checker covers the content of the responses.
 """
 
 from collections import Counter
+from itertools import pairwise
 from typing import Any
 
+from ordinal.exchange.records.ledger.trades import ConvertPositions
 from ordinal.exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
@@ -17,7 +19,14 @@ from ordinal.exchange.records.trading.order_entry import (
     is_request,
     unwrap,
 )
-from ordinal.exchange.records.trading.trade_tape import MassStatusReported, OrderCanceled, OrderReplaced, Report, Trade
+from ordinal.exchange.records.trading.trade_tape import (
+    MassStatusReported,
+    OrderCanceled,
+    OrderReplaced,
+    PositionSettled,
+    Report,
+    Trade,
+)
 from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.gateway.sessions.delivery.dispatcher import recipients
 from tests.simulation.checkers.evidence import Evidence
@@ -54,6 +63,24 @@ def check(evidence: Evidence) -> None:
                 ] += 1
     _compare("the answer to a request", answers, requests)
     _compare("one side of a trade", fills, trades)
+    _check_settled_positions(evidence)
+
+
+def _check_settled_positions(evidence: Evidence) -> None:
+    """Check that each payment of a settlement in the ledger is reported to its participant exactly once."""
+    booked = Counter(
+        (cash.account, contract.asset, -int(contract.amount), int(cash.amount))
+        for transaction in evidence.transactions
+        if isinstance(transaction.operation, ConvertPositions)
+        for contract, cash in pairwise(transaction.entries)
+        if contract.asset == transaction.operation.asset and not contract.account.startswith("@")
+    )
+    reported = Counter(
+        (participant, it.symbol, int(it.position.replace(".", "")), int(it.payment.replace(".", "")))
+        for _, participant, it in evidence.user_records
+        if isinstance(it, PositionSettled)
+    )
+    _compare("the report of a settled position", reported, booked)
 
 
 def _request_seq_num(report: Report) -> int:

@@ -82,12 +82,12 @@ export class Member extends EventTarget {
     await readStream(cursor, (message) => this.#receive(message, signal), signal);
   }
 
-  #receive({ type, order, fill }, signal) {
+  #receive({ type, order, fill, settlement }, signal) {
     if (type === "authenticated") this.isLive = true;
     if (order && Number(order.open_quantity)) this.orders.set(order.order_id, order);
     else if (order) this.orders.delete(order.order_id);
-    if (fill) {
-      this.fills = [fill, ...this.fills.slice(0, KEPT_FILLS - 1)];
+    if (fill) this.fills = [fill, ...this.fills.slice(0, KEPT_FILLS - 1)];
+    if (fill || settlement) {
       clearTimeout(this.#booking);
       this.#booking = setTimeout(
         () =>

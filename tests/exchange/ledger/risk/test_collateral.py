@@ -6,6 +6,7 @@ from ordinal.exchange.records.ledger.operations import Deposit, FreezeAccount, U
 from ordinal.exchange.records.trading.operator_commands import PhaseSet, ResetBudgets
 from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.trade_tape import PositionSettled, decode_tape
 from tests.exchange.ledger.risk.contract_venue import CENTS, ContractVenue
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS
 from tests.kit.records import instrument_set
@@ -271,3 +272,29 @@ def test_a_new_max_position_counts_earlier_trades_and_orders_of_any_instrument()
     venue.order("ACME", "BETA", BUY, 1, 90)
     venue.order("ACME", "BETA", SELL, 40, 110)
     assert venue.read_reports() == ["30 at 100", "POSITION_LIMIT: long 51 with all open buys, limit 10"]
+
+
+def list_settled(venue: ContractVenue, partition: str) -> list[str]:
+    records = map(decode_tape, venue.logs[partition].streams["tape"])
+    settled = (it for it in records if isinstance(it, PositionSettled))
+    return [f"{it.participant}: {it.position} at {it.price} pays {it.payment} {it.quote}" for it in settled]
+
+
+def test_holders_hear_what_the_ledger_has_paid_after_a_move_and_a_later_bust() -> None:
+    venue = open_venue(10_000, 10_000)
+    for lots in (100, 3):
+        venue.send("DUNE", BUY, lots, 40)
+        venue.send("ECHO", SELL, lots, 40)
+    venue.run()
+    venue.move("RAIN")
+    venue.settle("RAIN", "0.333")
+    venue.run()
+    assert list_settled(venue, "sym-2") == ["DUNE: 103 at 0.333 pays 34.29 USD", "ECHO: -103 at 0.333 pays -34.30 USD"]
+    assert (venue.read_cash("DUNE"), venue.read_cash("ECHO")) == ((5880 + 3429, 0), (14_120 - 3430, 0))
+
+    large, small = venue.list_trades()
+    venue.amend(large, "0.50", None)  # which changes no position
+    venue.amend(small)
+    venue.run()
+    assert list_settled(venue, "sym-1") == ["DUNE: -3 at 0.333 pays -0.99 USD", "ECHO: 3 at 0.333 pays 1.00 USD"]
+    assert len(list_settled(venue, "sym-2")) == 2

@@ -8,6 +8,7 @@ from decimal import Decimal
 import aiohttp
 import pytest
 
+from ordinal.client.member import AsyncClient, Settlement
 from ordinal.gateway.http.tokens import hash_token
 from tests.gateway.public_api.api_client import DOCUMENT, Json
 from tests.kit.fix_client import FixClient, values
@@ -441,3 +442,43 @@ async def test_list_of_several_slices_has_each_selected_order_once(acme: MemberC
     entered = [await acme.enter("buy", "1", "1.00", symbol="BETA" if n % 128 else "ALFA") for n in range(260)]
     for symbol, expected in (({}, entered), ({"symbol": "ALFA"}, entered[::128]), ({"symbol": "GAMA"}, [])):
         assert (await acme.expect("GET", "orders", **symbol))["orders"] == expected
+
+
+# --- contracts
+
+
+async def test_a_web_member_trades_a_contract_without_self_trades_and_hears_of_its_settlement(
+    venue: RunningVenue,
+) -> None:
+    terms = "--tick 0.01 --lot 1 --largest-order 100 --cash-settled --max-price 1"
+    administer(venue, "instrument", "add", "RAIN", *terms.split())
+    for name in ("EAST", "WEST"):
+        options = "--credit-check --self-trade-prevention cancel_newest --set opening_balances.USD=100"
+        administer(venue, "participant", "add", name, *options.split())
+    tokens = [add_token(venue, f"contract-{n}", name) for n, name in enumerate(("EAST", "WEST", "WEST"))]
+    async with (
+        open_member(venue, tokens[0]) as east,
+        open_member(venue, tokens[1]) as west,
+        open_member(venue, tokens[2]) as second_west,
+    ):
+        await poll(second_west, "member", bool)
+        await west.enter("sell", "10", "0.40", symbol="RAIN")
+        own = await second_west.enter("buy", "1", "0.40", symbol="RAIN")
+        assert select(own, "status", "reason") == ("canceled", "SELF_TRADE")
+        await east.enter("buy", "10", "0.40", symbol="RAIN")
+        balances = await poll(west, "balances", lambda it: "RAIN" in it["balances"])
+        assert select(balances["balances"]["USD"], "total", "collateral") == ("104.00", "10.00")
+
+        cursor = (await west.expect("GET", "member"))["cursor"]
+        async with west.open_stream(cursor=cursor) as stream:
+            administer(venue, "instrument", "settle", "RAIN", "--price", "1")
+            while (event := await stream.receive())["event"] != "settlement":
+                pass
+        paid = {"symbol": "RAIN", "position": "-10", "price": "1", "payment": "-10.00", "asset": "USD"}
+        assert select(event, "settlement", "order", "order_id") == (paid, None, None)
+        await poll(west, "balances", lambda it: it["balances"]["USD"]["total"] == "94.00")
+
+    async with AsyncClient(f"http://{venue.host}:{venue.http_port}", tokens[2]) as client:
+        replayed = await anext(it async for it in client.follow_events(cursor) if it.settlement)
+    assert replayed.cursor == event["cursor"]
+    assert replayed.settlement == Settlement("RAIN", Decimal(-10), Decimal(1), Decimal(-10), "USD")
