@@ -6,7 +6,7 @@ message table decides which optional tags they have.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
-from itertools import compress
+from itertools import compress, islice
 from typing import Final
 
 from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState
@@ -49,6 +49,23 @@ class ListResult(IntEnum):
     UNAVAILABLE = 4
 
 
+class Snapshot:
+    """The messages of one book at one moment. Each is rendered when a session first needs it (decision 176).
+
+    `messages` yields each of them, and whether another follows.
+    """
+
+    def __init__(self, messages: Iterator[tuple[Message, bool]]) -> None:
+        self._messages = messages
+        self._rendered = [next(messages)]
+
+    def render(self, index: int) -> tuple[Message, bool]:
+        """Return a message, and whether another follows. Call this for each index in order."""
+        if index == len(self._rendered):
+            self._rendered.append(next(self._messages))
+        return self._rendered[index]
+
+
 class MarketDataEncoder:
     """Renders messages with at most `entries_bytes` of entries each. Call `clear` whenever the feed changes.
 
@@ -68,7 +85,7 @@ class MarketDataEncoder:
         """The entry types of this FIX version, by value."""
         self.entries_bytes = entries_bytes
         self._dropped_decimals = MICROSECOND_DECIMALS - wire_format.decimals
-        self._snapshots: dict[tuple[str, View], list[Message]] = {}
+        self._snapshots: dict[tuple[str, View], Snapshot] = {}
         self._increments: dict[tuple[str, View], list[Message]] = {}
 
     def clear(self) -> None:
@@ -86,14 +103,17 @@ class MarketDataEncoder:
 
     # --- snapshots
 
-    def render_snapshot(self, instrument: InstrumentState, view: View, now_ns: UtcNs) -> list[Message]:
+    def render_snapshot(self, instrument: InstrumentState, view: View, now_ns: UtcNs) -> Snapshot:
         """Return a MarketDataSnapshotFullRefresh(W). Levels that do not fit follow as new entries of increments."""
         key = instrument.definition.symbol, view
         if key not in self._snapshots:
-            self._snapshots[key] = self._render_snapshot(instrument, view, now_ns)
+            self._snapshots[key] = Snapshot(self._render_snapshot(instrument, view, now_ns))
         return self._snapshots[key]
 
-    def _render_snapshot(self, instrument: InstrumentState, view: View, now_ns: UtcNs) -> list[Message]:
+    def _render_snapshot(
+        self, instrument: InstrumentState, view: View, now_ns: UtcNs
+    ) -> Iterator[tuple[Message, bool]]:
+        """Render the W, and copy the levels for the messages that follow it."""
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         head, summary = symbol, []
         if Tag.LAST_UPDATE_TIME in self._snapshot_tags:
@@ -118,12 +138,10 @@ class MarketDataEncoder:
         ]
         entries = (start + _format_level(level, texts) for start, side in levels for level in side)
         first = next(split_by_size(entries, self.entries_bytes - sum(map(len, summary))), [])
-        remaining, to_skip = [], len(first)
-        for start, side in levels:
-            remaining += [f"279=0\x01{start}{symbol}{_format_level(level, texts)}" for level in side[to_skip:]]
-            to_skip = max(0, to_skip - len(side))
-        body = head.encode("latin-1") + _encode_entries(first + summary, is_continued=bool(remaining))
-        return [(SNAPSHOT_FULL_REFRESH, body), *self._encode_increments(remaining)]
+        remaining = sum(len(side) for _, side in levels) - len(first)
+        body = head.encode("latin-1") + _encode_entries(first + summary, is_continued=remaining > 0)
+        increments = _format_new_levels(levels, len(first), symbol, texts)
+        return _continue_snapshot(body, split_by_size(increments, self.entries_bytes), remaining)
 
     # --- increments
 
@@ -275,6 +293,22 @@ def split_by_size(texts: Iterable[str], limit: int) -> Iterator[list[str]]:
         part.append(text)
     if part:
         yield part
+
+
+def _format_new_levels(
+    levels: list[tuple[str, list[DisplayedLevel]]], skipped: int, symbol: str, texts: UnitTexts
+) -> Iterator[str]:
+    """Yield the levels after the first `skipped` as new entries. Each side comes with its MDEntryType(269)."""
+    for start, level in islice(((start, level) for start, side in levels for level in side), skipped, None):
+        yield f"279=0\x01{start}{symbol}{_format_level(level, texts)}"
+
+
+def _continue_snapshot(body: bytes, parts: Iterator[list[str]], remaining: int) -> Iterator[tuple[Message, bool]]:
+    """Yield a W, and an X for each part of its `remaining` entries, each with whether another message follows."""
+    yield (SNAPSHOT_FULL_REFRESH, body), remaining > 0
+    for part in parts:
+        remaining -= len(part)
+        yield (INCREMENTAL_REFRESH, _encode_entries(part, is_continued=remaining > 0)), remaining > 0
 
 
 def _encode_entries(entries: list[str], is_continued: bool) -> bytes:

@@ -1,6 +1,7 @@
 """The subscriptions of one session, and the messages to send for them. Sans-I/O.
 
-Updates are never queued. A subscription that misses an update is marked for a new snapshot instead (decision 58).
+Updates wait only behind a snapshot that has begun. Otherwise a subscription that misses an update is marked for a new
+snapshot (decision 58).
 """
 
 from collections.abc import Iterable, Mapping
@@ -27,6 +28,7 @@ from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.encoder import (
     ListResult,
     MarketDataEncoder,
+    Snapshot,
     TradingSessionStatus,
     affects_view,
     find_session_status,
@@ -99,6 +101,17 @@ class _Subscription:
     session_status: TradingSessionStatus | None = None
 
 
+@dataclass(slots=True)
+class _Continuation:
+    """The unsent part of a snapshot, and the updates that must follow it. `prefix` starts each of its messages."""
+
+    snapshot: Snapshot
+    prefix: bytes
+    index: int = 1
+    updates: list[Message] = field(default_factory=list)
+    updates_bytes: int = 0
+
+
 class FixSubscriber:
     """One session's subscriptions. After any call, send the result of `pop_pending` while `has_pending` is true."""
 
@@ -112,6 +125,7 @@ class FixSubscriber:
         """By MsgType and request ID."""
         self._pending: dict[tuple[_Subscription, str], None] = {}
         """The snapshots to send, in order."""
+        self._continuation: _Continuation | None = None
         self._announced_stale: dict[str, bool | None] = {}
         """By partition: the last staleness sent to the client, or None if a gap fill may have replaced that News."""
 
@@ -127,7 +141,7 @@ class FixSubscriber:
         self._active.clear()
         self._pending.clear()
         self._announced_stale.clear()
-        self.notice = None
+        self.notice = self._continuation = None
 
     def on_request(self, message: ApplicationMessage, now_ns: UtcNs) -> list[Message]:
         """Start or end a subscription, and return any immediate reply. Raises RequestRejectedError."""
@@ -189,6 +203,14 @@ class FixSubscriber:
 
         Full refreshes become pending instead, because a deep book takes long enough to render to delay other sessions.
         """
+        if (continuation := self._continuation) is None:
+            return self._render_updates(updates, room_bytes, now_ns)
+        messages = self._render_updates(updates, room_bytes - continuation.updates_bytes, now_ns)
+        continuation.updates += messages
+        continuation.updates_bytes += sum(len(body) for _, body in messages)
+        return []
+
+    def _render_updates(self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: UtcNs) -> list[Message]:
         messages: list[Message] = []
         for subscription in self._active.values():
             for symbol, sequence in subscription.sequences.items():
@@ -274,10 +296,12 @@ class FixSubscriber:
     @property
     def has_pending(self) -> bool:
         """Whether a snapshot or a notice is waiting to be sent."""
-        return bool(self._pending or self.notice or self._find_staleness_changes())
+        return bool(self._continuation or self._pending or self.notice or self._find_staleness_changes())
 
     def pop_pending(self, now_ns: UtcNs) -> list[Message]:
-        """Return the waiting notices or, if there are none, the next snapshot."""
+        """Return the next message of a snapshot that has begun, or else the notices, or else begin a snapshot."""
+        if self._continuation is not None:
+            return self._continue_snapshot(self._continuation)
         if self.notice is not None:
             notice, self.notice = self.notice, None
             return [notice]
@@ -294,10 +318,26 @@ class FixSubscriber:
             self._remove(subscription, (symbol,))
         return messages
 
+    def _continue_snapshot(self, continuation: _Continuation) -> list[Message]:
+        (msg_type, body), is_continued = continuation.snapshot.render(continuation.index)
+        continuation.index += 1
+        messages = [(msg_type, continuation.prefix + body)]
+        if not is_continued:
+            self._continuation = None
+            messages += continuation.updates
+        return messages
+
     def _render_snapshot(self, subscription: _Subscription, symbol: str, now_ns: UtcNs) -> list[Message]:
+        """Return a snapshot or, for a book, only its first message."""
         instruments, encoder = self._market.instruments, self._encoder
         if subscription.book is not None:
-            return encoder.render_snapshot(instruments[symbol], subscription.book.view, now_ns)
+            instrument = instruments[symbol]
+            snapshot = encoder.render_snapshot(instrument, subscription.book.view, now_ns)
+            message, is_continued = snapshot.render(0)
+            if is_continued:
+                prefix = encoder.format_prefix(subscription.request_id, instrument, instrument.sequence)
+                self._continuation = _Continuation(snapshot, subscription.route + prefix)
+            return [message]
         if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
             return self._render_session_status(subscription, is_unsolicited=False)
         if subscription.msg_type != SECURITY_LIST_REQUEST:

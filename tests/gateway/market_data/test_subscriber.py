@@ -313,6 +313,31 @@ def test_snapshot_that_is_too_large_continues_in_increments() -> None:
     ]
 
 
+def start_deep_snapshot() -> Client:
+    """Return a client that has read only the first message of a snapshot with one level in each of three."""
+    client = Client(entries_bytes=40)
+    client.request("V", f"262=M1|263=1|264=0|{BOOK}{ALFA}")
+    client.publish(*(level(Side.BUY, price, 1) for price in (990, 989, 988)), room_bytes=0)
+    assert [[msg_type for msg_type, _ in client.subscriber.pop_pending(NOW)] for _ in range(2)] == [[b"B"], [b"W"]]
+    return client
+
+
+def test_deep_snapshot_is_rendered_message_by_message_and_updates_follow_it() -> None:
+    assert start_deep_snapshot().publish(level(Side.BUY, 988, 5)) == [
+        "35=X|262=M1|268=1|279=0|269=0|55=ALFA|270=9.89|271=1|346=1|58=CONTINUED|",
+        "35=X|262=M1|268=1|279=0|269=0|55=ALFA|270=9.88|271=1|346=1|",
+        "35=X|262=M1|268=1|279=1|269=0|55=ALFA|270=9.88|271=5|346=1|",
+    ]
+
+
+def test_updates_that_wait_behind_a_snapshot_use_up_the_room() -> None:
+    client = start_deep_snapshot()
+    for quantity in range(2, 100):
+        updates = apply_records(client.state, [level(Side.BUY, 988, quantity)])
+        assert client.subscriber.on_updates(updates, 1, NOW) == []
+    assert [text[3] for text in client.publish()] == ["X", "X", "X", "B", "W", "X", "X"]
+
+
 def test_session_without_room_is_conflated_and_notified() -> None:
     client = Client()
     client.request("V", f"262=M1|263=1|264=0|{BOOK}146=2|55=ALFA|55=BETA|")
