@@ -6,6 +6,7 @@ import re
 import secrets
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from hashlib import sha256
 from ipaddress import IPv6Address, ip_address, ip_network
 from typing import TypeVar
@@ -21,6 +22,7 @@ from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.journal_reader import read_records
+from ordinal.gateway.transport.eviction import site_of
 from ordinal.gateway.transport.failed_logons import FailedLogons
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
@@ -38,6 +40,12 @@ _NICE = 10
 _Outcome = TypeVar("_Outcome")
 CREDENTIAL_CHECKS = 2
 """Maximum concurrent password checks, at most one per session. Further Logons are queued."""
+SHORT_PASSWORD_BYTES = 24
+"""A shorter password may be guessable. Those of `ordinal init` have this length."""
+SHORT_PASSWORD_CHECKS_PER_S = 10
+"""Short passwords that are checked in a second for a member's own address, once that has exceeded `failed_logons`."""
+_KNOWN_ADDRESSES = 64
+"""The most addresses that are remembered for one session."""
 _CLAIM_RETRY_S = 0.02
 TOKEN_HASH_PREFIX = "$sha256$"
 """Precedes a token's hash in the password hash of its session."""
@@ -82,12 +90,22 @@ def is_address_allowed(address: str, networks: Sequence[str]) -> bool:
     return any(peer in ip_network(network) for network in networks)
 
 
+@dataclass(slots=True)
+class _ValidPassword:
+    """A session's last valid password as a keyed digest, and the addresses that have sent it, oldest first."""
+
+    password_hash: str
+    digest: bytes
+    addresses: dict[str | int, asyncio.Lock] = field(default_factory=dict)
+    """An address holds its lock while one of its checks is delayed."""
+
+
 class Authenticator:
     """Verifies passwords, at most CREDENTIAL_CHECKS at once and one per session. Each takes tens of milliseconds.
 
-    An attack on one session therefore does not delay the others. At most `max_pending` checks run or wait. The last
-    valid password is cached as a keyed digest and accepted immediately, so an attacker cannot lock out the member even
-    from the same address.
+    An attack on one session therefore does not delay the others. At most `max_pending` checks run or wait. An address
+    that has sent the valid password needs no further hashing. It is slowed down after `max_failures`, and not blocked,
+    so that an attacker at the same address cannot lock out the member (decision 171).
     """
 
     def __init__(self, max_pending: int, max_failures: int) -> None:
@@ -98,7 +116,7 @@ class Authenticator:
         self._waiting = 0
         self._session_locks: dict[str, asyncio.Lock] = {}
         self._key = secrets.token_bytes(32)
-        self._valid_digests: dict[str, bytes] = {}
+        self._valid: dict[str, _ValidPassword] = {}
 
     async def verify(
         self,
@@ -112,35 +130,57 @@ class Authenticator:
         """Check Username(553), which is absent or the SenderCompID, and Password(554), sent from `address`.
 
         Return an error text for the operator only, or an empty string if the credentials are valid. A missing password
-        is hashed like any other, so timing does not reveal the error. `queued` is called when the check enters the
-        thread pool's queue. Raises NotCheckedError if that queue is full or the address has failed too often.
+        is checked like any other, so timing does not reveal the error. `queued` is called when the check enters a
+        queue. Raises NotCheckedError if the thread pool's queue is full or the address has failed too often.
         """
         fault = ""
         if password is None:
             fault = "Password(554) is missing"
         elif username not in (None, name.encode("latin-1")):
             fault = "Username(553) is not the SenderCompID"
-        digest = hmac.digest(self._key, password_hash.encode() + b"\0" + (password or b""), "sha256")
-        if not self._is_cached(name, digest):
+        password, site = password or b"", site_of(address)
+        valid = self._valid.get(name)
+        if valid is not None and valid.password_hash == password_hash and site in valid.addresses:
+            was_limited = self._is_limited(address, name)
+            if was_limited and len(password) < SHORT_PASSWORD_BYTES:
+                # The delay precedes the comparison, or a guesser would learn the result without waiting for it.
+                queued()
+                async with valid.addresses[site]:
+                    await asyncio.sleep(1 / SHORT_PASSWORD_CHECKS_PER_S)
+            if hmac.compare_digest(valid.digest, self._digest(password)):
+                return fault
+            if was_limited:
+                raise NotCheckedError(GatewayRejectReason.TOO_MANY_FAILED_LOGONS)
+        else:
             async with self._session_locks.setdefault(name, asyncio.Lock()):
-                if not self._is_cached(name, digest):
-                    if self._failed.is_too_many(address, name, asyncio.get_running_loop().time()):
-                        raise NotCheckedError(GatewayRejectReason.TOO_MANY_FAILED_LOGONS)
-                    if self._waiting >= self._max_pending:
-                        raise NotCheckedError(GatewayRejectReason.TOO_MANY_LOGONS)
-                    queued()
-                    if not await self._run_in_pool(verify_password, password_hash, password or b""):
-                        self._failed.count(address, name)
-                        return fault or "Password(554) is wrong"
-                    self._valid_digests[name] = digest
-        return fault
+                if self._is_limited(address, name):
+                    raise NotCheckedError(GatewayRejectReason.TOO_MANY_FAILED_LOGONS)
+                if self._waiting >= self._max_pending:
+                    raise NotCheckedError(GatewayRejectReason.TOO_MANY_LOGONS)
+                queued()
+                if await self._run_in_pool(verify_password, password_hash, password):
+                    self._remember(name, password_hash, password, site)
+                    return fault
+        self._failed.count(address, name)
+        return fault or "Password(554) is wrong"
 
     async def hash_new_password(self, password: bytes) -> str:
         """Hash a new password in the thread pool."""
         return await self._run_in_pool(hashed_password, password)
 
-    def _is_cached(self, name: str, digest: bytes) -> bool:
-        return hmac.compare_digest(self._valid_digests.get(name, b""), digest)
+    def _is_limited(self, address: str, name: str) -> bool:
+        return self._failed.is_too_many(address, name, asyncio.get_running_loop().time())
+
+    def _digest(self, password: bytes) -> bytes:
+        return hmac.digest(self._key, password, "sha256")
+
+    def _remember(self, name: str, password_hash: str, password: bytes, site: str | int) -> None:
+        valid = self._valid.get(name)
+        if valid is None or valid.password_hash != password_hash:
+            valid = self._valid[name] = _ValidPassword(password_hash, self._digest(password))
+        valid.addresses.setdefault(site, asyncio.Lock())
+        if len(valid.addresses) > _KNOWN_ADDRESSES:
+            del valid.addresses[next(iter(valid.addresses))]
 
     async def _run_in_pool(self, work: Callable[..., _Outcome], *arguments: str | bytes) -> _Outcome:
         self._waiting += 1

@@ -57,9 +57,10 @@ def write_venue(directory: Path, has_tls: bool) -> Path:
 wait_until = partial(waiting.wait_until, interval_s=0.005)
 
 
-def send(port: int, tls: ssl.SSLContext | None, request: bytes, waits: bool = True) -> bytes:
+def send(port: int, tls: ssl.SSLContext | None, request: bytes, waits: bool = True, source: str = "") -> bytes:
     """Connect, send, optionally read the start of the reply, and reset the connection."""
-    with suppress(ConnectionError, ssl.SSLError), socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain:
+    target = "127.0.0.1", port
+    with suppress(ConnectionError, ssl.SSLError), socket.create_connection(target, DEADLINE_S, (source, 0)) as plain:
         plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with plain if tls is None else tls.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
@@ -81,8 +82,10 @@ def reconnect(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
     base, unique = venue.port_base, time.monotonic_ns()
     for port, session in ((base + ORDER_ENTRY, "ACME-1"), (base + DROP_COPY, "ACME-DC")):
         log_on(port, tls, session)
-        for options in ("554=wrong|", "553=other|554=demo|", "554=demo|8013=S|", "554=|"):
+        for options in ("553=other|554=demo|", "554=demo|8013=S|"):
             send(port, tls, logon(session, options))
+        for options in ("554=wrong|", "554=|"):  # from the same address, they would delay every other Logon
+            send(port, tls, logon(session, options), source="127.0.0.2")
         send(port, tls, logon(f"UNKNOWN-{unique}", ""))
         send(port, tls, logon(session, "554=demo|"), waits=False)
     for path in (b"/", b"/metrics", b"/health/ready", b"/missing"):

@@ -1,9 +1,14 @@
 """Password changes at Logon, and the limit on failed logons."""
 
+import asyncio
+from contextlib import closing
+
 import pytest
 
 from ordinal.exchange.records.platform.passwords import decode_password
-from ordinal.gateway.sessions.credentials import Passwords, hashed_password
+from ordinal.gateway.sessions import credentials
+from ordinal.gateway.sessions.credentials import Authenticator, Passwords, hashed_password
+from ordinal.gateway.transport import failed_logons
 from ordinal.gateway.transport.failed_logons import FailedLogons
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import PASSWORD_HASH, Venue, venue
@@ -96,7 +101,8 @@ async def test_a_rejected_logon_changes_no_password() -> None:
         assert changes(running) == []
 
 
-async def test_password_guessing_is_blocked_without_locking_out_the_member() -> None:
+async def test_password_guessing_is_blocked_without_locking_out_the_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failed_logons, "FAILED_LOGONS_S", 10**12)  # no window ends during the test
     async with venue(failed_logons=3) as running:
         for _ in range(4):
             await answer(running, "108=30|554=WRONG|", address="127.0.0.2")
@@ -105,8 +111,33 @@ async def test_password_guessing_is_blocked_without_locking_out_the_member() -> 
         assert await answer(running, "108=30|554=demo|", address="127.0.0.2") == ""
         assert (await answer(running, "108=30|554=demo|", "BOLT-1", "127.0.0.2")).startswith("35=A|")
         assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")
-        # The valid password is now cached and needs no check.
-        assert (await answer(running, "108=30|554=demo|", address="127.0.0.2")).startswith("35=A|")
+        # The member's Logon has not made the password available for guessing.
+        assert await answer(running, "108=30|554=demo|", address="127.0.0.2") == ""
+        for _ in range(4):
+            await answer(running, "108=30|554=WRONG|")
+        assert running.gateway.status().rejected_logons[-1].reason == TOO_MANY
+        assert (await answer(running, "108=30|554=demo|")).startswith("35=A|")
+
+
+@pytest.mark.parametrize(("password", "is_delayed"), [(b"p" * 23, True), (b"p" * 24, False)])
+async def test_guesser_at_the_members_address_cannot_try_short_passwords_quickly(
+    password: bytes, is_delayed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(failed_logons, "FAILED_LOGONS_S", 10**12)  # no window ends during the test
+    monkeypatch.setattr(credentials, "SHORT_PASSWORD_CHECKS_PER_S", 1e-6)
+    password_hash = hashed_password(password)
+
+    async def is_accepted_at_once(guess: bytes) -> bool:
+        """Disconnect without waiting, as a guesser would."""
+        check = asyncio.create_task(authenticator.verify("ACME-1", password_hash, None, guess, "::1", lambda: None))
+        await asyncio.sleep(0)
+        check.cancel()
+        return await asyncio.gather(check, return_exceptions=True) == [""]
+
+    with closing(Authenticator(500, 3)) as authenticator:
+        assert await authenticator.verify("ACME-1", password_hash, None, password, "::1", lambda: None) == ""
+        guesses = (b"a", b"b", password, b"c", password)
+        assert [await is_accepted_at_once(it) for it in guesses] == [False, False, True, False, not is_delayed]
 
 
 @pytest.mark.parametrize(
