@@ -32,6 +32,8 @@ _OUTAGE_PROBE_INTERVAL_S = 0.1
 """While no gateway works, orders and health wait for the next probe."""
 _ATTEMPTS_PER_GATEWAY = 5
 """A new token's first Logons may fail on any gateway, until its session has arrived there."""
+_CONNECTS_AT_ONCE = 8
+"""A gateway accepts one connection per iteration of its loop. A whole class in its backlog would time out a probe."""
 _WELCOME_BYTES = 4_096
 _FIRST_RELEASE = Welcome(True)
 """Stands in for the reply of a gateway of release 1.0. Compare it by identity."""
@@ -81,6 +83,7 @@ class Gateways:
         self._first_release = first_release
         self._gateways = sorted((_Gateway(*each) for each in sockets), key=lambda each: each.path is None)
         self._tunnels = None if relay is None else Tunnels(relay, monitor)
+        self._connecting = asyncio.Semaphore(_CONNECTS_AT_ONCE)
 
     def describe_outage(self) -> str:
         """Return why no gateway can take a member's order, or "" if one can or if the venue has none."""
@@ -105,6 +108,10 @@ class Gateways:
 
         `failures` counts the caller's attempts since its last Logon. With enough of them, equal gateways take turns.
         """
+        async with self._connecting:
+            return await self._connect_to_best(failures)
+
+    async def _connect_to_best(self, failures: int) -> Link:
         best = min((gateway.rank for gateway in self._gateways), default=2)
         if best == 2:  # an attempt could wait for a hung gateway while another one returns
             raise ConnectionError(self.describe_outage() or "the venue has no gateway with an order-entry port")

@@ -40,8 +40,8 @@ async def test_restart_adds_market_data_host_names_and_tokens(tmp_path: Path) ->
         async with open_api(venue) as api:
             await api.wait_for("book", symbol="ALFA")
             assert await fetch_status(api, "/", Host="venue.test") == 200
-            assert await fetch_status(api, "/api/v1/operator/none") == 401
-            assert await fetch_status(api, "/api/v1/operator/none", Authorization="Bearer secret") == 404
+            assert await fetch_status(api, "/api/v1/operator/sessions") == 401
+            assert await fetch_status(api, "/api/v1/operator/sessions", Authorization="Bearer secret") == 200
 
 
 async def test_monitor_outlives_its_feed_and_the_sequencer(tmp_path: Path) -> None:
