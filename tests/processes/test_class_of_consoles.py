@@ -39,7 +39,10 @@ def make_secret(name: str) -> str:
 
 
 class Console:
-    """The requests of a browser, which has six connections to a host and two WebSockets. It repeats no order."""
+    """The requests of a browser, which has six connections to a host and two WebSockets.
+
+    Unlike the real console, it repeats no order after an error response.
+    """
 
     def __init__(self, http: aiohttp.ClientSession, name: str, failures: Counter[str]) -> None:
         self._http = http
@@ -63,10 +66,16 @@ class Console:
         for number in range(ORDERS_EACH):
             await asyncio.sleep(2)
             order = {"client_order_id": f"{number}", "symbol": "ALFA", "side": "buy", "quantity": "1", "price": "9.00"}
-            async with self._http.post("/api/v1/orders", json=order, headers=self._token) as response:
-                reply = await response.json()
-            outcomes.append(reply["status"] if response.ok else json.dumps(reply))
+            try:
+                outcomes.append(await self._post(order))
+            except aiohttp.ServerDisconnectedError:  # a browser repeats a request if its idle connection was closed
+                outcomes.append(await self._post(order))
         return outcomes
+
+    async def _post(self, order: dict[str, str]) -> str:
+        async with self._http.post("/api/v1/orders", json=order, headers=self._token) as response:
+            reply = await response.json()
+        return reply["status"] if response.ok else json.dumps(reply)
 
     async def _get(self, path: str, headers: dict[str, str] | None = None) -> None:
         async with self._http.get(path, headers=headers) as response:
