@@ -31,7 +31,6 @@ from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.positions import Positions
-from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 
@@ -89,7 +88,7 @@ class Collateral:
         highest = self._instruments[order.attributes.symbol].max_price
         assert highest is not None
         if order.attributes.side is Side.BUY:
-            prices = range(1, (limit or highest) + 1)
+            prices = range(1, (highest if limit is None else min(limit, highest)) + 1)
             return bisect_left(prices, True, key=lambda price: not self._is_affordable(order, price, lots))
         prices = range(limit or 1, highest + 1)
         return prices.start + bisect_left(prices, True, key=lambda price: self._is_affordable(order, price, lots))
@@ -155,8 +154,9 @@ class Collateral:
 
 
 def _find_value(instrument: TradedInstrument, price: int, lots: int) -> int:
-    tick, tick_decimals, lot, lot_decimals = instrument.units
-    return to_exact(price * tick * lots * lot, tick_decimals + lot_decimals)
+    tick, tick_decimals, _, _ = instrument.units
+    unit: int = 10**tick_decimals
+    return price * tick * lots * instrument.lot_quantity // unit
 
 
 def _find_payout_change(instrument: TradedInstrument, order: Order, lots: int) -> int:

@@ -407,12 +407,12 @@ class OrderHandler:
         is_plain: bool,
     ) -> Reject | None:
         """Check the attributes that a replace would give a live order."""
+        if not is_plain and (reject := self._check_options(attributes, request.options, is_replace=True)):
+            return reject
         if instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
             return reject
         if is_plain:
             reason = validate_halt_and_band(attributes.price, instrument)
-        elif reject := self._check_options(attributes, request.options, is_replace=True):
-            return reject
         elif attributes.order_type == MARKET_TO_LIMIT:
             reason = validate_against_market(structs.replace(attributes, order_type=LIMIT), instrument)
         else:
