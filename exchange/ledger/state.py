@@ -39,6 +39,7 @@ from ordinal.exchange.records.positions import skip_lost
 from ordinal.exchange.records.trading.credit import (
     BlockOrders,
     BudgetChanged,
+    BudgetReturned,
     BudgetsClosed,
     GrantBudget,
     ParticipantChanged,
@@ -89,6 +90,13 @@ class Reversals(msgspec.Struct, array_like=True):
             self.forgotten_through = max(self.forgotten_through, lowest)
 
 
+class Revocations(msgspec.Struct, array_like=True):
+    """The exact amounts by asset that a block has taken from the budgets of one partition, through `last_id`."""
+
+    amounts: dict[str, Amount] = {}
+    last_id: int = 0
+
+
 def hash_reference(reference: str) -> int:
     """Return the bucket of a reference in `LedgerState.last_uses`."""
     return crc32(reference.encode()) % REFERENCE_BUCKETS
@@ -135,6 +143,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """For each collateralized contract, the most that one minor unit can pay, as an exact amount."""
     converting: dict[str, str] = {}
     """For each contract with positions to convert, the symbol partition through which their holders hear of that."""
+    unconfirmed: dict[str, dict[str, Revocations]] = {}
+    """By account and symbol partition, the revocations since which the matcher has responded to no recall."""
 
     @property
     def count(self) -> int:
@@ -159,6 +169,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         """Return an account's budgets in an asset, one for each symbol partition that has requested any."""
         return [budgets[asset] for budgets in self.budgets.get(account, {}).values() if asset in budgets]
 
+    def is_blocked(self, account: str) -> bool:
+        """Return whether an account may not trade, whatever its funds."""
+        return account in self.frozen or account in self.overdrawn
+
     def find_credit_line(self, account: str, asset: str) -> int:
         """Return the minor units by which trades may take a balance below zero."""
         return int(self.credit_lines.get(account, {}).get(asset, 0))
@@ -168,6 +182,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         # A negative budget has been spent already, which the balance shows.
         budgeted = sum(max(0, int(budget.amount)) for budget in self.list_budgets(account, asset))
         return to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0)) - budgeted
+
+    def find_unconfirmed(self, account: str, asset: str, except_in: str = "") -> int:
+        """Return the exact amount that was revoked for a block, but that fills which are yet to be booked may spend.
+
+        The block may end before the matchers have heard of it, so these funds are not free (decision 185).
+        """
+        by_partition = self.unconfirmed.get(account, {})
+        return sum(int(it.amounts.get(asset, 0)) for partition, it in by_partition.items() if partition != except_in)
+
+    def find_withdrawable(self, account: str, asset: str, available: int) -> int:
+        """Return the exact amount of `available` minor units that no matcher can spend. It may be negative."""
+        return self.find_unbudgeted(account, asset, available) - self.find_unconfirmed(account, asset)
 
     def find_collateral(self, contract: str, position: int) -> int:
         """Return the minor units of cash that are locked for a position in minor units of any asset.
@@ -232,6 +258,9 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self._limit_holds(transaction.time)
         elif type(transaction.operation) is BudgetsClosed:
             self._close_budgets(transaction.operation.account, transaction.source.removeprefix(TRADES_PREFIX))
+            self._confirm(transaction.operation.account, transaction.source, transaction.id)
+        elif type(transaction.operation) is BudgetReturned and self.unconfirmed:
+            self._confirm(transaction.operation.account, transaction.source, transaction.operation.recall)
         elif type(transaction.operation) is LimitSet:
             self._apply_limit(transaction.operation)
         if transaction.previous_use is not None:
@@ -301,6 +330,22 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         if partitions.pop(partition, None) is not None and not partitions:
             del self.budgets[account]
 
+    def _note_revocation(self, revocation: RevokeBudget, transaction_id: int) -> None:
+        if self.rules >= Rules.RELEASE_1_1 and self.is_blocked(revocation.account):
+            revoked = self.unconfirmed.setdefault(revocation.account, {}).setdefault(
+                revocation.partition, Revocations()
+            )
+            amount = int(revoked.amounts.get(revocation.asset, 0)) + int(revocation.amount)
+            revoked.amounts[revocation.asset], revoked.last_id = pack_amount(amount), transaction_id
+
+    def _confirm(self, account: str, source: str, recall: int) -> None:
+        """Free an account's revoked funds, if the matcher has sent a report after receiving the last revocation."""
+        by_partition, partition = self.unconfirmed.get(account, {}), source.removeprefix(TRADES_PREFIX)
+        if partition in by_partition and by_partition[partition].last_id < recall:
+            del by_partition[partition]
+            if not by_partition:
+                del self.unconfirmed[account]
+
     def _limit_holds(self, now: UtcNs) -> None:
         """Let no hold last longer than its timeout from `now`, as one would that was placed while time was ahead."""
         for name, hold in self.holds.items():
@@ -338,7 +383,9 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 self.remainders[effect.account, effect.asset] = effect.amount
             case Remainder():
                 del self.remainders[effect.account, effect.asset]
-            case GrantBudget() | RevokeBudget() | RecallBudget() | BlockOrders() | PositionConverted():
+            case RevokeBudget():
+                self._note_revocation(effect, transaction_id)
+            case GrantBudget() | RecallBudget() | BlockOrders() | PositionConverted():
                 pass
             case TransactionReversed():
                 self.reversals.add(effect.transaction, transaction_id)

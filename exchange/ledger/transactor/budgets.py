@@ -5,7 +5,6 @@ A budget falls in the ledger only after it has fallen in the matcher, unless the
 
 from msgspec.structs import replace
 
-from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.records.amounts import pack_amount, to_exact
 from ordinal.exchange.records.trading.credit import (
@@ -52,7 +51,7 @@ def spend_budget(
 def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: int, amount: int, is_short: bool) -> None:
     """Add an exact amount to a budget, and instruct its matcher to do the same."""
     account, asset, state = budget.account, budget.asset, builder.state
-    if is_blocked(state, account):
+    if state.is_blocked(account):
         block_orders(builder, account, budget.partition)
     builder.effects += (
         replace(budget, amount=pack_amount(int(budget.amount) + amount)),
@@ -69,11 +68,6 @@ def revoke_budget(builder: TransactionBuilder, budget: BudgetChanged, amount: in
         replace(budget, amount=pack_amount(int(budget.amount) - amount)),
         RevokeBudget(budget.account, budget.asset, budget.partition, budget.request, pack_amount(amount)),
     )
-
-
-def is_blocked(state: LedgerState, account: str) -> bool:
-    """Return whether an account may not trade, whatever its funds."""
-    return account in state.frozen or account in state.overdrawn
 
 
 def block_orders(builder: TransactionBuilder, account: str, partition: str) -> None:
@@ -95,7 +89,7 @@ def block_orders(builder: TransactionBuilder, account: str, partition: str) -> N
 def find_spare(builder: TransactionBuilder, account: str, asset: str) -> int:
     """Return the exact amount of an account's funds and credit line that is in no budget. It may be negative."""
     state = builder.state
-    if is_blocked(state, account):
+    if state.is_blocked(account):
         return -sum(max(0, int(budget.amount)) for budget in state.list_budgets(account, asset))
     total, held = builder.balance(account, asset)
     return state.find_unbudgeted(account, asset, total - held + state.find_credit_line(account, asset))
@@ -103,8 +97,11 @@ def find_spare(builder: TransactionBuilder, account: str, asset: str) -> int:
 
 def choose_grant(builder: TransactionBuilder, budget: BudgetChanged, wanted: int | None) -> tuple[int, bool]:
     """Return the exact amount to grant for a request, and whether that is less than it wants."""
+    spare = find_spare(builder, budget.account, budget.asset)
+    # The partition's own matcher receives its revocations before this grant, so only those of the others count.
+    spare -= builder.state.find_unconfirmed(budget.account, budget.asset, except_in=budget.partition)
     # Raising a negative budget to 0 takes no funds, because the balance has paid for it already.
-    most = max(0, find_spare(builder, budget.account, budget.asset)) + max(0, -int(budget.amount))
+    most = max(0, spare) + max(0, -int(budget.amount))
     if wanted is None or wanted > most:
         return most, True
     # With half of the rest, the next orders need not wait, and another partition's first one needs no recall.

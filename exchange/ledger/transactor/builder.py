@@ -3,7 +3,7 @@
 The checks of an operation's fields raise RejectedError, in the order of precedence that Status documents.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from ordinal.exchange.ledger.state import Account
@@ -142,7 +142,7 @@ class TransactionBuilder:
         if self.state.contracts:
             self.check_no_contract(since)
         if self.state.budgets and not may_overdraw:
-            self._check_budgets(since)
+            self._check_budgets(since, self.state.find_unbudgeted)
         if self._has_overdraft or self._is_wide:
             if not may_overdraw:
                 for account, asset, shortfall in self.find_shortfalls(since):
@@ -183,14 +183,18 @@ class TransactionBuilder:
                     Status.CONTRACT_ASSET, f"{entry.asset} is a cash-settled contract; trade it instead"
                 )
 
-    def _check_budgets(self, since: Savepoint) -> None:
-        """Raise RejectedError if the entries after a savepoint take funds that are in credit budgets."""
+    def check_confirmed(self, since: Savepoint = START) -> None:
+        """Raise RejectedError if the entries after a savepoint take revoked funds that a matcher may still spend."""
+        self._check_budgets(since, self.state.find_withdrawable)
+
+    def _check_budgets(self, since: Savepoint, find_free: Callable[[str, str, int], int]) -> None:
+        """Raise RejectedError if the entries after a savepoint take more than `find_free` leaves of a balance."""
         earlier = self._balances_at(since)
         for account, asset in self._list_changed(since):
             if self.state.list_budgets(account, asset):
                 total, held = self._balances[account, asset]
                 before = earlier.get((account, asset)) or self._stored_balance(account, asset)
-                left = self.state.find_unbudgeted(account, asset, total - held)
+                left = find_free(account, asset, total - held)
                 if left < 0 and total - held < before[0] - before[1]:
                     raise self._reject_overdraft(account, asset, round_up(-left, to_exact(1, self.scale(asset))))
 
@@ -198,6 +202,8 @@ class TransactionBuilder:
         text = f"the available balance of {account} is {self.format_amount(shortfall, asset)} too low"
         if any(int(budget.amount) > 0 for budget in self.state.list_budgets(account, asset)):
             text += "; cancel open orders to free the funds that they reserve"
+        elif self.state.find_unconfirmed(account, asset):
+            text += "; a symbol partition may have yet to cancel its orders, so retry in a moment"
         reject = RejectedError(Status.INSUFFICIENT_FUNDS, text)
         if account in self.state.budgets:
             reject.lacking = account, asset

@@ -84,6 +84,8 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
         builder.check(since)
         if builder.state.checked:
             builder.check_not_overdrawn(since)
+        if builder.state.unconfirmed:  # last, so that a blocked account is told that it is blocked
+            builder.check_confirmed(since)
 
 
 def _execute_forced(builder: TransactionBuilder, operation: ForcibleOperation) -> None:
@@ -96,6 +98,7 @@ def _execute_forced(builder: TransactionBuilder, operation: ForcibleOperation) -
     else:
         _check_not_frozen(builder, *(entry.account for entry in builder.entries if int(entry.amount) > 0))
         builder.check()
+        builder.check_confirmed()
 
 
 def _check_is_deposit(reversal: Reversal) -> None:

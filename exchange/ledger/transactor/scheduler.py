@@ -118,7 +118,7 @@ class Scheduler:
         if self._ledger.wait_list.find_first((ACCOUNT, account)):
             return True  # the earlier ones may take what is spare
         total, held = state.accounts[account].balances.get(asset, (0, 0))
-        return state.find_unbudgeted(account, asset, int(total) - int(held) - amount) < 0
+        return state.find_withdrawable(account, asset, int(total) - int(held) - amount) < 0
 
 
 def _find_overtaken(submission: Submission) -> Subject | None:

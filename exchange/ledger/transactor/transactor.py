@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.state import hash_reference
 from ordinal.exchange.ledger.transactor.allocator import Allocator
-from ordinal.exchange.ledger.transactor.budgets import block_orders, is_blocked
+from ordinal.exchange.ledger.transactor.budgets import block_orders
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import FirstUse
 from ordinal.exchange.ledger.transactor.functions import TRADE_FEE
@@ -359,7 +359,7 @@ class Transactor:
         partitions = state.budgets.get(account, {})
         self._allocator.revoke_uncovered({(account, asset): None for it in partitions.values() for asset in it}, now)
         builder = TransactionBuilder(self.ledger, now)
-        if is_blocked(state, account):
+        if state.is_blocked(account):
             for partition in partitions:
                 block_orders(builder, account, partition)
         if builder.effects:

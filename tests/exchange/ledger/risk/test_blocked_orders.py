@@ -25,6 +25,7 @@ from tests.kit.symbol_partition import BUY, SELL
 
 OVERDRAWN = "the ledger account is overdrawn by 10.00 USD; to trade again, deposit that"
 CLEARERS = ("clearer:sym-1", "clearer:sym-2")
+RISK = ("risk:clearing",)
 
 
 class DebtorVenue(CreditVenue):
@@ -185,3 +186,30 @@ def test_settlement_blocks_a_debtor_before_its_position_is_converted(monkeypatch
     venue.run()
     reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
     assert [(each.cl_ord_id, each.reason.name) for each in reports] == [("C3", "INSUFFICIENT_CREDIT")]
+
+
+def repay_before_the_matcher_has_the_block(venue: DebtorVenue) -> None:
+    """Leave DUNE solvent again, with an offer of all its ALFA that has yet to be canceled."""
+    venue.order("DUNE", "ALFA", SELL, 20, 100)
+    venue.run()
+    venue.bust()
+    venue.run(RISK)
+    venue.execute(Deposit("DUNE", "USD", 1000), RISK)
+
+
+def test_revoked_funds_cannot_be_withdrawn_until_the_matcher_has_confirmed_the_block(venue: DebtorVenue) -> None:
+    repay_before_the_matcher_has_the_block(venue)
+    venue.execute(Withdrawal("DUNE", "ALFA", 20), RISK)
+    venue.tick(3)
+    venue.run(RISK)
+    assert venue.find_last_submitted().status.name == "INSUFFICIENT_FUNDS"
+    assert venue.execute(Withdrawal("DUNE", "ALFA", 20)).status.name == "OK"
+
+
+def test_revoked_funds_are_not_granted_to_another_partition_until_then(venue: DebtorVenue) -> None:
+    repay_before_the_matcher_has_the_block(venue)
+    venue.order("ACME", "ALFA", BUY, 20, 100)
+    venue.run(["matcher:sym-1"])
+    venue.order("DUNE", "HALF", SELL, 10, 100)  # 15 ALFA
+    venue.run(["matcher:sym-1"])
+    assert venue.read_reports() == [*["OrderAccepted"] * 2, "Trade", "required 15 ALFA, available 0 ALFA"]

@@ -4,7 +4,7 @@ import pytest
 
 from ordinal.exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
 from ordinal.exchange.records.trading.operator_commands import PhaseSet, ResetBudgets
-from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderOptions, ReplaceOrder
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.trade_tape import PositionSettled, decode_tape
 from tests.exchange.ledger.risk.contract_venue import CENTS, ContractVenue
@@ -298,3 +298,56 @@ def test_holders_hear_what_the_ledger_has_paid_after_a_move_and_a_later_bust() -
     venue.run()
     assert list_settled(venue, "sym-1") == ["DUNE: -3 at 0.333 pays -0.99 USD", "ECHO: 3 at 0.333 pays 1.00 USD"]
     assert len(list_settled(venue, "sym-2")) == 2
+
+
+def test_a_replace_reports_an_invalid_combination_before_a_price_above_the_maximum() -> None:
+    venue = open_venue(4000, 0)
+    order = venue.send("DUNE", BUY, 10, 40)
+    terms = BUY, 2, None, 10, 101, CENTS, OrderOptions(stop_price=50)
+    venue.request("DUNE", "RAIN", ReplaceOrder, order.cl_ord_id, None, "RAIN", None, *terms)
+    assert [report.partition(":")[0] for report in venue.read_reports()] == ["INVALID_STOP_PRICE"]
+
+
+@pytest.mark.parametrize("stopped", ["matcher:sym-1", "clearer:sym-1"])
+def test_a_short_freeze_does_not_free_the_cash_of_an_order_that_can_still_fill(stopped: str) -> None:
+    venue = open_venue(0, 6000)
+    venue.send("ECHO", SELL, 100, 40)
+    venue.send("FORD", BUY, 1, 1)
+    venue.run()
+    venue.send("FORD", BUY, 100, 40)
+    for operation in (FreezeAccount("ECHO"), UnfreezeAccount("ECHO"), Withdrawal("ECHO", "USD", 6000)):
+        venue.submit(operation)
+        venue.run([stopped])
+    venue.tick(3)
+    venue.run([stopped])
+    assert venue.read_reports() == ["100 at 40"]
+    assert (venue.read_cash("ECHO"), venue.list_alerts()) == ((10_000, 10_000), [])
+
+
+def test_a_lower_line_that_leaves_a_short_position_uncovered_raises_an_alert() -> None:
+    venue = open_venue(0, 1000)
+    venue.set_participant("ECHO", credit_check=True, credit_lines={"USD": 50})
+    venue.send("ECHO", SELL, 100, 40)
+    venue.send("FORD", BUY, 100, 40)
+    assert (venue.read_reports(), venue.list_alerts()) == (["100 at 40"], [])
+    venue.set_participant("ECHO", credit_check=True, credit_lines={"USD": 49})
+    venue.run()
+    assert venue.list_alerts() == ["ECHO: the available balance is -50.00 USD, and the credit line is 49.00"]
+
+
+def test_a_fill_at_a_higher_rate_than_was_reserved_raises_an_alert() -> None:
+    venue = open_venue(0, 6000)
+    venue.send("ECHO", SELL, 100, 40)
+    venue.send("FORD", BUY, 1, 1)
+    venue.run()
+    venue.list_contract("RAIN", maker_fee="1")
+    venue.send("FORD", BUY, 100, 40)  # before the ledger has refused the fee
+    assert venue.read_reports() == ["100 at 40"]
+    assert venue.list_alerts() == ["ECHO: the available balance is -0.40 USD"]
+
+
+def test_a_market_fill_or_kill_that_finds_offers_only_outside_the_band_is_killed() -> None:
+    venue = open_positions(price_band_bps=1000, volatility_auction_s=5)
+    venue.send("DUNE", SELL, 10, 60)
+    venue.send("FORD", BUY, 10, None, FILL_OR_KILL)
+    assert venue.read_reports() == ["canceled: FILL_OR_KILL"]
