@@ -9,6 +9,7 @@ from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttribut
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.laws.clearing_programs import clearing_program
+from tests.laws.contract_programs import contract_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
 from tests.laws.partitions import SequencedPartition
@@ -51,6 +52,8 @@ def generate_inputs() -> Inputs:
         "amendments": [record for record in amendment_program(RULEBOOK_SEED, 56) if record.stream != "transactions"],
         "credit-sym-1": credit_program("sym-1", SEED, 160),
         "credit-clearing": credit_program("clearing", SEED, 160),
+        "contracts-sym-1": contract_program("sym-1", SEED, 160),
+        "contracts-clearing": [it for it in contract_program("clearing", SEED, 160) if it.stream != "transactions"],
         "clearing": [record for record in clearing_program(SEED, LENGTH) if record.stream != "transactions"],
     }
 

@@ -26,7 +26,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.REVOKE_BUDGET, Kind.BLOCK_ORDERS, Kind.CONTRACT_SETTLED, Kind.SETTLE_CONTRACT}
     output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
     output_kinds |= {Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.INDICATION_CHANGED}
-    output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED}
+    output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED, Kind.POSITION_REPORTED}
     output_kinds |= {Kind.TRADE_AMENDED, Kind.FILL_AMENDED, Kind.TRADE_BUSTED, Kind.TRADE_CORRECTED}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds
 
@@ -36,7 +36,7 @@ def test_golden_files_cover_a_lasting_snapshot_part() -> None:
 
 
 def test_golden_files_stay_small() -> None:
-    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 210_000
+    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 240_000
 
 
 @pytest.mark.parametrize(("version", "is_allowed"), [("1", False), ("2", False), ("2+0f", False), ("3", True)])

@@ -8,13 +8,16 @@ from msgspec.structs import replace
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.ledger.service import view
 from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
-from ordinal.exchange.ledger.transactor import budgets, operations, trades, transactor
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.ledger.transactor import budgets, operations, settlement, trades, transactor
 from ordinal.exchange.ledger.transactor.allocator import Allocator
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
 from ordinal.exchange.matching import funds
+from ordinal.exchange.matching.budgets import Exposure
 from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.handlers.credit import CreditHandler
+from ordinal.exchange.matching.positions import OpenLots
 from ordinal.exchange.partitioners import clearing_partitioner
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.records.ledger.trades import TradeExecuted
@@ -181,6 +184,41 @@ def debtors_orders_stay(world: World) -> Iterator[Replacement]:
     yield from uncovered_orders_stay(world)  # which would otherwise cancel them a moment later
 
 
+def collateral_not_locked(_: World) -> Iterator[Replacement]:
+    """Leave a short seller free to take out its collateral."""
+    yield trades, "_find_lock", lambda *_: 0
+
+
+def collateral_kept_at_settlement(_: World) -> Iterator[Replacement]:
+    """Convert a short position without releasing its collateral."""
+    yield settlement, "add_exact_entry", lambda *arguments: trades.add_exact_entry(*arguments[:4])
+
+
+def short_sale_not_reserved(_: World) -> Iterator[Replacement]:
+    """Let a member sell a collateralized contract short without any cash."""
+    original = Exposure.find_reservation
+    yield Exposure, "find_reservation", lambda self, payout, *rest: original(self, max(payout, 10**45), *rest)
+
+
+def revoked_funds_are_free(_: World) -> Iterator[Replacement]:
+    """Release the funds that a block has revoked before the matcher has confirmed it."""
+    yield LedgerState, "find_unconfirmed", lambda *_, **__: 0
+
+
+def uncovered_without_alert(_: World) -> Iterator[Replacement]:
+    """Raise no alert when a trade or a bust in a collateralized contract takes a member beyond its line."""
+    yield (
+        trades,
+        "_is_covered_after_conversion",
+        lambda builder, *_: builder.entries[0].asset in builder.state.max_prices,
+    )
+
+
+def open_orders_not_counted(_: World) -> Iterator[Replacement]:
+    """Check `max_position` for each order alone."""
+    yield OpenLots, "count", lambda *_: 0
+
+
 def read_live_edge(kind: str) -> Iterator[Replacement]:
     """Make the decoders of one kind read unsettled records."""
     original = DecoderDriver.__init__
@@ -216,6 +254,12 @@ _FAILURES = {
     debtor_withdraws: "left the overdrawn",
     block_not_sent: "did not hear",
     debtors_orders_stay: "was not canceled",
+    collateral_not_locked: "collateral of",
+    collateral_kept_at_settlement: "collateral of",
+    short_sale_not_reserved: "a settlement could take",
+    revoked_funds_are_free: "wrong outcome",
+    uncovered_without_alert: "no alert for the uncovered",
+    open_orders_not_counted: "beyond its max_position",
 }
 CLEARING_MUTATIONS = {mutation.__name__: mutation for mutation in _FAILURES}
 EXPECTED_FAILURES = {mutation.__name__: text for mutation, text in _FAILURES.items()}

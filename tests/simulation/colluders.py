@@ -14,7 +14,8 @@ from msgspec import structs
 from ordinal.config.venue import Venue
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
 from ordinal.exchange.records.ledger import operations as op
-from tests.simulation.hosting import CONTRACT, CREDIT_CHECKED, FRACTIONAL, QUOTE
+from ordinal.exchange.records.trading.entities import Instrument
+from tests.simulation.hosting import CREDIT_CHECKED, FRACTIONAL, QUOTE
 from tests.simulation.ledger_clients import LedgerUser, Reading
 from tests.simulation.members import Member
 from tests.simulation.world import MILLISECOND, SimulatedProcess
@@ -81,12 +82,12 @@ class Cashier(LedgerUser):
         self,
         process: SimulatedProcess,
         find_server: Callable[[], SimulatedProcess],
-        symbols: Sequence[str],
+        instruments: Sequence[Instrument],
         deposits: list[int],
         plot: Plot,
     ) -> None:
-        super().__init__(process, find_server, symbols, deposits, intervenes=False)
-        self._assets = [QUOTE, *(symbol for symbol in dict.fromkeys(plot.symbols) if symbol != CONTRACT)]
+        super().__init__(process, find_server, instruments, deposits, intervenes=False)
+        self._assets = [QUOTE, *(symbol for symbol in dict.fromkeys(plot.symbols) if symbol in self._scales)]
 
     async def run(self) -> None:
         """Send requests until `quiet` is set, and then withdraw whatever is left."""

@@ -3,7 +3,14 @@
 from collections.abc import Iterator
 
 from ordinal.exchange.records.ledger.operations import Withdrawal
-from ordinal.exchange.records.ledger.trades import ConvertPositions, Remainder, SettleContract, TradeExecuted
+from ordinal.exchange.records.ledger.trades import (
+    ConvertPositions,
+    Remainder,
+    SettleContract,
+    TradeBusted,
+    TradeCorrected,
+    TradeExecuted,
+)
 from ordinal.exchange.records.ledger.transactions import FreezeChanged, Status
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.platform import epochs
@@ -11,12 +18,20 @@ from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.credit import RevokeBudget
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from tests.simulation.checkers.credit_lines import list_checked_fills
+from tests.simulation.checkers.credit_lines import CheckedFill, list_checked_fills
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.checkers.payments import list_payments, read_fee
+from tests.simulation.checkers.payments import read_fee
 from tests.simulation.checkers.takings import list_before_intervention
 from tests.simulation.colluders import COLLUDERS, Colluder
-from tests.simulation.hosting import CONTRACT, QUOTE
+from tests.simulation.hosting import CONTRACT
+
+_NAMED_REJECTS = (
+    RejectReason.INSUFFICIENT_CREDIT,
+    RejectReason.CREDIT_UNAVAILABLE,
+    RejectReason.CREDIT_CHECK_REQUIRED,
+    RejectReason.POSITION_LIMIT,
+    RejectReason.PRICE_ABOVE_MAXIMUM,
+)
 
 
 def name_events(evidence: Evidence) -> Iterator[str]:
@@ -61,7 +76,9 @@ def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 yield "order accepted after parking"
             case tape.OrderCanceled(reason=tape.CancelReason.INSUFFICIENT_CREDIT):
                 yield "cancel for INSUFFICIENT_CREDIT"
-            case tape.OrderRejected(reject_reason=RejectReason.INSUFFICIENT_CREDIT | RejectReason.CREDIT_UNAVAILABLE):
+            case tape.OrderReplaced() if record.attributes.symbol in evidence.max_prices:
+                yield "collateralized replace"
+            case tape.OrderRejected() if record.reject_reason in _NAMED_REJECTS:
                 yield f"reject for {record.reject_reason.name}"
 
 
@@ -69,9 +86,22 @@ def _name_checked_fills(evidence: Evidence) -> Iterator[str]:
     for fills in list_checked_fills(evidence).values():
         for fill in fills:
             yield "checked fill" if fill.is_covered else "fill of an order that awaits its cancel"
-            order = list_payments(fill.trade)[fill.asset != QUOTE][0].attributes
-            if order.side == Side.BUY and order.price is None:
+            order = fill.half.attributes
+            if order.symbol in evidence.max_prices:
+                yield from _name_collateralized_fill(fill)
+            elif order.side == Side.BUY and order.price is None:
                 yield "checked stop buy" if order.options and order.options.stop_price else "checked market buy"
+
+
+def _name_collateralized_fill(fill: CheckedFill) -> Iterator[str]:
+    order = fill.half.attributes
+    yield "collateralized fill in an auction" if fill.trade.is_auction else "collateralized fill on the book"
+    if fill.cost < 0:
+        yield "fill that releases collateral"
+    if order.options and order.options.stop_price:
+        yield "collateralized stop"
+    elif order.price is None:
+        yield "collateralized market order"
 
 
 def _name_ledger_events(evidence: Evidence) -> Iterator[str]:
@@ -84,11 +114,15 @@ def _name_ledger_events(evidence: Evidence) -> Iterator[str]:
             settled_at = transaction.time
         elif isinstance(operation, ConvertPositions) and transaction.entries:
             converted_at = transaction.time
+            if operation.asset in evidence.max_prices:
+                yield "collateralized payout"
         elif isinstance(operation, Withdrawal) and transaction.status is Status.OK:
             if transaction.time > evidence.find_input(transaction).sequencing_time:
                 yield "withdrawal after a recall"
         elif transaction.status in (Status.ACCOUNT_FROZEN, Status.ACCOUNT_OVERDRAWN, Status.CONTRACT_ASSET):
             yield f"reject for {transaction.status.name}"
+        elif isinstance(operation, TradeBusted | TradeCorrected) and operation.symbol in evidence.max_prices:
+            yield "collateralized amendment"
         if transaction.details.alerts:
             yield f"alert for {type(operation).__name__}"
         for effect in transaction.details.effects:

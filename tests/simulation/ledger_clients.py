@@ -16,8 +16,9 @@ from ordinal.exchange.ledger.service.service import LedgerService, Receipt
 from ordinal.exchange.records.ledger import operations as op
 from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
 from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.trading.entities import Instrument
 from tests.exchange.ledger.functions.modules import load_example
-from tests.simulation.hosting import CONTRACT, CREDIT_CHECKED, FRACTIONAL, QUOTE, TRADERS, resolve
+from tests.simulation.hosting import CREDIT_CHECKED, FRACTIONAL, QUOTE, TRADERS, resolve
 from tests.simulation.world import SimulatedProcess, start
 
 ACCOUNTS = (*TRADERS, "treasury")
@@ -54,7 +55,7 @@ class LedgerUser:
         self,
         process: SimulatedProcess,
         find_server: Callable[[], SimulatedProcess],
-        symbols: Sequence[str],
+        instruments: Sequence[Instrument],
         deposits: list[int],
         intervenes: bool,
     ) -> None:
@@ -68,8 +69,8 @@ class LedgerUser:
         self._world = process.world
         self._rng = process.world.rng
         self._find_server = find_server
-        self._symbols = symbols
-        self._scales = {symbol: int(symbol == FRACTIONAL) for symbol in symbols if symbol != CONTRACT}
+        self._symbols = [each.symbol for each in instruments]
+        self._scales = {each.symbol: int(each.symbol == FRACTIONAL) for each in instruments if not each.cash_settled}
         self._deposits = deposits
         self._intervenes = intervenes
         self._functions = [name for name in EXAMPLES if intervenes or name != "trade_fee"]
@@ -124,7 +125,9 @@ class LedgerUser:
         async def read(service: LedgerService) -> Reading:
             queries = service.queries
             index = queries.last_id
-            balances = {asset: (each.total, each.held) for asset, each in queries.balances(account).items()}
+            balances = {
+                asset: (each.total, each.held + each.collateral) for asset, each in queries.balances(account).items()
+            }
             return Reading(known, index, account, balances, (await queries.history(account, limit=HISTORY_LIMIT)).items)
 
         self.readings.append(await self._request(read))

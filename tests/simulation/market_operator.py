@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from decimal import Decimal
 from typing import Any
 
 from msgspec import structs
@@ -12,7 +13,7 @@ from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.entities import WEEKDAYS, TradingHours
+from ordinal.exchange.records.trading.entities import WEEKDAYS, Instrument, TradingHours
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
@@ -24,7 +25,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.reference.venue_state import VenueState
 from tests.simulation.checkers.evidence import ObservedRecord
-from tests.simulation.hosting import CONTRACT, QUOTE, TRADERS
+from tests.simulation.hosting import CONTRACT, FRACTIONAL, QUOTE, TRADERS
 
 _SCHEDULES = (
     {"opening_auction": "23:58", "continuous": "23:59:01", "closing_auction": "23:59:02", "close": "23:59:03"},
@@ -37,6 +38,10 @@ _MAKER_FEES = ("-0.02", "-0.1", "0", "0.033", "4")
 _TAKER_FEES = ("0.1", "0.777", "30")
 """A rate that is as large as the last makes it likely that an order's funds cover all but its fee."""
 _SETTLEMENT_PRICES = ("0", "9.99375", "10.5", "60")
+_MAX_PRICES = ("10.10", "20", "130")
+"""Members trade at 10.00, so with the first a buyer's price and fee can exceed it. Colluders trade at up to 120.00."""
+COLLATERAL_PROBABILITY = 0.5
+"""The share of the runs with terms in which contracts are collateralized."""
 
 Change = Callable[[VenueState], Wanted]
 """A change of the venue's entities. Repeating it changes nothing."""
@@ -48,30 +53,36 @@ def draw_schedule(rng: random.Random) -> TradingHours | None:
 
 
 def draw_terms(rng: random.Random, venue: Venue) -> Venue:
-    """Return the venue with fees, credit lines and opening balances. One run in five starts without."""
+    """Return the venue with fees, collateral, limits, lines and balances. One run in five starts without."""
     if rng.random() < 0.2:
         return venue
+    contracts = (CONTRACT, rng.choice((CONTRACT, "BETA", FRACTIONAL))) if rng.random() < COLLATERAL_PROBABILITY else ()
     symbols = [each.symbol for each in venue.instruments]
     participants = (
         structs.replace(
             each,
-            credit_check=each.credit_check or rng.random() < 0.3,
+            credit_check=each.credit_check or rng.random() < (0.9 if contracts else 0.3),
             opening_balances={QUOTE: rng.choice(("0.01", "300"))},
-            **_draw_lines(rng, symbols) | _draw_overrides(rng, symbols),
+            **_draw_lines(rng, [it for it in symbols if it not in contracts]) | _draw_overrides(rng, symbols),
         )
         if each.name in TRADERS
         else each
         for each in venue.participants
     )
-    instruments = (structs.replace(each, **_draw_rates(rng)) for each in venue.instruments)
+    instruments = (_draw_instrument(rng, each, each.symbol in contracts) for each in venue.instruments)
     return replace(venue, instruments=tuple(instruments), participants=tuple(participants))
 
 
-def draw_change(rng: random.Random, symbols: Sequence[str]) -> Change:
+def _draw_instrument(rng: random.Random, instrument: Instrument, is_collateralized: bool) -> Instrument:
+    keys = {"cash_settled": True, "max_price": rng.choice(_MAX_PRICES)} if is_collateralized else {}
+    return structs.replace(instrument, max_position=rng.choice((None, None, "30", "60")), **keys | _draw_rates(rng))
+
+
+def draw_change(rng: random.Random, symbols: Sequence[str], collateralized: Sequence[str]) -> Change:
     """Draw new rates for one of `symbols`, or new rates, credit lines or a switch of the check for a participant."""
     symbol, name = rng.choice(symbols), rng.choice(TRADERS)
     rates, switch = _draw_rates(rng), {"credit_check": rng.random() < 0.6}
-    lines = rng.choice((_draw_lines(rng, symbols), {"credit_lines": {}}))
+    lines = rng.choice((_draw_lines(rng, [it for it in symbols if it not in collateralized]), {"credit_lines": {}}))
     settings = rng.choice((None, switch, switch, lines, lines, _draw_overrides(rng, symbols)))
 
     def change(state: VenueState) -> Wanted:
@@ -87,9 +98,11 @@ def draw_change(rng: random.Random, symbols: Sequence[str]) -> Change:
 
 
 def draw_settlement(rng: random.Random) -> Change:
-    """Draw the settlement of the contract."""
-    wanted = Wanted(settled={CONTRACT: rng.choice(_SETTLEMENT_PRICES)})
-    return lambda _: wanted
+    """Draw the settlement of the contract. Its price is at most any `max_price`."""
+    price = rng.choice(_SETTLEMENT_PRICES)
+    return lambda state: Wanted(
+        settled={CONTRACT: min(price, state.last_settings[CONTRACT].max_price or price, key=Decimal)}
+    )
 
 
 def _draw_rates(rng: random.Random) -> dict[str, Any]:

@@ -31,6 +31,9 @@ Only `standard` has sockets and second replicas, and only `single` has the in-me
 MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 398, "single": 249}
 """The same if the member is credit-checked, and each trade has a fee and a rebate."""
 
+MAX_CALLS_WITH_COLLATERAL = {"standard": 451, "single": 274}
+"""The same if, in addition, the instrument is a collateralized contract."""
+
 ROUNDS = 100
 ROUND_NS = 5 * MILLISECOND
 _TERMS = b"55=ALFA|60=20260105-09:00:00|40=2|"
@@ -80,6 +83,26 @@ def add_fees_and_credit(venue: Venue) -> Venue:
     )
 
 
+def add_collateral(venue: Venue) -> Venue:
+    """Return the venue of `add_fees_and_credit`, in which ALFA is a collateralized contract."""
+    venue = add_fees_and_credit(venue)
+    return replace(
+        venue,
+        instruments=tuple(
+            structs.replace(each, cash_settled=True, max_price="20") if each.symbol == "ALFA" else each
+            for each in venue.instruments
+        ),
+        participants=tuple(structs.replace(each, opening_balances={"USD": "10000000"}) for each in venue.participants),
+    )
+
+
+TERMS = {
+    "plain": (lambda venue: venue, MAX_CALLS_PER_ORDER),
+    "fees-and-credit": (add_fees_and_credit, MAX_CALLS_WITH_FEES_AND_CREDIT),
+    "collateral": (add_collateral, MAX_CALLS_WITH_COLLATERAL),
+}
+
+
 def measure_calls_per_order(seed: int, layout: str) -> dict[str, float]:
     """Send the rounds to an otherwise quiet venue. Return the calls per order, by process."""
     world = World(seed)
@@ -106,15 +129,15 @@ def measure_calls_per_order(seed: int, layout: str) -> dict[str, float]:
 
 
 @pytest.mark.parametrize("layout", MAX_CALLS_PER_ORDER)
-@pytest.mark.parametrize("is_funded", [False, True], ids=["plain", "fees-and-credit"])
-def test_calls_per_order_are_bounded(layout: str, is_funded: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("terms", TERMS)
+def test_calls_per_order_are_bounded(layout: str, terms: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    add_terms, bounds = TERMS[terms]
     monkeypatch.setattr(simulated, "_limits", lambda _: {})
     monkeypatch.setattr(simulated, "draw_schedule", lambda _: None)
-    monkeypatch.setattr(simulated, "draw_terms", lambda _, venue: add_fees_and_credit(venue) if is_funded else venue)
+    monkeypatch.setattr(simulated, "draw_terms", lambda _, venue: add_terms(venue))
     monkeypatch.setattr(simulated, "DURABILITIES", ((0, 1),))
     monkeypatch.setattr(simulated, "GATEWAYS", (1,))
     monkeypatch.setattr(simulated, "COLLUSION_PROBABILITY", 0)
     with deferred_gc():
         per_order = measure_calls_per_order(seed=1, layout=layout)
-    bounds = MAX_CALLS_WITH_FEES_AND_CREDIT if is_funded else MAX_CALLS_PER_ORDER
     assert sum(per_order.values()) <= bounds[layout], f"by process: {per_order}"

@@ -51,8 +51,17 @@ EVENTS = (
     "revocation of lost funds", "amendment before a settlement", "amendment after a settlement",
     "collusive trade", "collusive auction trade", "colluder's withdrawal paid after a recall",
     "colluder's withdrawal refused after a recall", "reject for ACCOUNT_OVERDRAWN", "alert for Forced",
+    "collateralized fill on the book", "collateralized fill in an auction", "collateralized market order",
+    "collateralized replace", "collateralized amendment", "collateralized payout", "fill that releases collateral",
+    "reject for POSITION_LIMIT", "reject for PRICE_ABOVE_MAXIMUM", "reject for CREDIT_CHECK_REQUIRED",
 )  # fmt: skip
-RARE_EVENTS = ("checked stop buy", "alert for ParticipantSet", "alert for TradeBusted", "crash during a settlement")
+RARE_EVENTS = (
+    "checked stop buy",
+    "collateralized stop",
+    "alert for ParticipantSet",
+    "alert for TradeBusted",
+    "crash during a settlement",
+)
 """One part of the soak could miss these by chance."""
 ROOT = Path(__file__).parents[2]
 

@@ -98,7 +98,9 @@ class SimulatedVenue:
         terms = draw_terms(rng, check_colluders(self._venue) if has_plot else self._venue)
         self._operator_tasks.append(partial(_prepare, terms, draw_schedule(rng)))
         self.symbols = {entry.symbol: entry.partition for entry in self._venue.instruments}
-        self._weighted_symbols = [*self.symbols, *[rng.choice([*self.symbols, CONTRACT])] * 6]
+        self._contracts = [each.symbol for each in terms.instruments if each.max_price is not None]
+        """Those that are collateralized."""
+        self._weighted_symbols = [*self.symbols, *[rng.choice([*self.symbols, CONTRACT, *self._contracts * 4])] * 6]
         """Most orders and commands are for one instrument, so that even a short auction has orders to cross."""
         plot = Plot(rng, self._weighted_symbols[-1], self.symbols) if has_plot else None
         outside = Machine(world, "outside")
@@ -116,7 +118,7 @@ class SimulatedVenue:
         self.clients: list[FixClient] = [*self.members, *self.drop_copies]
         payments, custody = outside.process("payments"), outside.process("custody")
         deposits: list[int] = []
-        shared = (lambda: self.processes[self._ledger]), [*self.symbols], deposits
+        shared = (lambda: self.processes[self._ledger]), terms.instruments, deposits
         self.ledger_users = [
             LedgerUser(payments, *shared, self.intervenes),
             LedgerUser(custody, *shared, True) if plot is None else Cashier(custody, *shared, plot),
@@ -191,7 +193,7 @@ class SimulatedVenue:
 
     def change_terms(self) -> None:
         """Queue a change of fee rates, of credit lines or of a credit check."""
-        self._queue_change(draw_change(self.world.rng, self._weighted_symbols))
+        self._queue_change(draw_change(self.world.rng, self._weighted_symbols, self._contracts))
 
     def settle(self) -> None:
         """Queue the settlement of the contract."""

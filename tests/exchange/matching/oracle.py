@@ -23,7 +23,7 @@ from ordinal.exchange.records.trading.credit import (
     RevokeBudget,
 )
 from ordinal.exchange.records.trading.entities import Participant, parse_decimal
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
@@ -141,6 +141,8 @@ FREELY_WORDED = (
     RejectReason.UNSUPPORTED_TERM,
     RejectReason.CREDIT_UNAVAILABLE,
     RejectReason.NOTIONAL_TOO_SMALL,
+    RejectReason.PRICE_ABOVE_MAXIMUM,
+    RejectReason.POSITION_LIMIT,
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
 )
 """The rejects whose detail the rules do not specify."""
@@ -215,6 +217,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if isinstance(request, ClOrdIdsMoved):
             self.on_moved_ids(request)
             return []
+        if isinstance(request, PositionsMoved):
+            self.on_moved_positions(request)
+            return []
         if stream == "refdata":
             self.on_reference_data(request)
             return []
@@ -280,6 +285,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             tape = self.cancel_all(symbol, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
             tape.append(self.publish_phase(old, TradingPhase.DELISTED))
             if record.settlement_price is not None:
+                for participant in self.used:
+                    self.positions[symbol, participant].clear()
                 tape.append(ContractSettled(*self.head(), symbol, parse_decimal(record.settlement_price)))
             return tape
         listing, self.quote_scales[symbol] = record.instrument, record.quote_scale
@@ -469,6 +476,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.checked.setdefault(name, SlowAccount(self.position))
             self.estimate_again([order for order in self.orders if order.participant == name])
             return tape
+        tape += self.cancel_each(
+            [*filter(self.is_collateralized, self.open_orders(name))], CancelReason.CREDIT_CHECK_ENDED
+        )
         self.checked.pop(name, None)
         return tape + self.release(name)
 
@@ -477,6 +487,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.on_recall(instruction.account, instruction.asset)
         elif instruction.account in self.checked and instruction.request >= self.checked[instruction.account].since:
             if isinstance(instruction, BlockOrders):
+                account = self.checked[instruction.account]
+                account.blocked_through, account.confirmed = instruction.request, set()
                 return self.on_block(instruction.account) + self.release(instruction.account, instruction.request)
             if isinstance(instruction, RevokeBudget):
                 self.on_revocation(instruction)
@@ -555,9 +567,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return order
 
     def protect_stop(self, order: SlowOrder) -> None:
-        protection = self.instruments[order.symbol].options.protection_ticks
         if order.order_type == STOP:
-            order.stop_bound = protection and max(1, order.terms.stop_price - sign(order.side) * protection)
+            order.stop_bound = self.protect(order, order.terms.stop_price)
 
     def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
         reject_reason = next(self.validate_order(participant, request), None)
@@ -902,12 +913,14 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         yield from validate_terms(order, instrument.max_order_qty)
         draft = self.draft_order(request)
         yield from validate_combination(draft, draft.terms, self.now, self.trade_date)
+        yield from self.validate_max_price(draft)
         if self.is_account_unknown(participant, order.account):
             yield RejectReason.UNKNOWN_ACCOUNT
         yield from validate_phase(draft, instrument.phase)
         yield from self.validate_prices(draft)
         yield from self.validate_minimum(draft)
         yield from self.validate_limits(draft, is_new=self.released is None)
+        yield from self.validate_position(draft, draft.quantity)
         yield from self.validate_credit(draft)
 
     def validate_prices(self, order: SlowOrder) -> Iterator[RejectReason]:
@@ -967,11 +980,13 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             if named.min_qty and order.order_type not in (STOP, STOP_LIMIT):
                 yield RejectReason.UNSUPPORTED_TERM
             yield from validate_combination(new, named, self.now, self.trade_date)
+            yield from self.validate_max_price(new)
             if self.loses_priority(order, new):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)
                 yield from self.validate_minimum(new)
                 yield from self.validate_limits(new, is_new=False)
+                yield from self.validate_position(new, new.quantity - order.quantity)
                 yield from self.validate_credit(new, order)
             elif new.leaves > 0 and (new.quantity < order.quantity or largest_peak(new) < largest_peak(order)):
                 yield from self.validate_minimum(new)

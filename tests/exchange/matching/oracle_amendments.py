@@ -27,12 +27,14 @@ class SlowAmendments(SlowCredit):
         tick, tick_decimals, lot, lot_decimals = trade.record.units
         price = trade.price if command.price is None else Fraction(command.price) * 10**tick_decimals / tick
         lots = trade.lots if command.quantity is None else Fraction(command.quantity) * 10**lot_decimals / lot
+        highest = self.instruments[trade.record.symbol].options.max_price
         for applies, reason in (
             (trade.lots == 0, RejectReason.TRADE_BUSTED),
             (price % 1, RejectReason.PRICE_OFF_TICK),
             (not 0 < price < 2**63 or (lots == 0 and command.price is not None), RejectReason.PRICE_MALFORMED),
             (lots % 1, RejectReason.QUANTITY_OFF_LOT),
             (lots > trade.lots, RejectReason.QUANTITY_TOO_LARGE),
+            (highest and Fraction(command.price or 0) > Fraction(highest), RejectReason.PRICE_ABOVE_MAXIMUM),
             ((price, lots) == (trade.price, trade.lots), RejectReason.NOTHING_TO_DO),
         ):
             if applies:
@@ -48,6 +50,7 @@ class SlowAmendments(SlowCredit):
                 order.quantity -= trade.lots - lots
             elif order.state == FILLED and lots < trade.lots:
                 order.terminal_status = CANCELED
+            self.add_to_position(order, lots - trade.lots)
             order.fills.remove(old)
             order.fills.append((price, lots))
             order.last_report = order.half(), order.state

@@ -3,6 +3,7 @@
 from collections import Counter
 from dataclasses import dataclass, field
 from enum import Enum
+from fractions import Fraction
 from typing import Any
 from unittest.mock import ANY
 
@@ -78,6 +79,11 @@ class SlowInstrument:
     @property
     def delisted(self) -> bool:
         return self.phase == TradingPhase.DELISTED
+
+    @property
+    def max_price(self) -> int | None:
+        """The most that a collateralized contract pays, in ticks."""
+        return self.options.max_price and int(Fraction(self.options.max_price) / Fraction(self.options.tick))
 
     @property
     def last_price(self) -> int | None:

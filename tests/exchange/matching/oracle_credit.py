@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from fractions import Fraction
 from math import ceil, floor
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import structs
 
@@ -32,10 +32,10 @@ from tests.exchange.matching.oracle_books import (
     UNSOLICITED,
     Place,
     SlowOrder,
+    sign,
 )
-from tests.exchange.matching.oracle_limits import SlowLimits, value
+from tests.exchange.matching.oracle_limits import EXACT, SlowLimits, quantity_of, value
 
-EXACT = 10**36
 WHOLE_RATE = 10**8
 MAX_WAIT = 5 * SECOND
 MAX_PARKED = 2_000
@@ -71,6 +71,18 @@ class SlowAccount:
 
     since: int
     budgets: defaultdict[str, SlowBudget] = field(default_factory=lambda: defaultdict(SlowBudget))
+    blocked_through: int = -1
+    confirmed: set[str] = field(default_factory=set)
+    """The assets that the ledger has granted since it last blocked the account."""
+
+
+class Interest(NamedTuple):
+    """Lots that an order in a collateralized contract may trade at a price, or at any. `owed` adds to their fee."""
+
+    order: SlowOrder
+    price: int | None
+    lots: int
+    owed: Fraction = Fraction()
 
 
 class SlowCredit(SlowLimits):
@@ -106,10 +118,15 @@ class SlowCredit(SlowLimits):
             role: max(0, self.rate(it, "maker")) if is_auction else self.rate(it, role) for role, it in orders.items()
         }
         paid: dict[str, Fraction] = {}
+        is_self_trade = maker.participant == taker.participant
         for role, order in orders.items():
             rounded = int(worth * rates[role] / unit) * unit
             carried = self.carried_fees[order.participant, asset] + worth * rates[role] - rounded
-            extra = max(0, min(carried, self.leeway(order, worth, rounded)) // unit) if rates[role] > 0 else 0
+            if not self.is_collateralized(order):
+                leeway = self.leeway(order, worth, rounded)
+            else:
+                leeway = 0 if is_self_trade else self.leeway_in_contract(order, price, lots, rounded)
+            extra = max(0, min(carried, leeway) // unit) if rates[role] > 0 else 0
             self.reached["carried fee"] += extra > 0
             paid[role] = rounded + extra * unit
             self.carried_fees[order.participant, asset] = carried - extra * unit
@@ -124,7 +141,14 @@ class SlowCredit(SlowLimits):
                 Fee(pack(int(paid[role] / unit)), scale, asset, int(rates[role] * WHOLE_RATE)) if rates[role] else None
             )
             record = structs.replace(record, **{role: structs.replace(getattr(record, role), fee=fee)})
-            if order.participant in self.checked:
+            if self.is_collateralized(order):
+                self.budget_of(order).amount += (0 if is_self_trade else self.freed_by(order, price, lots)) - max(
+                    0, paid[role]
+                )
+                self.reached[
+                    "collateralized " + ("auction" if is_auction else "self-trade" if is_self_trade else "fill")
+                ] += 1
+            elif order.participant in self.checked:
                 self.budget_of(order).amount -= principal(order, price, lots) + max(0, paid[role]) * (order.side == BUY)
         self.trades[-1].record = record
         return record
@@ -146,16 +170,64 @@ class SlowCredit(SlowLimits):
         rest = self.sweep_cost(order, near, order.leaves)
         return spare if is_deep or rest > spare else spare - rest
 
+    def leeway_in_contract(self, order: SlowOrder, price: int, lots: int, fee: Fraction) -> Fraction:
+        """Return the same for a collateralized contract: the cash that no position or order needs after the fill."""
+        change = self.freed_by(order, price, lots) - fee
+        if order.place != Place.INCOMING or not order.leaves:
+            return change + self.unused(order.participant, self.spent_asset(order))
+        if order.order_type != MARKET:
+            return change + self.unused_with(Interest(order, order.limit, order.leaves))
+        if order.cum_qty < minimum_of(order):
+            return Fraction()
+        spare = change + self.unused_with(Interest(order, price, order.leaves))
+        return spare if spare >= 0 else change + self.unused(order.participant, self.spent_asset(order))
+
     def carry_amendment(self, participant: str, fee: Fee, worth: Fraction, sign: int) -> None:
         """Add to the carried sum what the fee of a corrected trade leaves out, or take that of its old terms away."""
         exact = worth * Fraction(fee.rate, WHOLE_RATE)
         self.carried_fees[participant, fee.asset] += sign * (exact - Fraction(int(fee.amount), 10**fee.decimals))
 
+    # Collateral
+
+    def is_collateralized(self, order: SlowOrder) -> bool:
+        return self.instruments[order.symbol].options.max_price is not None
+
+    def collateral(self, symbol: str, position: Fraction) -> Fraction:
+        return Fraction(self.instruments[symbol].options.max_price) * max(0, -position)
+
+    def freed_by(self, order: SlowOrder, price: int, lots: int) -> Fraction:
+        """Return what the fill that an order has just had adds to the cash outside the collateral, before its fee."""
+        position = self.position_in(order.symbol, order.participant)
+        earlier = position + sign(order.side) * quantity_of(order.units, lots)
+        locked = self.collateral(order.symbol, position) - self.collateral(order.symbol, earlier)
+        return sign(order.side) * value(order.units, price, lots) - locked
+
+    def reserved_in_contract(self, participant: str, symbol: str, interests: list[Interest]) -> Fraction:
+        """Return the cash that a participant's orders in one contract need beyond its collateral."""
+        instrument, position = self.instruments[symbol], self.position_in(symbol, participant)
+        buys, sells = Fraction(), -Fraction(instrument.options.max_price) * position
+        for order, price, lots, owed in (it for it in interests if it.order.symbol == symbol):
+            worth = value(order.units, price or (instrument.max_price if order.side == BUY else 0), lots)
+            fee = worth * max(0, self.rate(order, "maker"), self.rate(order, "taker"))
+            payout = value(order.units, instrument.max_price, lots)
+            if order.side == BUY:
+                buys += worth + fee + owed
+                sells += max(0, worth + fee - payout)
+            else:
+                sells += payout - worth + fee + owed
+        return max(0, buys, sells) - self.collateral(symbol, position)
+
+    def list_interests(self, orders: list[SlowOrder]) -> list[Interest]:
+        return [Interest(it, limit_or_bound(it), it.leaves) for it in orders if self.is_collateralized(it)]
+
+    def unused_with(self, added: Interest, replaced: SlowOrder | None = None) -> Fraction:
+        return self.unused(added.order.participant, self.spent_asset(added.order), replaced, added)
+
     # Reservations
 
     def spent_asset(self, order: SlowOrder) -> str:
         listing = self.instruments[order.symbol].options
-        return listing.quote_asset if order.side == BUY else listing.base_asset
+        return listing.quote_asset if order.side == BUY or self.is_collateralized(order) else listing.base_asset
 
     def budget_of(self, order: SlowOrder) -> SlowBudget:
         return self.checked[order.participant].budgets[self.spent_asset(order)]
@@ -179,25 +251,31 @@ class SlowCredit(SlowLimits):
                 order.estimate = self.estimate_price(order)
 
     def reservation(self, order: SlowOrder) -> Fraction:
-        bound = order.stop_bound if order.order_type == STOP else None
-        return self.cost(order, order.limit or bound or order.estimate, order.leaves)
+        return self.cost(order, limit_or_bound(order) or order.estimate, order.leaves)
 
     def reserving(self, participant: str, asset: str) -> list[SlowOrder]:
         """Return the orders that reserve part of a budget, by OrderID."""
-        own = [order for order in self.orders if order.participant == participant and order.leaves]
-        return [it for it in own if it.place not in (Place.INCOMING, Place.PARKED) and self.spent_asset(it) == asset]
+        return [order for order in self.open_orders(participant) if self.spent_asset(order) == asset]
 
-    def unused(self, participant: str, asset: str) -> Fraction:
-        """Return the part of a budget that is neither spent nor reserved."""
-        reserved = sum(map(self.reservation, self.reserving(participant, asset)))
+    def unused(self, participant: str, asset: str, without: SlowOrder | None = None, *added: Interest) -> Fraction:
+        """Return the part of a budget that is neither spent nor reserved, optionally for other orders."""
+        orders = [order for order in self.reserving(participant, asset) if order is not without]
+        reserved = sum(self.reservation(order) for order in orders if not self.is_collateralized(order))
+        interests = [*self.list_interests(orders), *added]
+        for symbol in {it.order.symbol for it in interests}:
+            reserved += self.reserved_in_contract(participant, symbol, interests)
         return self.checked[participant].budgets[asset].amount - reserved
 
     # Market buys
 
     def is_limited_by_funds(self, order: SlowOrder) -> bool:
-        return order.participant in self.checked and order.order_type == MARKET and order.side == BUY
+        spends_cash = order.side == BUY or self.is_collateralized(order)
+        return order.participant in self.checked and order.order_type == MARKET and spends_cash
 
-    def count_affordable(self, order: SlowOrder, price: int) -> int:
+    def count_affordable(self, order: SlowOrder, price: int | None) -> int:
+        if self.is_collateralized(order):
+            sizes = range(order.leaves, 0, -1)
+            return next((lots for lots in sizes if self.unused_with(Interest(order, price, lots)) >= 0), 0)
         return max(0, self.unused(order.participant, self.spent_asset(order))) // self.cost(order, price, 1)
 
     def sweep_cost(self, order: SlowOrder, makers: list[SlowOrder], lots: int) -> Fraction:
@@ -211,6 +289,8 @@ class SlowCredit(SlowLimits):
         """Reserve an auction's market buys at its price, and cancel those whose budgets do not allow that."""
         unfunded = []
         for order in filter(self.is_limited_by_funds, market_buys):
+            if self.is_collateralized(order):
+                continue  # it has reserved its worst case
             available = self.unused(order.participant, self.spent_asset(order)) + self.reservation(order)
             if self.cost(order, price, order.leaves) > available:
                 unfunded.append(order)
@@ -247,7 +327,7 @@ class SlowCredit(SlowLimits):
     def must_park_stop(self, order: SlowOrder, position: int) -> bool:
         if order.participant not in self.checked or (order.order_type, order.side) != (STOP, BUY):
             return False
-        if self.instruments[order.symbol].phase != TradingPhase.CONTINUOUS:
+        if self.instruments[order.symbol].phase != TradingPhase.CONTINUOUS or self.is_collateralized(order):
             return False
         if self.parked_stops_of(order.participant)[:1] not in ([], [order]):
             return True
@@ -270,17 +350,44 @@ class SlowCredit(SlowLimits):
             return self.cost(order, 1, order.leaves), float("inf")
         return self.cost(order, price, order.leaves), self.cost(order, price, order.leaves)
 
+    def find_needs_in_contract(self, order: SlowOrder, replaced: SlowOrder | None) -> tuple[Fraction, Fraction]:
+        """Return the same for an order in a collateralized contract."""
+        available = self.unused(order.participant, self.spent_asset(order), replaced)
+
+        def need(price: int | None, lots: int) -> Fraction:
+            return available - self.unused_with(Interest(order, price, lots, self.overdue_fees(order)), replaced)
+
+        if order.order_type != MARKET or self.waits(order):
+            return (need(limit_or_bound(order), order.leaves),) * 2
+        if not (makers := self.opposite(order)):
+            return Fraction(), Fraction()
+        worst = self.price_bound(order)
+        if (
+            order.accepts_price(makers[-1].limit, worst)
+            and not self.instruments[order.symbol].options.volatility_auction_s
+        ):
+            worst = makers[-1].limit
+        return need(makers[0].limit, minimum_of(order) or 1), need(worst, order.leaves)
+
+    def overdue_fees(self, order: SlowOrder) -> Fraction:
+        unit = Fraction(1, 10 ** self.quote_scales[order.symbol])
+        return max(0, self.carried_fees[order.participant, self.spent_asset(order)] // unit - 1) * unit
+
     def validate_credit(self, order: SlowOrder, replaced: SlowOrder | None = None) -> Iterator[RejectReason]:
         """Check a new order, or the state that a replace that loses priority would give to the order `replaced`."""
         if order.participant not in self.checked:
+            if self.is_collateralized(order):
+                yield RejectReason.CREDIT_CHECK_REQUIRED
             return
-        required, wanted = self.find_needs(order)
-        if order.side == BUY:
-            unit = Fraction(1, 10 ** self.quote_scales[order.symbol])
-            overdue = max(0, self.carried_fees[order.participant, self.spent_asset(order)] // unit - 1) * unit
-            required, wanted = required + overdue, wanted + overdue
-        available = self.unused(order.participant, self.spent_asset(order))
-        available += 0 if replaced is None else self.reservation(replaced)
+        if self.is_collateralized(order):
+            if self.spent_asset(order) not in self.checked[order.participant].confirmed:
+                yield MUST_WAIT
+            required, wanted = self.find_needs_in_contract(order, replaced)
+            self.reached["order that needs no cash"] += not wanted
+        else:
+            overdue = self.overdue_fees(order) if order.side == BUY else 0
+            required, wanted = (need + overdue for need in self.find_needs(order))
+        available = self.unused(order.participant, self.spent_asset(order), replaced)
         position = self.position if self.released is None else self.released.position
         if wanted > available and position > self.budget_of(order).refused_through:
             yield MUST_WAIT
@@ -343,28 +450,41 @@ class SlowCredit(SlowLimits):
 
     def on_block(self, participant: str, reason: CancelReason = CancelReason.INSUFFICIENT_CREDIT) -> list[Any]:
         """Cancel all orders that are not parked."""
-        own = [it for it in self.orders if it.participant == participant and it.leaves and it.place != Place.PARKED]
-        own.sort(key=lambda order: order.position)
-        canceled = [self.mark_canceled(order, UNSOLICITED, reason) for order in own]
-        return [structs.replace(record, ends_event=True) for record in canceled]
+        return self.cancel_each(self.open_orders(participant), reason)
+
+    def cancel_each(self, orders: list[SlowOrder], reason: CancelReason) -> list[Any]:
+        return [structs.replace(self.mark_canceled(order, UNSOLICITED, reason), ends_event=True) for order in orders]
 
     def on_grant(self, grant: GrantBudget) -> list[Any]:
         """Apply a grant. After a short one, cancel the newest orders that are not covered."""
         budget, tape = self.checked[grant.account].budgets[grant.asset], []
         budget.amount, budget.last_grant = budget.amount + Fraction(int(grant.amount), EXACT), grant
+        if grant.request > self.checked[grant.account].blocked_through:
+            self.checked[grant.account].confirmed.add(grant.asset)
         if grant.is_short:
             budget.refused_through = grant.request
             for order in reversed(self.reserving(grant.account, grant.asset)):
-                if self.unused(grant.account, grant.asset) < 0:
-                    canceled = self.mark_canceled(order, UNSOLICITED, CancelReason.INSUFFICIENT_CREDIT)
-                    tape.append(structs.replace(canceled, ends_event=True))
-        self.reached["uncovered"] += len(tape)
+                if self.unused(grant.account, grant.asset) < 0 and not self.only_closes(order):
+                    tape += self.cancel_each([order], CancelReason.INSUFFICIENT_CREDIT)
+                    self.reached["uncovered in a contract" if self.is_collateralized(order) else "uncovered"] += 1
         return tape
+
+    def only_closes(self, order: SlowOrder) -> bool:
+        """Return whether an order and its participant's others in the same contract need no cash."""
+        interests = self.list_interests(self.open_orders(order.participant))
+        return self.is_collateralized(order) and not self.reserved_in_contract(
+            order.participant, order.symbol, interests
+        )
+
+
+def limit_or_bound(order: SlowOrder) -> int | None:
+    """Return the worst price at which an order that waits can trade, or None if any."""
+    return order.limit or (order.stop_bound if order.order_type == STOP else None)
 
 
 def principal(order: SlowOrder, price: int, lots: int) -> Fraction:
     """Return the amount that an order spends on a fill, without fees."""
-    return value(order.units, price, lots) if order.side == BUY else value((1, 0, *order.units[2:]), 1, lots)
+    return value(order.units, price, lots) if order.side == BUY else quantity_of(order.units, lots)
 
 
 def reprice(fee: Fee, units: Units, price: int, lots: int) -> Fee:

@@ -1,13 +1,16 @@
-"""The reference matcher's price bounds, and the limits of instruments and participants."""
+"""The reference matcher's positions, its price bounds, and the limits of instruments and participants."""
 
+from collections import defaultdict
 from collections.abc import Iterator
 from fractions import Fraction
 from typing import Any
 
 from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.moved_orders import PositionsMoved
 from ordinal.exchange.records.trading.order_entry import SelfTradeMode
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import Trade
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     BUY,
@@ -16,10 +19,14 @@ from tests.exchange.matching.oracle_books import (
     MARKET,
     STOP,
     STOP_LIMIT,
+    Place,
     SlowBooks,
     SlowOrder,
+    book_of,
     sign,
 )
+
+EXACT = 10**36
 
 
 class SlowLimits(SlowBooks):
@@ -29,13 +36,46 @@ class SlowLimits(SlowBooks):
         super().__init__()
         self.limits: dict[str, Any] = {}
         """The latest settings of each participant."""
+        self.positions: defaultdict[tuple[str, str], dict[str, Fraction]] = defaultdict(dict)
+        """By symbol and participant, the quantity bought less that sold in each partition. This one has no name."""
+
+    def position_in(self, symbol: str, participant: str) -> Fraction:
+        return sum(self.positions[symbol, participant].values(), Fraction())
+
+    def add_to_position(self, order: SlowOrder, lots: int) -> None:
+        parts = self.positions[order.symbol, order.participant]
+        parts[""] = parts.get("", 0) - sign(order.side) * quantity_of(order.units, lots)
+
+    def on_moved_positions(self, record: PositionsMoved) -> None:
+        for participant in record.quantities.keys() & self.used.keys():
+            self.positions[record.symbol, participant][record.source] = Fraction(
+                int(record.quantities[participant]), EXACT
+            )
+
+    def fill(self, maker: SlowOrder, taker: SlowOrder, price: int, lots: int, is_auction: bool = False) -> Trade:
+        for order in (maker, taker):
+            self.add_to_position(order, lots)
+        return super().fill(maker, taker, price, lots, is_auction)
+
+    def open_orders(self, participant: str) -> list[SlowOrder]:
+        """Return a participant's accepted orders that have yet to trade or end, except an incoming one, by OrderID."""
+        own = [order for order in self.orders if order.participant == participant and order.leaves]
+        return [order for order in own if order.place not in (Place.INCOMING, Place.PARKED)]
+
+    def protect(self, order: SlowOrder, price: int) -> int | None:
+        """Return the bound that price protection sets for an order that starts at a price."""
+        instrument = self.instruments[order.symbol]
+        if not (protection := instrument.options.protection_ticks):
+            return None
+        bound = max(1, price - sign(order.side) * protection)
+        return min(bound, instrument.max_price or bound)
 
     def price_bound(self, order: SlowOrder) -> int | None:
         """Return the worst price at which an order without a limit price may trade."""
-        protection, makers = self.instruments[order.symbol].options.protection_ticks, self.opposite(order)
+        makers = self.opposite(order)
         if order.terms.stop_price:
             return order.stop_bound
-        return max(1, makers[0].price - sign(order.side) * protection) if protection and makers else None
+        return self.protect(order, makers[0].price) if makers else None
 
     def waits(self, order: SlowOrder) -> bool:
         """Return whether an order is not matched on entry."""
@@ -80,6 +120,24 @@ class SlowLimits(SlowBooks):
             live = [each for each in self.orders if each.participant == order.participant and each.leaves]
             if (self.waits(order) or not is_immediate) and len(live) >= limits.max_open_orders:
                 yield RejectReason.TOO_MANY_OPEN_ORDERS
+
+    def validate_max_price(self, order: SlowOrder) -> Iterator[RejectReason]:
+        highest = self.instruments[order.symbol].max_price
+        if highest and max(order.price or 0, order.terms.stop_price) > highest:
+            yield RejectReason.PRICE_ABOVE_MAXIMUM
+
+    def validate_position(self, order: SlowOrder, added_lots: int) -> Iterator[RejectReason]:
+        """Check that the position stays within its limit if all open orders on this side fill, and `added_lots` too."""
+        limit = self.instruments[order.symbol].options.max_position
+        if limit is not None and added_lots > 0:
+            lots = sum(it.leaves for it in self.open_orders(order.participant) if book_of(it) == book_of(order))
+            position = -sign(order.side) * self.position_in(order.symbol, order.participant)
+            if position + quantity_of(order.units, lots + added_lots) > Fraction(limit):
+                yield RejectReason.POSITION_LIMIT
+
+
+def quantity_of(units: Units, lots: int) -> Fraction:
+    return Fraction(lots * units[2], 10 ** units[3])
 
 
 def value(units: Units, price: int, lots: int) -> Fraction:

@@ -127,7 +127,12 @@ class SlowTrading(SlowCredit):
 
     def can_trade(self, order: SlowOrder, bound: int | None, band: range | None, minimum: int) -> bool:
         """Return whether an order passes the check for FOK or MinQty."""
-        if self.is_limited_by_funds(order) and self.prevention_of(order):
+        if self.is_limited_by_funds(order) and self.is_collateralized(order):
+            prices = [maker.price for maker in self.reachable(order, bound, band)]
+            if not (covered := [price for price in prices if self.count_affordable(order, price) >= minimum]):
+                return False
+            bound = covered[-1]
+        elif self.is_limited_by_funds(order) and self.prevention_of(order):
             bound = min(bound or 2**63, self.count_affordable(order, 1) // minimum)
         elif self.is_limited_by_funds(order):
             cost = self.sweep_cost(order, self.reachable(order, bound, band), minimum)
@@ -145,7 +150,7 @@ class SlowTrading(SlowCredit):
         duration_s = instrument.options.volatility_auction_s
         if self.is_barred(order) or self.expires_in_auction(order, self.now + duration_s * SECOND):
             return [self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED)]
-        price, lots = (bound, order.leaves) if bound else (makers[0].price, 1)
+        price, lots = (bound, order.leaves) if bound or self.is_collateralized(order) else (makers[0].price, 1)
         if self.is_limited_by_funds(order) and self.count_affordable(order, price) < lots:
             return [self.mark_canceled(order, UNSOLICITED, self.explain_unfunded(order))]
         tape, ahead = [], 0
@@ -205,7 +210,7 @@ class SlowTrading(SlowCredit):
                 break
             lots = min(taker.leaves, maker.displayed if self.refills < MAX_REFILLS else maker.leaves)
             if self.is_limited_by_funds(taker) and not (lots := min(lots, self.count_affordable(taker, maker.price))):
-                self.reached["funds used up"] += 1
+                self.reached["funds used up" if taker.side == BUY else "a seller's funds used up"] += 1
                 return [*tape, self.mark_canceled(taker, UNSOLICITED, self.explain_unfunded(taker))]
             self.reached["refill bound"] += lots > maker.displayed
             trade = self.fill(maker, taker, maker.price, lots)

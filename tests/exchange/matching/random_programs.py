@@ -13,7 +13,7 @@ from msgspec import structs
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.epochs import EpochBegan
 from ordinal.exchange.records.trading.credit import BlockOrders, GrantBudget, RecallBudget, RevokeBudget
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
@@ -65,7 +65,7 @@ from tests.exchange.matching.oracle_books import (
     STOP_LIMIT,
     SlowOrder,
 )
-from tests.exchange.matching.oracle_credit import EXACT
+from tests.exchange.matching.oracle_limits import EXACT
 from tests.kit.records import (
     UNITS,
     account_set,
@@ -85,6 +85,8 @@ SIDES = (BUY, BUY, BUY, *SELLS)
 ROUTES = (b"", b"57=DESK\x01", b"128=FIRM\x01")
 BANDS = (None, None, 150, 333, 500, 20_000)
 ALL_UNITS = (UNITS, (5, 1, 1, 0), (1, 2, 25, 2))
+CONTRACT_UNITS = (UNITS, (5, 3, 1, 0), (1, 2, 25, 2))
+"""Their ticks are close, because `max_price` never changes."""
 SCALES = {"USD": 2, "ALFA": 2, "BETA": 0}
 RATES = ("0", "0.1", "0.1", "2.5", "-0.02", "-1")
 TIMES_IN_FORCE = (DAY, DAY, DAY, GTC, GTC, GTC, IOC, FOK)
@@ -143,17 +145,26 @@ class RandomProgram:
         self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
+        self.max_prices: dict[str, str] = {}
+        """Those of the collateralized contracts. That of ALFA may be among the prices of its orders."""
+        if self.steps[self.change_budget] and not self.one_in(3):
+            self.first_price = min(100, self.first_price)
+            highest = self.first_price + choice.choice((4, 6, self.first_price))
+            self.max_prices = {"ALFA": f"{highest / 100:.2f}"} | ({"BETA": "60"} if self.one_in(2) else {})
+        self.has_position_limits = self.one_in(3)
+        if self.max_prices or self.has_position_limits:
+            self.steps[self.carry_positions] = 2
 
     def initial_steps(self) -> list[Step]:
         """Return the reference data needed for the first order. The rest is published later, or never."""
         records = [
-            instrument_set("ALFA", UNITS, LARGEST_ORDER, **self.draw_instrument_options()),
+            instrument_set("ALFA", UNITS, LARGEST_ORDER, **self.draw_instrument_options("ALFA")),
             participant_set("ACME", credit_check=self.draw_credit_check()),
             participant_set("BOLT", "user-2", credit_check=self.draw_credit_check()),
             LimitSet("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
             day_end_at(self.choice.choice((0, 54_500, 86_399))),
         ]
-        records += [participant_set("CRUX")] * self.choice.randrange(2)
+        records += [participant_set("CRUX", credit_check=bool(self.max_prices))] * self.choice.randrange(2)
         records += [LimitSet("remembered_trades", 20)] * self.choice.randrange(2)
         return [(0, "refdata", record) for record in records]
 
@@ -245,7 +256,9 @@ class RandomProgram:
 
     def draw_terms(self, side: int) -> tuple[int, int, int, int | None, OrderOptions]:
         """Return an order type, time in force, quantity, price and options that mostly go together."""
-        order_type = MARKET if self.one_in(2 if self.is_short_of_cash and side == BUY else 8) else LIMIT
+        order_type = (
+            MARKET if self.one_in(2 if self.is_short_of_cash and (side == BUY or self.max_prices) else 8) else LIMIT
+        )
         time_in_force = self.choice.choice(TIMES_IN_FORCE)
         price: int | None = self.price(side)
         options: dict[str, Any] = {}
@@ -519,14 +532,16 @@ class RandomProgram:
         trade = self.choice.choice(self.slow.trades[-self.choice.choice((3, 25)) :])
         tick, tick_decimals, lot, lot_decimals = trade.record.units
         half = Decimal("0.5")
-        ticks = self.choice.choice((None,) * 6 + (trade.price, trade.price + 1, trade.price + 2, 1, 0, half, 2**63))
+        ticks = self.choice.choice(
+            (None,) * 6 + (trade.price, trade.price + 1, trade.price + 2, 1, 0, half, 2**63, 300)
+        )
         lots = self.choice.choice((None, None, None, 0, 0, 1, trade.lots // 2, trade.lots, trade.lots + 1, half))
         price = None if ticks is None else f"{Decimal(ticks * tick).scaleb(-tick_decimals):f}"
         quantity = None if lots is None else f"{Decimal(lots * lot).scaleb(-lot_decimals):f}"
         return 0, "operator", AmendTrade(*trade.key, price, quantity, "jane", "")
 
     def draw_credit_check(self) -> bool:
-        return bool(self.steps[self.change_budget]) and not self.one_in(4)
+        return bool(self.steps[self.change_budget]) and not self.one_in(8 if self.max_prices else 4)
 
     def set_participant(self) -> Step:
         keys: dict[str, Any] = {"credit_check": self.draw_credit_check()}
@@ -546,7 +561,8 @@ class RandomProgram:
         if self.slow.parked and not self.one_in(5):
             parked = self.slow.parked[0]
             terms = getattr(parked.request, "attributes", parked.request)
-            account, asset = parked.participant, "USD" if terms.side == BUY or terms.symbol == "NONE" else terms.symbol
+            spends_cash = terms.side == BUY or terms.symbol in ("NONE", *self.max_prices)
+            account, asset = parked.participant, "USD" if spends_cash else terms.symbol
             request = self.choice.choice((parked.position, request))
         elif (stops := self.slow.parked_stops_of(account)) and not self.one_in(5):
             asset, request = "USD", self.choice.choice((stops[0].parked_since[0], request))
@@ -598,9 +614,20 @@ class RandomProgram:
         ]
         return self.request_step("BOLT-1", stop)
 
-    def draw_instrument_options(self) -> dict[str, Any]:
+    def carry_positions(self) -> Step:
+        """Return the positions that a move brings, or that a bust in an earlier partition has changed."""
+        names = self.choice.sample(("ACME", "BOLT", "CRUX", "NOBODY"), 2)
+        quantities = {
+            name: str(self.choice.choice((-20, -3, 3, 20)) * EXACT) if self.one_in(2) else 0 for name in names
+        }
+        return 0, "moved-orders", PositionsMoved("ALFA", self.choice.choice(("sym-2", "sym-3")), quantities)
+
+    def draw_instrument_options(self, symbol: str) -> dict[str, Any]:
         fees = {key: self.choice.choice(RATES) for key in ("maker_fee", "taker_fee") if self.has_fees}
-        return fees | self.draw_price_options()
+        terms = {"cash_settled": True, "max_price": self.max_prices[symbol]} if symbol in self.max_prices else {}
+        if self.has_position_limits:
+            terms["max_position"] = self.choice.choice((None, "12", "30", "60"))
+        return fees | terms | self.draw_price_options()
 
     def draw_price_options(self) -> dict[str, Any]:
         if self.is_volatile:
@@ -616,10 +643,10 @@ class RandomProgram:
         }
 
     def draw_listing(self, symbol: str) -> Any:
-        units = self.choice.choice(ALL_UNITS)
+        units = self.choice.choice(CONTRACT_UNITS if symbol in self.max_prices else ALL_UNITS)
         if symbol in self.slow.instruments and self.one_in(2):
             units = self.slow.instruments[symbol].units
-        options = self.draw_instrument_options()
+        options = self.draw_instrument_options(symbol)
         return instrument_set(symbol, units, self.choice.choice((12, LARGEST_ORDER)), halted=self.one_in(3), **options)
 
     def change_listing(self) -> Step:
@@ -661,8 +688,8 @@ class RandomProgram:
 
     def publish_reference_data(self) -> Step:
         records = (
-            instrument_set("BETA", (5, 1, 1, 0), 12, **self.draw_instrument_options()),
-            participant_set("CRUX"),
+            instrument_set("BETA", (5, 1, 1, 0), 12, **self.draw_instrument_options("BETA")),
+            participant_set("CRUX", credit_check=bool(self.max_prices)),
             participant_set("ACME", "user-9", credit_check=self.draw_credit_check()),
             account_set("HOUSE", self.choice.choice(("ACME", "BOLT"))),
             account_set("DESK", "BOLT"),

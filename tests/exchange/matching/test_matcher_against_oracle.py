@@ -54,12 +54,10 @@ KINDS = (
 REJECTS = (
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
     RejectReason.CREDIT_UNAVAILABLE, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
-    RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED,
+    RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED, RejectReason.PRICE_ABOVE_MAXIMUM,
+    RejectReason.POSITION_LIMIT, RejectReason.CREDIT_CHECK_REQUIRED,
 )  # fmt: skip
-CANCELS = sorted(
-    set(CancelReason)
-    - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED, CancelReason.CREDIT_CHECK_ENDED}
-)
+CANCELS = sorted(set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED})
 """test_poss_dup.py covers a loss, test_quotas.py the quota, and the sandbox's tests a scripted cancel."""
 EXPECTED_OUTCOMES = (
     *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),
@@ -67,7 +65,8 @@ EXPECTED_OUTCOMES = (
     "refill", "minimum with prevention", "price bound", "level bound", "order bound", "refill bound", "stop bound",
     "market order joins", "bounded order joins", "released order", "released replace", "parked order ends",
     "too many parked", "uncovered", "funds used up", "unfunded in an auction", "carried fee", "carried rebate",
-    "released stop",
+    "released stop", "collateralized fill", "collateralized auction", "collateralized self-trade",
+    "order that needs no cash", "uncovered in a contract", "a seller's funds used up",
 )  # fmt: skip
 
 
@@ -114,6 +113,9 @@ class Comparison:
                 assert [order.position for order in resting.orders()] == queue, "priority"
             live = [order.position for order in self.slow.all_live(symbol)]
             assert [order.position for order in instrument.orders()] == live
+            for participant in self.slow.used:
+                position = self.partition.matcher._market.positions.net[symbol].get(participant, 0)
+                assert position == self.slow.position_in(symbol, participant) * oracle_credit.EXACT
         self.check_budgets(stream)
 
     def check_budgets(self, stream: str) -> None:

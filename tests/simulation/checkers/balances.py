@@ -47,6 +47,8 @@ def check(evidence: Evidence) -> None:
         overdrawn = sorted(key for key, headroom in headrooms.items() if headroom < min(0, before.get(key, 0)))
         if isinstance(transaction.operation, TradeExecuted):  # a position in a settled contract is converted at once
             overdrawn = [key for key in overdrawn if slow.contracts.get(key[1]) is None]
+            if (symbol := transaction.operation.symbol) in slow.max_prices and slow.contracts[symbol] is not None:
+                overdrawn = [key for key in overdrawn if key[0] not in slow.checked or slow.is_overdrawn(key[0])]
         alerted = sorted((alert.account, alert.asset) for alert in transaction.details.alerts)
         assert alerted == overdrawn, f"expected alerts for {overdrawn}: {transaction}"
     assert not any(bookings.unbooked.values()), f"trades not booked: {bookings.unbooked}"
@@ -100,7 +102,7 @@ class _Bookings:
             if isinstance(effect, GrantBudget):
                 self._grant(effect, transaction)
             elif isinstance(effect, RevokeBudget):
-                slow.revoke(effect)
+                slow.revoke(effect, transaction.id)
 
     def _grant(self, grant: GrantBudget, transaction: Transaction) -> None:
         key = grant.account, grant.asset

@@ -2,8 +2,9 @@
 
 There are two exceptions, which both last for one exchange with the ledger (docs/operators/credit.md):
 
-- The order was open when the check was turned on, a fee rate rose or funds were revoked. The matcher has requested
-  funds, and the ledger has neither refused them nor responded to a request that was made since.
+- The order was open when the check was turned on, a fee rate rose, funds were revoked or a bust changed its position
+  in a collateralized contract. The matcher has requested funds, and the ledger has neither refused them nor responded
+  to a request that was made since.
 - The ledger had revoked funds by the time that it booked the fill, and the matcher had not received that at the fill.
 
 The balances checker allows a revocation only of funds that are gone, and requires the alerts.
@@ -24,9 +25,16 @@ from ordinal.exchange.records.trading.credit import (
     RevokeBudget,
 )
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
-from ordinal.exchange.records.trading.trade_tape import BudgetReported, OrderAccepted, OrderReplaced, Trade
+from ordinal.exchange.records.trading.trade_tape import (
+    BudgetReported,
+    OrderAccepted,
+    OrderReplaced,
+    Trade,
+    TradeAmended,
+    TradeHalf,
+)
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.checkers.payments import EXACT, Terms, list_payments, read_fee
+from tests.simulation.checkers.payments import EXACT, Positions, Terms, read_fee
 from tests.simulation.hosting import QUOTE
 
 
@@ -42,10 +50,11 @@ class CheckedFill(NamedTuple):
     """One side of a trade, whose participant was checked. `revocations` counts those that its matcher had received."""
 
     trade: Trade
-    participant: str
+    half: TradeHalf
     asset: str
     is_covered: bool
     revocations: int
+    cost: Fraction
 
 
 def check(evidence: Evidence) -> None:
@@ -59,8 +68,9 @@ def check(evidence: Evidence) -> None:
             lines[operation.participant.name] = operation.participant.credit_lines
         elif type(operation) is TradeExecuted:
             for fill in fills.get((partition, operation.cause, operation.number), ()):
-                if fill.is_covered and fill.revocations == revocations[partition, fill.participant, fill.asset]:
-                    line = Fraction(lines[fill.participant].get(fill.asset, 0))
+                name = fill.half.participant
+                if fill.is_covered and fill.cost > 0 and fill.revocations == revocations[partition, name, fill.asset]:
+                    line = Fraction(lines[name].get(fill.asset, 0))
                     _check_line(fill, transaction, line, 10 ** evidence.view.assets[fill.asset])
         for effect in transaction.details.effects:
             if isinstance(effect, RevokeBudget):
@@ -69,7 +79,7 @@ def check(evidence: Evidence) -> None:
 
 def _check_line(fill: CheckedFill, transaction: Transaction, line: Fraction, units: int) -> None:
     """Check the available balance after the trade and its rate fees, but before the fee function."""
-    key, trade = (fill.participant, fill.asset), fill.trade
+    key, trade = (fill.half.participant, fill.asset), fill.trade
     *_, last = (entry for entry in transaction.entries[:ENTRIES_BEFORE_FEES] if (entry.account, entry.asset) == key)
     fees = sum(read_fee(half) for half in (trade.maker, trade.taker) if (half.participant, QUOTE) == key)
     available = Fraction(last.total - last.held, units) - fees
@@ -80,7 +90,7 @@ def list_checked_fills(evidence: Evidence) -> dict[tuple[str, int, int], list[Ch
     """Return the fills of checked participants by partition, cause and number. Raise for one beyond its budget."""
     fills: dict[tuple[str, int, int], list[CheckedFill]] = {}
     for partition in evidence.symbol_partitions():
-        budgets = _Budgets()
+        budgets = _Budgets(evidence.max_prices)
         for position, record in evidence.list_events(partition):
             if isinstance(record, Trade):
                 fills[partition, record.cause, record.number] = budgets.spend(record)
@@ -92,8 +102,10 @@ def list_checked_fills(evidence: Evidence) -> dict[tuple[str, int, int], list[Ch
 class _Budgets:
     """The budgets of one symbol partition, as its inputs and its tape imply them."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_prices: dict[str, Fraction]) -> None:
         self._terms = Terms()
+        self._max_prices = max_prices
+        self._positions = Positions(max_prices)
         self._since: dict[str, int] = {}
         """The position at which each checked participant's check was turned on, or its budgets were reset."""
         self._budgets: dict[tuple[str, int, str], _Budget] = {}
@@ -105,6 +117,11 @@ class _Budgets:
         match record:
             case InstrumentSet() | ParticipantSet():
                 self._change_terms(position, record)
+            case TradeAmended():
+                self._positions.add_amendment(record)
+                for half in (record.maker, record.taker):
+                    if record.symbol in self._max_prices and half.participant in self._since:
+                        self._find(half.participant, QUOTE).exposed_before = position
             case OrderAccepted() | OrderReplaced(keeps_priority=False):
                 self._entered[record.order_position] = position
             case BudgetReported(report=BudgetRequested(account, asset)):
@@ -120,13 +137,14 @@ class _Budgets:
 
     def spend(self, trade: Trade) -> list[CheckedFill]:
         fills = []
-        for half, asset, cost in list_payments(trade):
+        for half, asset, cost in self._positions.add_trade(trade):
             if (name := half.participant) in self._since:
                 budget = self._find(name, asset)
                 budget.amount -= cost
                 is_excused = budget.is_requested and self._entered[half.order_position] < budget.exposed_before
-                assert budget.amount >= 0 or is_excused, f"{name} spent {asset} beyond its budget, {budget}: {trade}"
-                fills.append(CheckedFill(trade, name, asset, budget.amount >= 0, self._revocations[name, asset]))
+                is_covered = budget.amount >= 0 or cost <= 0
+                assert is_covered or is_excused, f"{name} spent {asset} beyond its budget, {budget}: {trade}"
+                fills.append(CheckedFill(trade, half, asset, is_covered, self._revocations[name, asset], cost))
         return fills
 
     def _find(self, name: str, asset: str) -> _Budget:
@@ -145,20 +163,12 @@ class _Budgets:
             budget.exposed_before = 0
 
     def _change_terms(self, position: int, record: InstrumentSet | ParticipantSet) -> None:
-        before = self._list_highest_rates()
+        before = self._terms.list_highest_rates()
         self._terms.apply(record)
         if isinstance(record, ParticipantSet) and record.participant.credit_check:
             self._since.setdefault(record.participant.name, position)
         elif isinstance(record, ParticipantSet):
             self._since.pop(record.participant.name, None)
-        for (name, symbol), rate in self._list_highest_rates().items():
-            if rate > before.get((name, symbol), rate):
+        for (name, symbol), rate in self._terms.list_highest_rates().items():
+            if name in self._since and rate > before.get((name, symbol), rate):
                 self._find(name, QUOTE).exposed_before = position
-
-    def _list_highest_rates(self) -> dict[tuple[str, str], Fraction]:
-        terms = self._terms
-        return {
-            (name, symbol): max(Fraction(), *terms.find_rates(name, symbol))
-            for name in self._since
-            for symbol in terms.instruments
-        }

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from fractions import Fraction
 from functools import cached_property
 from typing import Any
 
@@ -14,6 +15,7 @@ from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.credit import CREDIT
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from ordinal.exchange.records.trading.reference_data import InstrumentSet
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
@@ -67,6 +69,12 @@ class Evidence:
     def transactions(self) -> list[Transaction]:
         """The ledger's transactions, in stream order."""
         return [decode_transaction(record.payload) for record in self.stream(CLEARING, TRANSACTIONS)]
+
+    @cached_property
+    def max_prices(self) -> dict[str, Fraction]:
+        """Those of the collateralized contracts, as the operator has published them."""
+        listings = (it.operation.instrument for it in self.transactions if isinstance(it.operation, InstrumentSet))
+        return {it.symbol: Fraction(it.max_price) for it in listings if it.max_price is not None}
 
     def find_input(self, transaction: Transaction) -> Record:
         """Return the record that a transaction responds to."""

@@ -1,8 +1,9 @@
 """Checks that the tape states each fee at the rate that was in force at the fill, and that no fraction is lost.
 
 A fill reports its fee rounded towards zero to a cent, and any whole cents that the fractions have added up to. Only a
-checked buyer can pay those late, and a negative sum is paid back only from the trade's fees. The trades checker
-compares these fees with the members' reports, and the balances checker with the ledger.
+checked buyer, or either side in a collateralized contract, can pay those late. A negative sum is paid back only from
+the trade's fees. The trades checker compares these fees with the members' reports, and the balances checker with the
+ledger.
 """
 
 from collections import defaultdict
@@ -64,7 +65,9 @@ def _check_trade(terms: Terms, trade: Trade, rates: Rates, carried: Carried) -> 
             assert income >= 0 or not extra, f"the venue pays a carried cent to {name}: {trade}"
         elif rate <= 0:
             assert not extra, f"the rebate of {name} must be {-rounded} cents: {trade}"
-        elif terms.participants[name].credit_check and half.attributes.side == Side.BUY:
+        elif terms.participants[name].credit_check and (
+            half.attributes.side == Side.BUY or terms.instruments[trade.symbol].max_price
+        ):
             assert 0 <= extra <= floor(due), f"the fee of {name} must be at most {rounded + floor(due)} cents: {trade}"
         else:
             extra_due = max(0, floor(min(due, value - rounded)))

@@ -38,7 +38,7 @@ class _Standing:
 
 def check(evidence: Evidence) -> None:
     """Raise AssertionError for the first overdraft that had no cause, no alert or no effect."""
-    ledger, undisturbed = _Ledger(evidence.view.assets), len(list_before_intervention(evidence))
+    ledger, undisturbed = _Ledger(evidence.view.assets, {*evidence.max_prices}), len(list_before_intervention(evidence))
     for transaction in evidence.transactions:
         ledger.apply(transaction)
         is_excused = transaction.id > undisturbed
@@ -51,11 +51,12 @@ def check(evidence: Evidence) -> None:
 class _Ledger:
     """Follows the balances that the transactions state."""
 
-    def __init__(self, scales: dict[str, int]) -> None:
+    def __init__(self, scales: dict[str, int], collateralized: set[str]) -> None:
         self.overdrawn: list[str] = []
         self.were_overdrawn: dict[str, list[bool]] = defaultdict(list)
         """For each grant and block of a partition, in order, whether the account was overdrawn when it was issued."""
         self._scales = scales
+        self._collateralized = collateralized
         self._accounts: dict[str, _Standing] = defaultdict(_Standing)
         self._settled: set[str] = set()
 
@@ -105,7 +106,10 @@ class _Ledger:
         if not account.is_checked:
             return False
         available = {asset: total - held for asset, (total, held) in account.balances.items()}
-        beyond = {asset for asset, amount in available.items() if amount < -account.lines.get(asset, 0)} - self._settled
+        if any(available.get(asset) for asset in self._settled & self._collateralized):
+            return False  # its collateral is about to be released; see the collateral checker
+        beyond = {asset for asset, amount in available.items() if amount < -account.lines.get(asset, 0)}
+        beyond -= self._settled | self._collateralized
         account.alerted &= beyond
         assert account.alerted == beyond, f"no alert for the overdraft of {name} in {sorted(beyond)}: {transaction}"
         # Until a settled position is converted, its value decides. The balances checker covers that time.

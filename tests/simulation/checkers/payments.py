@@ -1,5 +1,6 @@
 """What the checkers of money share: a trade's amounts, as fractions of whole units, and the fee rates in force."""
 
+from collections import defaultdict
 from fractions import Fraction
 
 from ordinal.exchange.records.trading.entities import Instrument, Participant
@@ -40,6 +41,41 @@ def list_payments(trade: Trade | TradeAmended) -> tuple[Payment, Payment]:
     return (buyer, QUOTE, read_value(trade) + max(0, read_fee(buyer))), (seller, trade.symbol, read_quantity(trade))
 
 
+class Positions:
+    """What the participants have bought less what they have sold, by participant and symbol."""
+
+    def __init__(self, max_prices: dict[str, Fraction]) -> None:
+        self.net: defaultdict[tuple[str, str], Fraction] = defaultdict(Fraction)
+        self._max_prices = max_prices
+
+    def add_trade(self, trade: Trade) -> list[Payment]:
+        """Follow a trade, and return what it takes from the budgets of the buyer and the seller.
+
+        In a collateralized contract, that is the fall of the cash outside the collateral, which may be negative.
+        """
+        payments, highest = list_payments(trade), self._max_prices.get(trade.symbol)
+        halves = [half for half, _, _ in payments]
+        before = [self.net[half.participant, trade.symbol] for half in halves]
+        self._add(trade, read_quantity(trade))
+        if highest is None:
+            return [*payments]
+        value = 0 if trade.maker.participant == trade.taker.participant else read_value(trade)
+        costs = []
+        for half, old, paid in zip(halves, before, (value, -value), strict=True):
+            locked = highest * (max(0, -self.net[half.participant, trade.symbol]) - max(0, -old))
+            costs.append((half, QUOTE, paid + locked + max(0, read_fee(half))))
+        return costs
+
+    def add_amendment(self, amendment: TradeAmended) -> None:
+        """Follow a bust or a correction."""
+        _, _, lot, decimals = amendment.units
+        self._add(amendment, Fraction((amendment.quantity - amendment.old_quantity) * lot, 10**decimals))
+
+    def _add(self, trade: Trade | TradeAmended, quantity: Fraction) -> None:
+        for half in (trade.maker, trade.taker):
+            self.net[half.participant, trade.symbol] += quantity if half.attributes.side == Side.BUY else -quantity
+
+
 class Terms:
     """The instruments and participants of one symbol partition."""
 
@@ -53,6 +89,11 @@ class Terms:
             self.instruments[record.instrument.symbol] = record.instrument
         elif isinstance(record, ParticipantSet):
             self.participants[record.participant.name] = record.participant
+
+    def list_highest_rates(self) -> dict[tuple[str, str], Fraction]:
+        """Return the rate that an order reserves, by participant and symbol."""
+        pairs = ((name, symbol) for name in self.participants for symbol in self.instruments)
+        return {pair: max(Fraction(), *self.find_rates(*pair)) for pair in pairs}
 
     def find_rates(self, name: str, symbol: str) -> tuple[Fraction, Fraction]:
         """Return the shares of a trade's value that a participant pays as a maker and as a taker."""

@@ -19,7 +19,7 @@ from ordinal.exchange.records.trading import credit
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
-from tests.simulation.checkers.payments import EXACT, list_payments, read_fee, read_value
+from tests.simulation.checkers.payments import EXACT, Positions, list_payments, read_fee, read_value
 from tests.simulation.hosting import QUOTE
 from tests.simulation.world import SECOND
 
@@ -53,6 +53,8 @@ class SlowLedger:
         self.rests: dict[Key, Fraction] = {}
         """What the exact balances exceed the totals by."""
         self.budgets: dict[tuple[str, str, str], Fraction] = {}
+        self.revoked: list[tuple[str, str, str, Fraction, int]] = []
+        """What blocks have taken from budgets, with the transaction ids, until the matcher has confirmed it."""
         self.lacking: Key | None = None
         """The funds in budgets without which the last operation was rejected."""
         self.holds: dict[str, tuple[op.PlaceHold, float]] = {}
@@ -62,6 +64,8 @@ class SlowLedger:
         """The state of the fee function."""
         self.contracts: dict[str, Fraction | None] = {}
         """The settlement price of each, if it has one."""
+        self.max_prices: dict[str, Fraction] = {}
+        self._positions = Positions(self.max_prices)
         self.scales: dict[str, int] = {}
         self.checked: set[str] = set()
         self._accounts: set[str] = set()
@@ -81,7 +85,7 @@ class SlowLedger:
             if isinstance(operation, ParticipantSet):
                 self._reversible[transaction_id] = self._legs
             return True
-        saved = {name: copy(table) for name, table in vars(self).items() if name != "lacking"}
+        saved = {name: copy(table) for name, table in vars(self).items() if name not in ("lacking", "max_prices")}
         try:
             match operation:
                 case op.Chain(operations):
@@ -102,13 +106,16 @@ class SlowLedger:
     def find_headrooms(self) -> dict[Key, int]:
         """Return how far each available balance is above its credit line."""
         keys = {*self.totals, *self.lines}
-        return {key: self._available(key) + self.lines[key] for key in keys if key[0] not in _UNLIMITED}
+        limited = (key for key in keys if key[0] not in _UNLIMITED and key[1] not in self.max_prices)
+        return {key: self._available(key) + self.lines[key] for key in limited}
 
     def find_spare(self, key: Key) -> Fraction:
         """Return the funds and the credit line that are in no budget."""
-        is_blocked = key[0] in self._frozen or self.is_overdrawn(key[0])
-        funds = 0 if is_blocked else self._available(key) + self.rests.get(key, 0) + self.lines[key]
+        funds = 0 if self._is_blocked(key[0]) else self._available(key) + self.rests.get(key, 0) + self.lines[key]
         return funds - self._budgeted(key)
+
+    def _is_blocked(self, account: str) -> bool:
+        return account in self._frozen or self.is_overdrawn(account)
 
     def is_overdrawn(self, account: str) -> bool:
         """Return whether a checked participant is beyond a line. A position in a settled contract counts as cash."""
@@ -120,20 +127,25 @@ class SlowLedger:
         for asset, price in self.contracts.items():
             if price is not None:
                 funds[QUOTE] += self._to_minor(QUOTE, price * funds.pop(asset) / 10 ** self.scales[asset])
+                funds[QUOTE] += self._find_collateral(account, asset)
+            elif asset in self.max_prices:
+                del funds[asset]
         return any(amount < -self.lines[account, asset] for asset, amount in funds.items())
 
-    def revoke(self, revocation: credit.RevokeBudget) -> None:
+    def revoke(self, revocation: credit.RevokeBudget, transaction_id: int) -> None:
         """Follow a revocation."""
         key, amount = (revocation.account, revocation.asset), self.read_exact(revocation.asset, revocation.amount)
         budget, spare = self.budgets[*key, revocation.partition], self.find_spare(key)
         assert 0 < amount <= min(-spare, budget), f"revoked although {spare} is spare: {revocation}"
         self.budgets[*key, revocation.partition] -= amount
+        if self._is_blocked(revocation.account):
+            self.revoked.append((*key, revocation.partition, amount, transaction_id))
 
     def grant(self, grant: credit.GrantBudget, wanted: Fraction | None) -> None:
         """Follow a grant for a request of `wanted`."""
         key, amount = (grant.account, grant.asset), self.read_exact(grant.asset, grant.amount)
         budget, spare = self.budgets[*key, grant.partition], self.find_spare(key)
-        most = max(spare, 0) + max(-budget, 0)
+        most = max(spare - self._unconfirmed(key, grant.partition), 0) + max(-budget, 0)
         if wanted is None or wanted > most:
             assert grant.is_short and amount == most, f"the spare funds are {most}, for {wanted}: {grant}"
         else:
@@ -163,11 +175,28 @@ class SlowLedger:
     def _budgeted(self, key: Key) -> Fraction:
         return sum((amount for each, amount in self.budgets.items() if each[:2] == key and amount > 0), Fraction())
 
+    def _unconfirmed(self, key: Key, except_in: str = "") -> Fraction:
+        return sum((it[3] for it in self.revoked if it[:2] == key and it[2] != except_in), Fraction())
+
+    def _confirm(self, account: str, partition: str, recall: float) -> None:
+        own = [it for it in self.revoked if (it[0], it[2]) == (account, partition)]
+        if own and own[-1][4] < recall:
+            self.revoked = [it for it in self.revoked if it not in own]
+
+    def _find_collateral(self, account: str, asset: str) -> Fraction:
+        if account in _UNLIMITED or asset not in self.max_prices:
+            return Fraction()
+        return self._to_minor(
+            QUOTE, self.max_prices[asset] * max(0, -self.totals[account, asset]) / 10 ** self.scales[asset]
+        )
+
     def _add(self, account: str, asset: str, amount: Fraction | int) -> None:
         """Change an exact balance. The total is that, rounded down, and `@rounding` has the fractions."""
         key = account, asset
         whole, self.rests[key] = divmod(self.rests.get(key, 0) + amount, 1)
+        self.held[account, QUOTE] -= int(self._find_collateral(*key))
         self.totals[key] += whole
+        self.held[account, QUOTE] += int(self._find_collateral(*key))
         self.totals[_ROUNDING, asset] -= whole
         if amount:
             self._legs.append((account, asset, amount))
@@ -196,7 +225,11 @@ class SlowLedger:
         keys = {*self.totals, *self.held}
         lowered = [key for key in keys if key[0] not in _UNLIMITED and self._available(key) < before[key]]
         _require(all(self._available(key) >= 0 for key in lowered))
-        short = [key for key in lowered if self._available(key) + self.rests.get(key, 0) < self._budgeted(key)]
+        short = [
+            key
+            for key in lowered
+            if self._available(key) + self.rests.get(key, 0) < self._budgeted(key) + self._unconfirmed(key)
+        ]
         if len(short) == 1:  # with several, the first that a recall does not cure ends the wait
             (self.lacking,) = short
         _require(not short)
@@ -276,15 +309,18 @@ class SlowLedger:
             case Trade():
                 self._book_trade(record)
                 self._trades[partition, record.cause, record.number] = self._legs
-                for half, asset, cost in list_payments(record):
+                for half, asset, cost in self._positions.add_trade(record):
                     if (half.participant, asset, partition) in self.budgets:
                         self.budgets[half.participant, asset, partition] -= self._to_minor(asset, cost)
             case TradeAmended():
                 self._amend_trade(record, partition)
+                self._positions.add_amendment(record)
             case ParticipantSet(participant):
                 self._set_participant(participant)
             case InstrumentSet(instrument):
                 self.contracts.setdefault(instrument.symbol, None)
+                if instrument.max_price is not None:
+                    self.max_prices[instrument.symbol] = Fraction(instrument.max_price)
             case ContractSettled(symbol=symbol, price=(mantissa, decimals)):
                 assert self.contracts[symbol] is None, f"{symbol} was settled twice"
                 self.contracts[symbol] = Fraction(mantissa, 10**decimals)
@@ -293,9 +329,12 @@ class SlowLedger:
                 assert deadline <= now, f"hold {name} expired early"
             case credit.BudgetRequested(account, asset):
                 self.budgets.setdefault((account, asset, partition), Fraction())
-            case credit.BudgetReturned(account, asset, amount) if amount:
-                self.budgets[account, asset, partition] -= self.read_exact(asset, amount)
+            case credit.BudgetReturned(account, asset, amount):
+                self._confirm(account, partition, record.recall)
+                if amount:
+                    self.budgets[account, asset, partition] -= self.read_exact(asset, amount)
             case credit.BudgetsClosed(account):
+                self._confirm(account, partition, float("inf"))
                 self.budgets = {key: it for key, it in self.budgets.items() if key[::2] != (account, partition)}
 
     def _set_participant(self, participant: Participant) -> None:

@@ -41,7 +41,8 @@ def check(evidence: Evidence) -> None:
             group.add_payments(transaction)
         else:
             group.add_trade(trades[transaction.trade_id])
-        for asset in dict.fromkeys(entry.asset for entry in transaction.entries):
+        group.note_held(transaction)
+        for asset in dict.fromkeys(it.asset for it in transaction.entries if it.asset not in evidence.max_prices):
             taken, allowed = group.find_takings(asset), group.find_allowance(asset)
             assert taken <= allowed, f"{group.names} took out {taken} {asset}, but had only {allowed}: {transaction}"
         assert group.own_fees >= 0, f"{group.names} earned {-group.own_fees} by trading together: {transaction}"
@@ -90,15 +91,19 @@ class _Colluders:
         self._held: dict[tuple[str, str], Fraction] = {}
 
     def add_payments(self, transaction: Transaction) -> None:
-        """Note what a transaction other than a trade has brought, taken or put on hold."""
+        """Note what a transaction other than a trade has brought or taken."""
         changes: Counter[str] = Counter()
         for entry in transaction.entries:
             if entry.account in self.names:
-                unit = Fraction(1, 10 ** self._scales[entry.asset])
-                changes[entry.asset] += entry.amount * unit
-                self._held[entry.account, entry.asset] = entry.held * unit
+                changes[entry.asset] += Fraction(entry.amount, 10 ** self._scales[entry.asset])
         self._deposits.update(+changes)
         self._withdrawals.update(-changes)
+
+    def note_held(self, transaction: Transaction) -> None:
+        """Note the holds and the collateral after a transaction."""
+        for entry in transaction.entries:
+            if entry.account in self.names:
+                self._held[entry.account, entry.asset] = Fraction(entry.held, 10 ** self._scales[entry.asset])
 
     def add_trade(self, trade: Trade) -> None:
         """Note what a trade has gained from others, or cost in fees."""
@@ -111,7 +116,7 @@ class _Colluders:
             self.own_fees += read_fee(buyer) + read_fee(seller)
 
     def find_takings(self, asset: str) -> Fraction:
-        """Return what has left the group. A hold counts, because its target can collect it."""
+        """Return what has left the group. Holds and collateral count, because others can collect them."""
         return self._withdrawals[asset] + sum((it for key, it in self._held.items() if key[1] == asset), Fraction())
 
     def find_allowance(self, asset: str) -> Fraction:

@@ -7,58 +7,20 @@ from itertools import product
 import pytest
 
 from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
+from ordinal.exchange.records.ledger.operations import UnfreezeAccount, Withdrawal
 from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.order_entry import CancelOrder, MassCancel, ReplaceOrder, SelfTradeMode
-from ordinal.exchange.records.trading.phases import TradingPhase
-from tests.exchange.ledger.risk.contract_venue import MEMBERS, ContractVenue
+from ordinal.exchange.records.trading.order_entry import MassCancel
+from tests.exchange.ledger.risk.contract_venue import (
+    CONTRACTS,
+    MEMBERS,
+    ContractVenue,
+    put_random_input,
+    put_random_order,
+)
 from tests.exchange.ledger.risk.credit_venue import SYMBOL_PARTITIONS
-from tests.kit.symbol_partition import BUY, SELL
 
-CONTRACTS = {
-    "RAIN": ((5, 2, 1, 0), {"max_price": "1", "maker_fee": "-1.5", "taker_fee": "7.3", "max_position": "12"}),
-    "MIST": ((25, 3, 1, 1), {"max_price": "0.5", "taker_fee": "20", "price_protection": "0.1"}),
-    "BAND": ((1, 1, 1, 0), {"max_price": "2", "price_band": "30", "volatility_auction_s": 2}),
-}
-"""Each has 20 ticks. A lot of MIST costs a fraction of a cent, and its fees are mostly carried."""
 PAYOUTS = {"RAIN": 100, "MIST": 5, "BAND": 200}
 """The cents that one minor unit pays at most."""
-
-
-def put_random_order(venue: ContractVenue, choice: random.Random, member: str, symbol: str) -> None:
-    side, lots, price = choice.choice((BUY, SELL)), choice.randrange(1, 9), choice.randrange(1, 22)
-    options = choice.choice((
-        *[{}] * 6, {"stop_price": choice.randrange(1, 21)}, {"max_floor": 1}, {"min_qty": 2},
-        {"self_trade_mode": choice.choice(list(SelfTradeMode))},
-    ))  # fmt: skip
-    venue.send(
-        member, side, lots, choice.choice((None, price, price)), choice.choice((0, 0, 0, 3, 4)), symbol, **options
-    )
-
-
-def put_random_input(venue: ContractVenue, choice: random.Random) -> None:
-    """Sequence a request, an operation, a command or a tick. Cash is scarce."""
-    draw, member, symbol = choice.random(), choice.choice(MEMBERS), choice.choice(tuple(CONTRACTS))
-    if draw < 0.55:
-        put_random_order(venue, choice, member, symbol)
-    elif draw < 0.7 and venue.orders:
-        owner, order = choice.choice(venue.orders[-8:])
-        symbol, side = order.attributes.symbol, order.attributes.side
-        replacement = ReplaceOrder, None, side, 2, None, choice.randrange(1, 9), choice.randrange(1, 21), order.units
-        schema, *fields = choice.choice(((CancelOrder, side), replacement, replacement))
-        venue.request(owner, symbol, schema, order.cl_ord_id, None, symbol, *fields)
-    elif draw < 0.78:
-        venue.submit(Deposit(member, "USD", choice.randrange(1, 600)))
-    elif draw < 0.9:
-        venue.submit(Withdrawal(member, "USD", choice.randrange(1, choice.choice((5, 50, 500)))))
-    elif draw < 0.92:
-        venue.submit(choice.choice((FreezeAccount, UnfreezeAccount, UnfreezeAccount, UnfreezeAccount))(member))
-    elif draw < 0.95:
-        phase = choice.choice((TradingPhase.REOPENING_AUCTION, TradingPhase.CONTINUOUS, TradingPhase.CONTINUOUS))
-        venue.put(venue.homes[symbol], "operator", PhaseSet(symbol, phase, 0, "ada", ""))
-    else:
-        venue.tick(1)
 
 
 def take_random_step(venue: ContractVenue, choice: random.Random) -> None:

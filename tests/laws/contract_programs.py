@@ -1,0 +1,73 @@
+"""Generates the partitions of a venue with collateralized contracts and a position limit."""
+
+import random
+from functools import cache
+
+from ordinal.exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
+from ordinal.exchange.records.positions import Record
+from ordinal.exchange.records.trading.operator_commands import ResetBudgets
+from tests.exchange.ledger.risk.contract_venue import CONTRACTS, MEMBERS, ContractVenue, put_random_input
+from tests.kit.symbol_partition import BUY, SELL
+
+
+def contract_program(partition: str, seed: int, length: int) -> list[Record]:
+    """Return one partition of a venue that received about `length` inputs. RAIN moves twice, and is settled."""
+    return list(_run_venue(seed, length).logs[partition].records)
+
+
+@cache
+def _run_venue(seed: int, length: int) -> ContractVenue:
+    choice, venue = random.Random(seed), ContractVenue()
+    for symbol, (units, keys) in CONTRACTS.items():
+        venue.list_contract(symbol, units, **keys)
+    for member in MEMBERS:
+        venue.submit(Deposit(member, "USD", 1_000))
+    for event in (_open_position, _freeze, _move, _bust, _move, _reset, _end_check, _settle):
+        venue.run()
+        event(venue)
+        stopped = choice.sample(list(venue.stages), choice.randrange(2))
+        for _ in range(length // 8):
+            put_random_input(venue, choice)
+            venue.run(stopped)
+    venue.run()
+    return venue
+
+
+def _open_position(venue: ContractVenue) -> None:
+    for member, side, lots in (("DUNE", BUY, 8), ("ECHO", SELL, 3), ("ECHO", SELL, 5), ("DUNE", BUY, 5)):
+        venue.send(member, side, lots, 8)
+    venue.run()
+
+
+def _freeze(venue: ContractVenue) -> None:
+    for operation in (FreezeAccount("ECHO"), UnfreezeAccount("ECHO"), Withdrawal("ECHO", "USD", 400)):
+        venue.submit(operation)
+
+
+def _move(venue: ContractVenue) -> None:
+    venue.move("RAIN")
+
+
+def _bust(venue: ContractVenue) -> None:
+    venue.amend(venue.list_trades()[0])
+    venue.amend(venue.list_trades()[1], price="1.05", quantity=None)
+    venue.carry_positions("RAIN", "sym-1")
+    venue.send("FORD", BUY, 2, 20)
+    venue.send("DUNE", SELL, 2, 1)
+
+
+def _reset(venue: ContractVenue) -> None:
+    for member in MEMBERS:
+        venue.put("sym-1", "operator", ResetBudgets(member, "jane", ""))
+
+
+def _end_check(venue: ContractVenue) -> None:
+    venue.send("FORD", BUY, 1, 1, symbol="MIST")
+    venue.run()
+    venue.set_participant("FORD", credit_check=False)
+    venue.send("FORD", BUY, 1, 1, symbol="MIST")
+
+
+def _settle(venue: ContractVenue) -> None:
+    venue.settle("RAIN", "1")
+    venue.amend(venue.list_trades()[1])
