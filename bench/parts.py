@@ -27,6 +27,7 @@ PARTS = {
     "failover": "bench.cluster.failover:measure",
     "ledger": "bench.ledger.throughput:measure",
     "payouts": "bench.ledger.payouts:measure",
+    "contracts": "bench.contracts:measure",
     "ingestion": "bench.ingestion:measure",
     "sandbox": "bench.sandbox:measure",
     "codec": "bench.codec:measure",
