@@ -26,7 +26,8 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.REVOKE_BUDGET, Kind.BLOCK_ORDERS, Kind.CONTRACT_SETTLED, Kind.SETTLE_CONTRACT}
     output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
     output_kinds |= {Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.INDICATION_CHANGED}
-    output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED, Kind.POSITION_REPORTED}
+    output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED}
+    output_kinds |= {Kind.POSITION_REPORTED, Kind.POSITION_SETTLED}
     output_kinds |= {Kind.TRADE_AMENDED, Kind.FILL_AMENDED, Kind.TRADE_BUSTED, Kind.TRADE_CORRECTED}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds
 
