@@ -64,12 +64,14 @@ async def _measure(options: Options, directory: Path, size: int) -> dict[str, fl
     async with AsyncExitStack() as stack:
         venue, first_s = await _time_start(stack, config)
         await _open_positions(venue, names)
-        await asyncio.sleep(CHECKPOINT_S)  # for the checkpoints that have the trades
-        tick_bytes, checkpoint_bytes, cpu_percent = await _watch_idle(venue)
     restarts = []
     for _ in range(min(options.rounds, MOST_RESTARTS)):
         async with AsyncExitStack() as stack:
             restarts.append((await _time_start(stack, config))[1])
+    async with AsyncExitStack() as stack:  # now no member is logged on
+        venue, _ = await _time_start(stack, config)
+        await asyncio.sleep(CHECKPOINT_S)  # a replica's first checkpoint may be a full one
+        tick_bytes, checkpoint_bytes, cpu_percent = await _watch_idle(venue)
     daily_bytes = 86_400 * (tick_bytes + checkpoint_bytes / CheckpointLimits().checkpoint_s)
     return {
         "First start, which publishes the config, s": first_s,
