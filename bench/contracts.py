@@ -87,7 +87,7 @@ def _write_config(directory: Path, names: list[str]) -> Path:
     """Write a config with a contract for each of `names`. A member's name is also the secret of its token."""
     directory.mkdir()
     tables = "".join(_CONTRACT.format(number, 1 + number % 2) + _MEMBER.format(it) for number, it in enumerate(names))
-    tables += f"\n[limits]\ncheckpoint_s = {CHECKPOINT_S}\n"
+    tables += f"\n[limits]\ncheckpoint_s = {CHECKPOINT_S}\ntick_interval_ms = 1000\n"
     config = write_demo(directory, DISTANT_DAY_END, append=tables, clearing=True, market_data=True, layout="standard")
     add_credentials(directory, "".join(_TOKEN.format(name, hash_token(name)) for name in names))
     return config

@@ -30,6 +30,8 @@ from ordinal.exchange.reference.trading_calendar import ScheduledPhase
 from ordinal.times import UtcNs
 
 _STATE = "state"
+_CONNECTIONS = "connections"
+"""It counts the clock ticks. As a part of its own, it leaves the state of an idle matcher unchanged."""
 _ShareName = Callable[[str], str]
 
 
@@ -95,7 +97,6 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     participants: dict[str, tuple[GenerationSnapshot, GenerationSnapshot]]
     account_owners: dict[str, str]
     day: TradingDay
-    connections: ConnectionTracker
     remembered_orders: int
     stall_timeout_ns: int
     trades: TradeHistorySnapshot
@@ -113,6 +114,8 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     schedule: tuple[Schedule, ScheduledPhase] | None
     rules: int = Rules.RELEASE_1_0
     """Like every later field, it has a default because the snapshots of release 1.0 lack it."""
+    connections: ConnectionTracker | None = None
+    """Only in a snapshot of release 1.0."""
     positions: PositionsSnapshot | None = None
     self_trade_modes: dict[str, SelfTradeMode] = {}
 
@@ -120,6 +123,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
 def snapshot_market(market: Market) -> Iterator[Part]:
     """Yield the parts of a snapshot."""
     yield Part(_STATE, False, partial(_encode_state, market))
+    yield Part(_CONNECTIONS, False, partial(msgspec.msgpack.encode, market.connections))
     for participant, ids in market.participants.items():
         yield from ids.older.parts(participant)
         yield from ids.younger.parts(participant)
@@ -137,7 +141,8 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
 
 
 def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, bytes]) -> None:
-    market.day, market.connections = state.day, state.connections
+    market.day = state.day
+    market.connections = state.connections or msgspec.msgpack.decode(parts[_CONNECTIONS], type=ConnectionTracker)
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
     market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
@@ -171,7 +176,6 @@ def _encode_state(market: Market) -> bytes:
         participants={name: (ids.older.state(), ids.younger.state()) for name, ids in market.participants.items()},
         account_owners=market.accounts.owners,
         day=market.day,
-        connections=market.connections,
         remembered_orders=market.remembered_orders,
         stall_timeout_ns=market.stall_timeout_ns,
         max_open_orders=market.max_open_orders,

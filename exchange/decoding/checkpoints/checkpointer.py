@@ -45,6 +45,8 @@ _MAX_UNSETTLED_BYTES = 512 * 1024
 _POLL_INTERVAL_S = 0.02
 _MAX_REUSE = 64
 """The most checkpoints that share an immutable part. Until it is written again, it pins all later history."""
+_MIN_SHARED_BYTES = 2_048
+"""Any other part is shared in the same way while it is unchanged, unless it is too small to be worth that."""
 _DIGESTS_KEPT = 16
 
 Encode = Callable[[Iterable[Part], Container[str]], Awaitable[Sequence[EncodedPart]]]
@@ -87,7 +89,7 @@ FROM_START = ResumePoint(Cut(End(0), {}), {})
 class Checkpointer:
     """One replica's checkpoints. The replica rewinds to `latest` if it has read past the end of an epoch.
 
-    At most `max_reuse` consecutive checkpoints share an immutable part. The next one writes a full snapshot.
+    At most `max_reuse` consecutive checkpoints share an unchanged part. The next one writes a full snapshot.
     """
 
     def __init__(
@@ -189,7 +191,7 @@ class Checkpointer:
             return
         is_full = self._checkpoints.next % self._full_snapshot_every == 0
         encoding = asyncio.ensure_future(self._encode(decoder.snapshot(), {} if is_full else self._stored))
-        self._task = asyncio.get_running_loop().create_task(self._publish(cut, decoder.version, encoding))
+        self._task = asyncio.get_running_loop().create_task(self._publish(cut, decoder.version, encoding, is_full))
         self._task.add_done_callback(self._on_task_done)
         self._task.add_done_callback(lambda _: encoding.cancel())  # the task may be cancelled before it starts
 
@@ -225,10 +227,10 @@ class Checkpointer:
             self._task.cancel()
             self._task = None
 
-    async def _publish(self, cut: Cut, version: str, encoding: Awaitable[Sequence[EncodedPart]]) -> None:
+    async def _publish(self, cut: Cut, version: str, encoding: Awaitable[Sequence[EncodedPart]], is_full: bool) -> None:
         try:
             parts = await encoding
-            stored = [await self._store(part) for part in parts]
+            stored = [await self._store(part, is_full) for part in parts]
             contents = contents_records(stored)
             contents_position = self._snapshots.next
             self._snapshots.stage(contents)
@@ -259,10 +261,13 @@ class Checkpointer:
             self._record_digest(cut.end, digest)
         self._task = None
 
-    async def _store(self, part: EncodedPart) -> StoredPart:
+    async def _store(self, part: EncodedPart, is_full: bool) -> StoredPart:
         """Publish a part unless it is already in the stream. Wait if too many bytes are unsettled."""
         if part.data is None:
             return self._stored[part.name]
+        earlier = None if is_full else self._stored.get(part.name)
+        if earlier is not None and earlier.digest == part.digest and len(part.data) >= _MIN_SHARED_BYTES:
+            return earlier
         at, records = self._snapshots.next, split_into_records(part.name, part.data)
         self._snapshots.stage(records)
         if self._snapshots.retained_bytes > _MAX_UNSETTLED_BYTES:

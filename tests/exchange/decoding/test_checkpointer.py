@@ -1,11 +1,15 @@
 """Writing, loading and verifying a replica's checkpoints on a real sequencer."""
 
 import asyncio
+import random
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import msgspec
 
 from ordinal.exchange.decoding.decisions import Decisions, VersionRange
+from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.records.platform.checkpoints import snapshot_stream
 from ordinal.exchange.records.positions import End, Position, StreamPosition
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN
@@ -206,3 +210,23 @@ async def test_finish_writes_no_checkpoint_after_a_truncation(tmp_path: Path) ->
         disk.release()
         await ending
         assert driver.status().checkpoint.end == 0
+
+
+async def test_large_part_is_not_written_again_while_it_is_unchanged(tmp_path: Path) -> None:
+    table = random.Random(0).randbytes(50_000)
+
+    class EchoWithTable(Echo):
+        def snapshot(self) -> Iterator[Part]:
+            yield from super().snapshot()
+            yield Part("table", False, lambda: table)
+
+        def restore(self, parts: Mapping[str, bytes]) -> None:
+            super().restore(parts)
+            assert parts["table"] == table
+
+    async with echo_venue(tmp_path) as venue:
+        for count, checkpoints in ((12, 1), (10, 2), (10, 3)):
+            async with echo_replica(venue, EchoWithTable):
+                await venue.publish(count)
+                await until(lambda wanted=checkpoints: len(venue.checkpoints()) == wanted)
+        assert 50_000 < sum(map(len, venue.payloads("state", snapshot_stream("echo", "sym-1", "a")))) < 52_000

@@ -659,5 +659,6 @@ def test_snapshot_layout_is_stable() -> None:
     }
     matcher = Matcher("sym-1")
     matcher.restore({"state": encode(expected)})
-    (state,) = matcher.snapshot()
+    state, connections = matcher.snapshot()  # release 1.0 had both in one part
+    assert msgspec.msgpack.decode(connections.encode()) == msgspec.msgpack.decode(encode(expected.pop("connections")))
     assert msgspec.msgpack.decode(state.encode()) == msgspec.msgpack.decode(encode(expected))

@@ -351,3 +351,14 @@ def test_a_market_fill_or_kill_that_finds_offers_only_outside_the_band_is_killed
     venue.send("DUNE", SELL, 10, 60)
     venue.send("FORD", BUY, 10, None, FILL_OR_KILL)
     assert venue.read_reports() == ["canceled: FILL_OR_KILL"]
+
+
+def test_idle_ticks_change_no_snapshot_part_that_grows_with_the_contracts() -> None:
+    venue = open_positions()
+    snapshots = []
+    for _ in range(2):
+        venue.tick(1)
+        venue.run()
+        decoders = {role: stage.decoder for role, stage in venue.stages.items()}
+        snapshots.append({(role, it.name, it.encode()) for role in decoders for it in decoders[role].snapshot()})
+    assert {name for _, name, _ in snapshots[1] - snapshots[0]} == {"connections"}
