@@ -16,8 +16,8 @@ from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
 from ordinal.exchange.matching import funds
 from ordinal.exchange.matching.budgets import Exposure
 from ordinal.exchange.matching.fee_rates import FeeRates
+from ordinal.exchange.matching.handlers import orders
 from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.matching.positions import OpenLots
 from ordinal.exchange.partitioners import clearing_partitioner
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.records.ledger.trades import TradeExecuted
@@ -214,9 +214,9 @@ def uncovered_without_alert(_: World) -> Iterator[Replacement]:
     )
 
 
-def open_orders_not_counted(_: World) -> Iterator[Replacement]:
-    """Check `max_position` for each order alone."""
-    yield OpenLots, "count", lambda *_: 0
+def max_position_ignored(_: World) -> Iterator[Replacement]:
+    """Accept orders beyond `max_position`."""
+    yield orders, "check_max_position", lambda *_: None
 
 
 def read_live_edge(kind: str) -> Iterator[Replacement]:
@@ -259,7 +259,7 @@ _FAILURES = {
     short_sale_not_reserved: "a settlement could take",
     revoked_funds_are_free: "wrong outcome",
     uncovered_without_alert: "no alert for the uncovered",
-    open_orders_not_counted: "beyond its max_position",
+    max_position_ignored: "beyond its max_position",
 }
 CLEARING_MUTATIONS = {mutation.__name__: mutation for mutation in _FAILURES}
 EXPECTED_FAILURES = {mutation.__name__: text for mutation, text in _FAILURES.items()}
