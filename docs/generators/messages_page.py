@@ -76,6 +76,9 @@ _TYPES: Final = {
     "STRING": "text",
     "UTCDATEONLY": "a date in UTC",
     "UTCTIMEONLY": "a time of day in UTC",
+    "MONTHYEAR": "a month, as YYYYMM",
+    "DAYOFMONTH": "a day of the month",
+    "TZTIMEONLY": "a time of day with its offset from UTC",
     "UTCTIMESTAMP": "a time in UTC",
 }
 

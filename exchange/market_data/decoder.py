@@ -37,8 +37,10 @@ from ordinal.exchange.records.trading.market_data import (
     LevelUpdate,
     MarketDataRecord,
     MarketHeartbeat,
+    OpenInterestChanged,
     PhaseChanged,
     PublicTrade,
+    TermsChanged,
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
@@ -51,15 +53,19 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     decode_reference_data,
 )
+from ordinal.exchange.records.trading.rules import RULES, Rules
+from ordinal.exchange.records.trading.terms import NO_TERMS, read_terms
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
     Display,
     InstrumentStateChanged,
     ListingChanged,
+    OpenInterestCounted,
     OrderChange,
     OrderDisplayed,
     TapePayload,
     TapeRecord,
+    TermsSet,
     Trade,
     TradeAmended,
     decode_tape,
@@ -67,7 +73,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.times import UtcNs
 
-VERSION = 7
+VERSION = 8
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, reference_data.STREAM, venue_time.STREAM)
@@ -93,6 +99,7 @@ class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
     last_day_end: UtcNs = 0
     """The end of the last trading day that has ended, or 0 if venue time was set back since."""
     tick_interval_ms: int = BASE_TICK_MS
+    rules: int = Rules.RELEASE_1_0
 
 
 # Orders are decoded one at a time. The temporary objects of a whole book would leave its memory fragmented.
@@ -193,7 +200,7 @@ class MarketDataDecoder:
         self._state = decode_state(parts[STATE_PART])
         saved = _decode_saved_state(parts[_PRIVATE_PART])
         resting = {position: self._share(_decode_resting_order(order)) for position, order in saved.resting.items()}
-        self._private = _PrivateState(saved.day, resting, saved.last_day_end, saved.tick_interval_ms)
+        self._private = _PrivateState(saved.day, resting, saved.last_day_end, saved.tick_interval_ms, saved.rules)
         self._trades.restore(parts)
 
     def _on_reference_data(self, payload: bytes, position: int, now: UtcNs) -> None:
@@ -205,10 +212,21 @@ class MarketDataDecoder:
             self._trades.set_limit(record.value, position)
         elif isinstance(record, LimitSet) and record.name == TICK_INTERVAL_MS and record.value in TICK_INTERVALS_MS:
             self._private.tick_interval_ms = record.value
+        elif isinstance(record, LimitSet) and record.name == RULES:
+            self._private.rules = record.value
         elif isinstance(record, InstrumentSet) and not record.halted:  # the tape announces one that starts halted
             listing = record.instrument
             if listing.symbol not in self._state.instruments:
                 self._emit(_define(listing, listing.min_value))
+                if self._private.rules >= Rules.RELEASE_1_1:
+                    self._publish_first_terms(listing, now)
+
+    def _publish_first_terms(self, listing: Instrument, now: UtcNs) -> None:
+        """Publish the terms together with the definition, so that no reader has a contract without them."""
+        if (terms := read_terms(listing)) != NO_TERMS:
+            self._emit(TermsChanged(listing.symbol, now, terms))
+        if terms.cash_settled:
+            self._emit(OpenInterestChanged(listing.symbol, now, "0"))
 
     def _on_tick(self, tick: clock.MatcherHeartbeat) -> None:
         self._roll_over(tick.tick_time)
@@ -245,6 +263,10 @@ class MarketDataDecoder:
         elif isinstance(record, AuctionIndicated) and record.symbol in self._state.instruments:
             outcome = record.price, record.volume, record.surplus, record.surplus_side
             self._emit(IndicationChanged(record.symbol, record.cause, record.transact_time, *outcome))
+        elif isinstance(record, TermsSet) and record.symbol in self._state.instruments:
+            self._emit(TermsChanged(record.symbol, record.transact_time, record.terms))
+        elif isinstance(record, OpenInterestCounted) and record.symbol in self._state.instruments:
+            self._emit(OpenInterestChanged(record.symbol, record.transact_time, record.quantity))
         elif isinstance(record, TradeAmended) and record.symbol in self._state.instruments:
             trade, summary = _publish_amended_trade(record), self.state.instruments[record.symbol].summary
             self._emit(self._trades.amend(record.symbol, record.cause, record.transact_time, trade, summary))

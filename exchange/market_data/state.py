@@ -18,14 +18,17 @@ from ordinal.exchange.records.trading.market_data import (
     InstrumentRedefined,
     MarketDataRecord,
     MarketHeartbeat,
+    OpenInterestChanged,
     PhaseChanged,
     PublicTrade,
     PublicTradeAmended,
+    TermsChanged,
     TimeSetBack,
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.terms import NO_TERMS, Terms
 from ordinal.times import UtcNs
 
 FULL_DEPTH = 0
@@ -79,6 +82,7 @@ class InstrumentState(msgspec.Struct):
     - `time`: the time of the latest such record, or 0.
     - `summary`: the statistics, closing prices, candles and latest trades.
     - `indication`: set while an auction would trade.
+    - `open_interest`: the sum of a contract's long positions as decimal text, or None if it is not known.
     """
 
     partition: str
@@ -90,6 +94,8 @@ class InstrumentState(msgspec.Struct):
     asks: DisplayedSide = msgspec.field(default_factory=lambda: DisplayedSide(Side.SELL))
     summary: TradeSummary = msgspec.field(default_factory=TradeSummary)
     indication: IndicationChanged | None = None
+    terms: Terms = NO_TERMS
+    open_interest: str | None = None
 
     def change_book(self, records: Sequence[BookChanged]) -> tuple[PreviousLevels, list[PublicTrade]]:
         """Apply consecutive records of this instrument, setting each level once. Return what they replace and trade."""
@@ -163,6 +169,10 @@ class MarketState(msgspec.Struct):
             self._advance(record).enter_phase(record.phase)
         elif isinstance(record, IndicationChanged):
             self._advance(record).indication = None if record.price is None else record
+        elif isinstance(record, TermsChanged):
+            self._count(record).terms = record.terms
+        elif isinstance(record, OpenInterestChanged):
+            self._count(record).open_interest = record.quantity
         elif isinstance(record, PublicTradeAmended):
             self._advance(record).summary.amend(record)
         elif isinstance(record, InstrumentDefined):
@@ -187,6 +197,13 @@ class MarketState(msgspec.Struct):
         if record.time > self.time:
             self.time = record.time
         self.is_mid_event = not record.ends_event
+
+    def _count(self, record: TermsChanged | OpenInterestChanged) -> InstrumentState:
+        """Note a record that says nothing of how far the books are complete."""
+        instrument = self.instruments[record.symbol]
+        instrument.sequence += 1
+        instrument.time = record.time
+        return instrument
 
     def _advance(
         self, record: PhaseChanged | InstrumentRedefined | IndicationChanged | PublicTradeAmended

@@ -14,14 +14,18 @@ from ordinal.exchange.records.trading.market_data import (
     InstrumentDefined,
     InstrumentRedefined,
     MarketDataRecord,
+    OpenInterestChanged,
     PhaseChanged,
     PublicTrade,
     PublicTradeAmended,
+    TermsChanged,
     TimeSetBack,
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+
+_RESULT = attrgetter("announced_price", "settles_at", "settlement_price")
 
 
 class UpdateAction(IntEnum):
@@ -60,6 +64,7 @@ class InstrumentUpdate:
         self.is_new_day = False
         self.is_new_phase = False
         self._previous_indication = instrument.indication
+        self._old_terms, self._old_open_interest = instrument.terms, instrument.open_interest
         self._old_close, self._old_previous_close = instrument.summary.close, instrument.summary.previous_close
         self._previous_levels: dict[Side, dict[int, DisplayedLevel | None]] = {Side.BUY: {}, Side.SELL: {}}
         self._changes: dict[int, list[LevelChange]] = {}
@@ -85,6 +90,22 @@ class InstrumentUpdate:
     def is_new_indication(self) -> bool:
         """Whether the indication of an auction was set, changed or cleared."""
         return self.instrument.indication is not self._previous_indication
+
+    @property
+    def is_new_terms(self) -> bool:
+        """Whether any of the terms has changed."""
+        return self.instrument.terms is not self._old_terms
+
+    @property
+    def is_new_result(self) -> bool:
+        """Whether the result was announced, replaced or paid."""
+        old, new = self._old_terms, self.instrument.terms
+        return old is not new and _RESULT(old) != _RESULT(new)
+
+    @property
+    def is_new_open_interest(self) -> bool:
+        """Whether the open interest has changed."""
+        return self.instrument.open_interest != self._old_open_interest
 
     def change_book(self, records: Sequence[BookChanged]) -> None:
         """Apply the instrument's next records to it, and include them."""
@@ -176,8 +197,10 @@ class _Updates:
     def apply(self, record: MarketDataRecord) -> None:
         """Apply a record of any other kind."""
         state = self._state
-        if isinstance(record, IndicationChanged):
+        if isinstance(record, IndicationChanged | OpenInterestChanged):
             self._get(record.symbol)
+        elif isinstance(record, TermsChanged):
+            self._get(record.symbol).is_new_definition = True
         elif isinstance(record, PublicTradeAmended):
             self._get(record.symbol).amendments.append(record)
         elif isinstance(record, PhaseChanged):

@@ -405,6 +405,7 @@ class Executor:
         if market.positions.since is not None:
             bought = lots if order.attributes.side is _BUY else -lots
             market.positions.net[instrument.symbol][order.participant] += bought * instrument.lot_quantity
+            market.positions.changed[instrument.symbol] = None
         if order.participant in market.credit or instrument.max_position is not None:
             self._live.set_open_quantity(order, order.leaves)  # which frees the reservation of the filled lots
         if order.participant in market.credit:

@@ -13,6 +13,7 @@ from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.terms import NO_TERMS
 from ordinal.times import UtcNs
 
 _BUY = int(Side.BUY)
@@ -63,6 +64,7 @@ class TradedInstrument:
         "book",
         "fee_rates",
         "has_auction_orders",
+        "has_ended",
         "has_stops",
         "highest_price",
         "last_trade_price",
@@ -72,6 +74,7 @@ class TradedInstrument:
         "max_position",
         "max_price",
         "min_notional",
+        "open_interest",
         "phase",
         "price_band",
         "prices_start",
@@ -81,6 +84,7 @@ class TradedInstrument:
         "reference_price",
         "sides",
         "symbol",
+        "terms",
         "units",
         "volatility_auction_s",
         "waiting",
@@ -101,6 +105,11 @@ class TradedInstrument:
         """In lots."""
         self.max_price: int | None = None
         """In ticks. None unless this is a collateralized contract."""
+        self.terms = NO_TERMS
+        self.open_interest: str | None = None
+        """As last published, in decimal text. None if it is not known, or if this is no contract."""
+        self.has_ended = False
+        """Whether the terms forbid trading. The instrument then has no orders, and is closed or halted."""
         self.price_band = price_band
         """In basis points of the last trade price; None for no band."""
         self.band_center: int | None

@@ -33,6 +33,7 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     RefdataRecord,
+    ResultAnnounced,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject
 from ordinal.exchange.records.trading.rules import RULES, Rules
@@ -133,6 +134,10 @@ class Market:
         """By symbol, in creation order, including the delisted ones."""
         self.participants: dict[str, ClOrdIds] = {}
         """Each participant's orders, in creation order of the participants."""
+        self.announced: dict[str, ResultAnnounced] = {}
+        """The results that have not been paid yet, by symbol. In a move, one arrives before its contract."""
+        self.closing_times: dict[str, UtcNs] = {}
+        """By symbol, those that have yet to come. They follow from the terms, so snapshots omit them."""
         self.fees = FeeRates()
         self.positions = Positions()
         self.open_lots: dict[str, OpenLots] = {}
@@ -262,13 +267,22 @@ class Market:
         elif options is not None and options.expire_date:
             self.expire_dates.add(order, options.expire_date)
 
+    def track_closing_time(self, instrument: TradedInstrument) -> None:
+        """Register an instrument's closing time, or forget it if trading has ended."""
+        closes_at = instrument.terms.closes_at
+        if closes_at is None or instrument.has_ended or instrument.phase is TradingPhase.DELISTED:
+            self.closing_times.pop(instrument.symbol, None)
+        else:
+            self.closing_times[instrument.symbol] = closes_at
+            self.add_deadline(closes_at)
+
     def add_deadline(self, time: UtcNs) -> None:
         """Note a new expiry or time limit."""
         self.next_deadline = min(self.next_deadline, time)
 
     def find_next_deadline(self, now: UtcNs) -> UtcNs:
-        """Return the first expiry, end of a trading day, transition or time limit. None of them may be overdue."""
-        times = [self.day.find_end(now), self.day.next_end, self.expire_times.earliest]
+        """Return the first expiry, day end, transition, time limit or closing time. None of them may be overdue."""
+        times = [self.day.find_end(now), self.day.next_end, self.expire_times.earliest, *self.closing_times.values()]
         if self.schedule is not None:
             times.append(self.schedule[1].end)
         times += (each.auction.end for each in self.instruments.values() if each.auction is not None)

@@ -78,6 +78,7 @@ from ordinal.exchange.records.trading.reference_data import (
     InstrumentSet,
     LimitSet,
     ParticipantSet,
+    ResultAnnounced,
     decode_reference_data,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
@@ -116,7 +117,7 @@ class Matcher:
         self._amendments = AmendmentHandler(partition, market, tape, live, self._credit)
         self._phases = PhaseHandler(market, tape, live, executor, self._stops)
         self._operator = OperatorHandler(market, tape, live, self._phases)
-        self._listings = ListingHandler(market, tape, live, self._credit)
+        self._listings = ListingHandler(market, tape, live, self._credit, self._phases)
         self._scripts = ScriptHandler(market, tape, live, executor, self._orders, self._mass_requests, self._amendments)
         # A cache keyed by stream name. It is derived data, so snapshots omit it.
         self._sources: dict[str, OrderSource] = {}
@@ -157,7 +158,7 @@ class Matcher:
         if market.positions.since is None:
             return None
         quantities = {name: pack_amount(market.positions.find_own(symbol, name)) for name in market.participants}
-        return PositionsMoved(symbol, self._partition, quantities)
+        return PositionsMoved(symbol, self._partition, quantities, symbol not in market.positions.incomplete)
 
     @property
     def activity(self) -> Activity:
@@ -255,6 +256,7 @@ class Matcher:
             if instrument.auction is not None:
                 indicate(instrument, self._tape)
         self._credit.on_tick()
+        self._listings.on_tick()
 
     def _on_venue_record(self, stream: str, payload: bytes, now: UtcNs) -> None:
         """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
@@ -264,13 +266,15 @@ class Matcher:
                 self._listings.on_set(record)
             elif isinstance(record, InstrumentDelisted):
                 self._listings.on_delisted(record)
+            elif isinstance(record, ResultAnnounced):
+                self._listings.on_announced(record)
             elif isinstance(record, LimitSet) and record.name == reference_data.REMEMBERED_TRADES:
                 self._market.trades.window.set_limit(record.value)
             elif isinstance(record, CalendarSet):
                 self._phases.on_schedule(record.schedule)
             self._market.apply_reference_data(record, now)
             if self._market.positions.since is None and self._market.rules >= Rules.RELEASE_1_1:
-                self._market.positions.since = self._tape.cause
+                self._market.positions.start(self._tape.cause, self._market.instruments)
             if isinstance(record, ParticipantSet):
                 self._on_participant(record.participant)
         elif stream == moved_orders.STREAM:

@@ -190,6 +190,8 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
     """Check a valid order against the phase, the band and the book. Return the reject reason, or None."""
     if attributes.options is not None and attributes.options.is_scripted and instrument.phase in ACCEPTED:
         return None  # it never meets the book
+    if instrument.has_ended:
+        return RejectReason.CONTRACT_CLOSED
     reason = _validate_phase(attributes, instrument.phase)
     if reason is not None or instrument.phase is not TradingPhase.CONTINUOUS:
         return reason
@@ -286,10 +288,19 @@ def build_reject(reason: RejectReason, instrument: TradedInstrument, quantity: i
     if reason is RejectReason.PRICE_OUTSIDE_BAND:
         detail = _describe_range(price, instrument.lowest_price, instrument.highest_price, tick_mantissa, tick_decimals)
         return Reject(reason, detail)
+    if reason is RejectReason.CONTRACT_CLOSED:
+        return Reject(reason, explain_end(instrument))
     if reason is RejectReason.UNITS_CHANGED:
         tick, lot = decimal_text(tick_mantissa, tick_decimals), decimal_text(lot_mantissa, lot_decimals)
         return Reject(reason, f"tick size {tick.decode()}, lot size {lot.decode()}")
     return Reject(reason)
+
+
+def explain_end(instrument: TradedInstrument) -> str:
+    """Return why an instrument's terms forbid trading."""
+    if instrument.terms.announced_price is None:
+        return f"{instrument.symbol} has reached its closing time"
+    return f"the result of {instrument.symbol} has been announced"
 
 
 def _describe_range(value: int | None, lowest: int, highest: int, mantissa: int, decimals: int) -> str:

@@ -15,7 +15,7 @@ import msgspec
 
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
+from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount, pack_amount, to_exact
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
@@ -27,6 +27,7 @@ class PositionsSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=T
     since: int
     net: dict[str, dict[str, Amount]]
     carried: dict[str, dict[str, dict[str, Amount]]]
+    incomplete: list[str] = []
 
 
 class Positions:
@@ -39,11 +40,20 @@ class Positions:
         """By symbol and participant. A short position is negative."""
         self._carried: dict[str, dict[str, dict[str, int]]] = {}
         """The part of `net` that comes from other partitions, by symbol, partition and participant."""
+        self.incomplete: dict[str, None] = {}
+        """The symbols that were listed before `since`, here or elsewhere, and so may have trades that do not count."""
+        self.changed: dict[str, None] = {}
+        """The symbols whose open interest may have changed since the last clock tick. Snapshots omit them."""
+
+    def start(self, cause: int, listed: Iterable[str]) -> None:
+        """Count the trades from the log position `cause` on."""
+        self.since, self.incomplete = cause, dict.fromkeys(listed)
 
     def add(self, symbol: str, participant: str, side: Side, quantity: int, cause: int) -> None:
         """Add an exact quantity to a fill of the log position `cause`. A bust adds a negative one."""
         if self.since is not None and cause >= self.since:
             self.net[symbol][participant] += quantity if side is Side.BUY else -quantity
+            self.changed[symbol] = None
 
     def carry(self, symbol: str, source: str, participant: str, quantity: int) -> bool:
         """Set the sum of a participant's trades in the partition `source`. Return whether its position has changed."""
@@ -52,6 +62,13 @@ class Positions:
         carried[participant] = quantity
         self.net[symbol][participant] += change
         return change != 0
+
+    def count_open_interest(self, symbol: str) -> str | None:
+        """Return the sum of the long positions as decimal text, or None if it is not known."""
+        if symbol in self.incomplete:
+            return None
+        total = sum(quantity for quantity in self.net[symbol].values() if quantity > 0)
+        return decimal_text(total, EXACT_DECIMALS).decode().rstrip("0").removesuffix(".")
 
     def find_own(self, symbol: str, participant: str) -> int:
         """Return the sum of a participant's trades in this partition."""
@@ -68,11 +85,11 @@ class Positions:
         if self.since is None:
             return None
         carried = {symbol: packed for symbol in sorted(self._carried) if (packed := _pack(self._carried[symbol]))}
-        return PositionsSnapshot(self.since, _pack(self.net), carried)
+        return PositionsSnapshot(self.since, _pack(self.net), carried, sorted(self.incomplete))
 
     def restore(self, state: PositionsSnapshot) -> None:
         """Take the result of `state`."""
-        self.since = state.since
+        self.start(state.since, state.incomplete)
         for symbol, quantities in _unpack(state.net).items():
             self.net[symbol].update(quantities)
         self._carried = {symbol: _unpack(tables) for symbol, tables in state.carried.items()}

@@ -24,7 +24,9 @@ from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route, SelfTradeMode
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.reference_data import ResultAnnounced
 from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.records.trading.terms import NO_TERMS, Terms
 from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase
 from ordinal.times import UtcNs
@@ -88,6 +90,9 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     starter: Starter | None
     max_price: int | None = None
     max_position: int | None = None
+    terms: Terms = NO_TERMS
+    open_interest: str | None = None
+    has_ended: bool = False
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -118,6 +123,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     """Only in a snapshot of release 1.0."""
     positions: PositionsSnapshot | None = None
     self_trade_modes: dict[str, SelfTradeMode] = {}
+    announced: dict[str, ResultAnnounced] = {}
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -146,7 +152,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
     market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
-    market.schedule, market.rules = state.schedule, state.rules
+    market.schedule, market.rules, market.announced = state.schedule, state.rules, state.announced
     market.limits, market.fees.overrides = state.limits, state.fees.overrides
     market.fees.carried = state.fees.carried
     market.self_trade_modes.update(state.self_trade_modes)
@@ -185,6 +191,7 @@ def _encode_state(market: Market) -> bytes:
         schedule=market.schedule,
         rules=market.rules,
         positions=market.positions.state(),
+        announced=market.announced,
         limits=market.limits,
         self_trade_modes=market.self_trade_modes,
         fees=market.fees,
@@ -245,6 +252,9 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         starter=auction.starter,
         max_price=instrument.max_price,
         max_position=instrument.max_position,
+        terms=instrument.terms,
+        open_interest=instrument.open_interest,
+        has_ended=instrument.has_ended,
     )
 
 
@@ -266,6 +276,9 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     instrument.prices_start, instrument.band_start = state.prices_start, state.band_start
     instrument.min_notional = state.min_notional
     instrument.max_price, instrument.max_position = state.max_price, state.max_position
+    instrument.terms, instrument.open_interest, instrument.has_ended = state.terms, state.open_interest, state.has_ended
+    market.positions.changed[state.symbol] = None
+    market.track_closing_time(instrument)
     instrument.protection, instrument.reference_price = state.protection, state.reference_price
     instrument.volatility_auction_s = state.volatility_auction_s
     for encoded in msgspec.msgpack.decode(state.orders, type=list[msgspec.Raw]):

@@ -53,6 +53,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     MassCanceled,
     MassStatusReported,
     Notional,
+    OpenInterestCounted,
     OrderAccepted,
     OrderCanceled,
     OrderChange,
@@ -70,6 +71,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Requester,
     StatusUnknown,
     TapeRecord,
+    TermsSet,
     Trade,
     TradeAmended,
     TradeHalf,
@@ -393,6 +395,14 @@ class TapeWriter:
     def write_budget_report(self, report: BudgetReport) -> None:
         """Write a BudgetReported. It takes no ordinal."""
         self._append(BudgetReported(*self._header(), report), 0)
+
+    def write_terms(self, instrument: TradedInstrument) -> None:
+        """Write a TermsSet. It takes no ordinal."""
+        self._append(TermsSet(*self._header(), instrument.symbol, instrument.terms), 0)
+
+    def write_open_interest(self, instrument: TradedInstrument) -> None:
+        """Write an OpenInterestCounted. It takes no ordinal."""
+        self._append(OpenInterestCounted(*self._header(), instrument.symbol, instrument.open_interest), 0)
 
     def write_settled(self, symbol: str, price: tuple[int, int]) -> None:
         """Write a ContractSettled."""

@@ -65,6 +65,8 @@ def update_bars(market: Market, instrument: TradedInstrument, has_two_parties: b
 def _outlasts_auction(market: Market, instrument: TradedInstrument, order: Order, now: UtcNs) -> bool:
     """Return whether an order would expire only after the end of a volatility auction that starts now."""
     options, end = order.attributes.options, _find_end(instrument, now)
+    if instrument.terms.forbids_trading(end):  # the closing time cancels every order, without an uncross
+        return False
     if options is not None and options.expire_time:
         return end < options.expire_time
     if market.schedule is not None:  # the close can come first, and then the order stays for the last uncross

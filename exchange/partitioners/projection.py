@@ -39,11 +39,13 @@ from ordinal.exchange.records.trading.trade_tape import (
     InstrumentStateChanged,
     ListingChanged,
     MassResponse,
+    OpenInterestCounted,
     OrderDisplayed,
     OrderRejected,
     OrderReport,
     RequestRejected,
     StatusUnknown,
+    TermsSet,
     Trade,
     TradeAmended,
 )
@@ -118,6 +120,8 @@ def _matches_instrument(symbol: str, record: Payload) -> bool:
         case Trade() | OrderRejected() | StatusUnknown() | MassResponse() | InstrumentStateChanged() | ListingChanged():
             return record.symbol == symbol
         case OrderDisplayed() | AuctionIndicated() | TradeAmended() | ContractSettled():
+            return record.symbol == symbol
+        case TermsSet() | OpenInterestCounted():
             return record.symbol == symbol
         case ChangeRequest() | StatusRequest() | InvalidOrder() | MassRequest():
             return record.symbol == symbol

@@ -15,6 +15,7 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     RefdataRecord,
+    ResultAnnounced,
     RulesSet,
     SessionDisabled,
     SessionRemoved,
@@ -42,6 +43,8 @@ class VenueState:
         """The listed instruments."""
         self.delisted: dict[str, InstrumentDelisted] = {}
         """A symbol is here or in `instruments`, never in both."""
+        self.announced: dict[str, ResultAnnounced] = {}
+        """The results that have not been paid yet."""
         self.last_settings: dict[str, Instrument] = {}
         """Every listed or delisted instrument."""
         self.revised: set[str] = set()
@@ -98,9 +101,12 @@ class VenueState:
             case InstrumentDelisted() if record.symbol in self.instruments:
                 self.revised.add(record.symbol)
                 del self.instruments[record.symbol]
+                self.announced.pop(record.symbol, None)
                 self.delisted[record.symbol] = record
             case InstrumentDelisted() if record.repeats and record.symbol in self.delisted:
                 self.delisted[record.symbol] = record
+            case ResultAnnounced():
+                self.announced[record.symbol] = record
             case ParticipantSet():
                 self.participants[record.participant.name] = record
             case AccountSet():

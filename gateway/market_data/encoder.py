@@ -16,6 +16,7 @@ from ordinal.exchange.records.trading.entities import Identifiers
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.terms import Terms
 from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, timestamp_text
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import (
@@ -37,6 +38,7 @@ _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFE
 _STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)
 _INDICATION: Final = (EntryType.AUCTION_PRICE, EntryType.IMBALANCE)
 _CLOSE_FLAG: Final = "286=0\x01"
+_FINAL_FLAG: Final = "286=2\x01"
 _CONTINUED: Final = "\x0158=CONTINUED"
 
 
@@ -79,10 +81,12 @@ class MarketDataEncoder:
         self._status_tags = tags["f"]
         values = {b"%d" % field.number: field.values for field in fields(*edition)}
         self._previous_close_flag = "286=4\x01" if "4" in values[Tag.OPEN_CLOSE_SETTL_FLAG] else ""
+        self._expected_flag = "286=3\x01" if "3" in values[Tag.OPEN_CLOSE_SETTL_FLAG] else ""
         self.entry_types: Mapping[bytes, EntryType] = {
             value.encode(): EntryType(value) for value in values[Tag.MD_ENTRY_TYPE]
         }
         """The entry types of this FIX version, by value."""
+        self.has_terms_in_status = Tag.MATURITY_DAY in self._status_tags
         self.entries_bytes = entries_bytes
         self._dropped_decimals = MICROSECOND_DECIMALS - wire_format.decimals
         self._snapshots: dict[tuple[str, View], Snapshot] = {}
@@ -131,6 +135,10 @@ class MarketDataEncoder:
         for entry_type in filter(view.entry_types.__contains__, _INDICATION):
             if values := _format_indication(entry_type, instrument):
                 summary.append(f"269={entry_type}\x01{values}")
+        if EntryType.SETTLEMENT in view.entry_types and (values := self._format_result(instrument.terms)):
+            summary.append(f"269=6\x01{values}")
+        if EntryType.OPEN_INTEREST in view.entry_types and instrument.open_interest is not None:
+            summary.append(f"269=C\x01271={instrument.open_interest}\x01")
         levels = [
             (f"269={entry_type}\x01", instrument.ladder(side).top(view.depth))
             for side, entry_type in _ENTRY_TYPE_OF_SIDE.items()
@@ -184,7 +192,21 @@ class MarketDataEncoder:
             for entry_type in filter(wanted.__contains__, _INDICATION):
                 values = _format_indication(entry_type, instrument)
                 entries.append(f"279={0 if values else 2}\x01269={entry_type}\x01{symbol}{values}")
+        if EntryType.SETTLEMENT in wanted and update.is_new_result:
+            entries.append(f"279=0\x01269=6\x01{symbol}{self._format_result(instrument.terms)}")
+        if EntryType.OPEN_INTEREST in wanted and update.is_new_open_interest:
+            size = "" if instrument.open_interest is None else f"271={instrument.open_interest}\x01"
+            entries.append(f"279={0 if size else 2}\x01269=C\x01{symbol}{size}")
         return entries
+
+    def _format_result(self, terms: Terms) -> str:
+        """Format the values of a settlement price entry. An announced price has the time at which it will be paid."""
+        if terms.settlement_price is not None:
+            return f"270={terms.settlement_price}\x01{_FINAL_FLAG}"
+        if terms.settles_at is None:
+            return ""
+        date, _, time = self._format_time(terms.settles_at).partition("-")
+        return f"270={terms.announced_price}\x01272={date}\x01273={time}\x01{self._expected_flag}"
 
     def _encode_increments(self, entries: Iterable[str]) -> list[Message]:
         parts = list(split_by_size(entries, self.entries_bytes))
@@ -243,14 +265,30 @@ class MarketDataEncoder:
         tick, largest = texts.prices[1], texts.quantities[definition.max_order_qty]
         has_rules = Tag.MIN_PRICE_INCREMENT in self._list_tags
         increment, maximum = (f"969={tick}\x01", f"1140={largest}\x01") if has_rules else ("", "")
-        name = f"107={definition.name.encode('latin-1', 'replace').decode('latin-1')}\x01" if definition.name else ""
         text = f"tick size {tick}; largest order {largest}; quoted in {definition.quote_asset}"
+        terms, maturity, limit = instrument.terms, "", ""
+        if terms.max_price is not None:
+            text += f"; maximum price {terms.max_price}"
+            limit = f"1149={terms.max_price}\x01" if has_rules else ""
+        if terms.max_position is not None:
+            text += f"; maximum position {terms.max_position}"
+        if terms.closes_at is not None:
+            date, _, time = timestamp_text(terms.closes_at).decode().partition(".")[0].partition("-")
+            text += f"; closes at {date}-{time} UTC"
+            maturity = f"541={date}\x01" + (f"1079={time}Z\x01" if has_rules else "")
         if definition.min_notional is not None:
             text += f"; minimum notional {decimal_text(*definition.min_notional).decode()}"
         if instrument.phase is TradingPhase.DELISTED:
             text = "delisted"
         identity = f"55={definition.symbol}\x01{_format_identifiers(definition.identifiers)}"
-        return f"{identity}{increment}{name}{maximum}561={texts.quantities[1]}\x0158={text}\x01"
+        rules = f"{limit}{maximum}561={texts.quantities[1]}\x01"
+        return f"{identity}{maturity}{increment}{_format_description(instrument)}{rules}58={text}\x01"
+
+
+def _format_description(instrument: InstrumentState) -> str:
+    """Format the name and the description as SecurityDesc(107), on one line. Without either, format nothing."""
+    text = ": ".join(filter(None, (instrument.definition.name, instrument.terms.description))).replace("\n", " ")
+    return f"107={text.encode('latin-1', 'replace').decode('latin-1')}\x01" if text else ""
 
 
 def _format_identifiers(identifiers: Identifiers) -> str:
@@ -277,6 +315,10 @@ def affects_view(update: InstrumentUpdate, view: View) -> bool:
     if update.is_new_statistics and not wanted.isdisjoint(_STATISTICS):
         return True
     if EntryType.CLOSE in wanted and (update.is_new_close or update.is_new_previous_close):
+        return True
+    if EntryType.SETTLEMENT in wanted and update.is_new_result:
+        return True
+    if EntryType.OPEN_INTEREST in wanted and update.is_new_open_interest:
         return True
     return any(_ENTRY_TYPE_OF_SIDE[side] in wanted for side in update.changed_sides(view.depth))
 
@@ -398,7 +440,13 @@ def render_security_status(
     elif sub_id is not None:  # FIX 4.2 has neither those tags nor the status Pre-open
         session = f"336={instrument.phase.name}\x01"
         status = _PRICE_INDICATION if status == _PRE_OPEN else status
-    body = f"55={instrument.definition.symbol}\x01{session}325={'Y' if is_unsolicited else 'N'}\x01326={status}\x01"
+    body = f"55={instrument.definition.symbol}\x01"
+    if Tag.MATURITY_DAY in tags:  # FIX 4.2 has no SecurityList
+        if instrument.terms.closes_at is not None:
+            date = timestamp_text(instrument.terms.closes_at).decode()
+            body += f"200={date[:6]}\x01205={date[6:8]}\x01"
+        body += "" if instrument.terms.description is None else _format_description(instrument)
+    body += f"{session}325={'Y' if is_unsolicited else 'N'}\x01326={status}\x01"
     if (indication := instrument.indication) is not None and indication.price is not None:
         texts = UNIT_TEXTS[instrument.definition.units]
         for tag, side in ((Tag.BUY_VOLUME, Side.BUY), (Tag.SELL_VOLUME, Side.SELL)):

@@ -69,10 +69,12 @@ class EntryType(StrEnum):
     TRADE = "2"
     OPEN = "4"
     CLOSE = "5"
+    SETTLEMENT = "6"
     HIGH = "7"
     LOW = "8"
     IMBALANCE = "A"
     VOLUME = "B"
+    OPEN_INTEREST = "C"
     AUCTION_PRICE = "Q"
 
 

@@ -245,7 +245,8 @@ class FixSubscriber:
         if update.is_new_instrument:
             return True
         if subscription.book is None:
-            return update.is_new_phase or update.is_new_indication
+            is_redefined = update.is_new_terms and self._encoder.has_terms_in_status
+            return update.is_new_phase or update.is_new_indication or is_redefined
         return affects_view(update, subscription.book.view)
 
     def _render_session_status(self, subscription: _Subscription, is_unsolicited: bool) -> list[Message]:

@@ -79,6 +79,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     "the venue must start the participant's credit budgets afresh\x01",
     CancelReason.CREDIT_CHECK_ENDED: "378=8\x0158=CREDIT_CHECK_ENDED: "
     "only credit-checked participants may trade this contract\x01",
+    CancelReason.CONTRACT_CLOSED: "378=8\x0158=CONTRACT_CLOSED: the contract has closed\x01",
     CancelReason.THROTTLED: "378=8\x0158=THROTTLED: the participant has exceeded records_per_s\x01",
     CancelReason.INSTRUMENT_CHANGED: "378=8\x0158=INSTRUMENT_CHANGED: the tick size or lot size was changed\x01",
     CancelReason.DELISTED: "378=8\x0158=DELISTED: the instrument was delisted\x01",

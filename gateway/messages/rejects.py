@@ -373,6 +373,9 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the order was replaced and has another ClOrdID now",
         "Use the ClOrdID of the latest ExecutionReport with 150=5, or OrderID(37).",
     ),
+    RejectReason.CONTRACT_CLOSED: RejectMapping(
+        2, OTHER, "the contract has closed", "Wait for the settlement. Its orders were canceled, and positions stay."
+    ),
     RejectReason.INSTRUMENT_HALTED: RejectMapping(
         2, OTHER, "the instrument is halted", "Wait until trading resumes. Cancels are accepted during a halt."
     ),

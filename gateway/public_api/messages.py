@@ -185,13 +185,18 @@ class Unsubscribe(Request, frozen=True, tag="unsubscribe"):
 class Snapshot(Book, frozen=True, tag="snapshot"):
     """The first message of a subscription: the book, the statistics, the closing prices and the latest trades.
 
-    It is sent again when the instrument moves to another partition.
+    It is sent again when the instrument moves to another partition. The last five fields are those of an Instrument.
     """
 
     statistics: Statistics | None
     close: Decimal | None
     previous_close: Decimal | None
     trades: list[Trade]
+    closes_at: Time | None = None
+    open_interest: Decimal | None = None
+    announced_price: Decimal | None = None
+    settles_at: Time | None = None
+    settlement_price: Decimal | None = None
 
 
 class Change(Response, frozen=True):
@@ -208,6 +213,7 @@ class Update(Response, frozen=True, tag="update"):
     """The net changes within the subscribed depth, and every trade, since the subscription's previous message.
 
     `amended_trades` replace the trades with the same `id`, which may be in `trades`. A busted trade has quantity zero.
+    The last five fields are those of an Instrument, and always have their current values.
     """
 
     symbol: str
@@ -222,6 +228,11 @@ class Update(Response, frozen=True, tag="update"):
     close: Decimal | None
     previous_close: Decimal | None
     indication: Indication | None
+    closes_at: Time | None = None
+    open_interest: Decimal | None = None
+    announced_price: Decimal | None = None
+    settles_at: Time | None = None
+    settlement_price: Decimal | None = None
 
 
 class Heartbeat(Response, frozen=True, tag="heartbeat"):

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from itertools import groupby
-from typing import NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 from msgspec.structs import asdict
 
@@ -40,8 +40,8 @@ _ACTIONS: Mapping[UpdateAction, messages.Action] = {
 class MarketPresenter(NamedTuple):
     """The feed's state at one moment: instruments by symbol, and partitions by name.
 
-    `venue` is the reference data. With `later`, a book lacks its levels until the steps that it adds to that list have
-    run.
+    `venue` is the reference data, for the contracts from before release 1.1, whose terms the feed lacks. With `later`,
+    a book lacks its levels until the steps that it adds to that list have run.
     """
 
     instruments: Mapping[str, InstrumentState]
@@ -57,7 +57,7 @@ class MarketPresenter(NamedTuple):
             raise ApiError("unknown_symbol", f"no instrument {symbol!r}; GET /api/v1/instruments lists the symbols")
         partition = instrument.partition
         return InstrumentPresenter(
-            instrument, self.partitions[partition], partition in self.stale_partitions, self.later
+            instrument, self.partitions[partition], partition in self.stale_partitions, self.later, self.venue
         )
 
     def list_stale_symbols(self) -> list[str]:
@@ -69,8 +69,14 @@ class InstrumentPresenter:
     """Presents one instrument."""
 
     def __init__(
-        self, instrument: InstrumentState, partition: MarketState, is_stale: bool, later: list[Step] | None
+        self,
+        instrument: InstrumentState,
+        partition: MarketState,
+        is_stale: bool,
+        later: list[Step] | None,
+        venue: VenueState | None,
     ) -> None:
+        self._venue = venue
         self._later = later
         self._instrument = instrument
         self._summary = instrument.summary
@@ -80,13 +86,11 @@ class InstrumentPresenter:
         self._units = instrument.definition.units
         self._status = present_phase(instrument.phase)
 
-    def present_instrument(self, venue: VenueState | None = None) -> messages.Instrument:
+    def present_instrument(self) -> messages.Instrument:
         """Return the definition, the best prices and the statistics."""
         instrument = self._instrument
         minimum = instrument.definition.min_notional
-        listing = None if venue is None else venue.last_settings.get(self._symbol)
-        delisting = None if venue is None else venue.delisted.get(self._symbol)
-        closing_time = None if listing is None else listing.closing_time
+        listing = None if self._venue is None else self._venue.last_settings.get(self._symbol)
         return messages.Instrument(
             symbol=self._symbol,
             name=instrument.definition.name,
@@ -105,12 +109,11 @@ class InstrumentPresenter:
             close=_format_price(self._summary.close),
             previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
-            settlement_price=None if delisting is None else delisting.settlement_price,
-            cash_settled=listing is not None and listing.cash_settled,
-            description=None if listing is None else listing.description,
-            max_price=None if listing is None else listing.max_price,
-            max_position=None if listing is None else listing.max_position,
-            closes_at=None if closing_time is None else time_text(closing_time),
+            cash_settled=instrument.terms.cash_settled or (listing is not None and listing.cash_settled),
+            description=instrument.terms.description,
+            max_price=instrument.terms.max_price,
+            max_position=instrument.terms.max_position,
+            **self._present_life(),
         )
 
     def present_book(self, depth: int) -> messages.Book:
@@ -157,12 +160,14 @@ class InstrumentPresenter:
             close=_format_price(self._summary.close),
             previous_close=_format_price(self._summary.previous_close),
             trades=trades,
+            **self._present_life(),
         )
 
     def present_update(self, update: InstrumentUpdate, depth: int) -> messages.Update | None:
         """Return the message for subscribers to this depth, or None if nothing has changed for them."""
         changes = update.level_changes(depth)
-        if not (changes or update.is_new_statistics or update.is_new_phase or update.is_new_indication):
+        is_new_state = update.is_new_statistics or update.is_new_phase or update.is_new_indication
+        if not (changes or is_new_state or update.is_new_terms or update.is_new_open_interest):
             return None
         return messages.Update(
             symbol=self._symbol,
@@ -177,7 +182,23 @@ class InstrumentPresenter:
             close=_format_price(self._summary.close),
             previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
+            **self._present_life(),
         )
+
+    def _present_life(self) -> dict[str, Any]:
+        """Return the fields that change while a contract goes from its listing to its settlement."""
+        terms, open_interest = self._instrument.terms, self._instrument.open_interest
+        price = terms.settlement_price
+        if self._status == "delisted" and self._venue is not None and self._symbol in self._venue.delisted:
+            price = self._venue.delisted[self._symbol].settlement_price
+        is_pending = price is None and terms.settles_at is not None
+        return {
+            "closes_at": None if terms.closes_at is None else time_text(terms.closes_at),
+            "open_interest": open_interest if price is None else "0",
+            "announced_price": terms.announced_price if is_pending else None,
+            "settles_at": time_text(terms.settles_at or 0) if is_pending else None,
+            "settlement_price": price,
+        }
 
     def _present_side(self, levels: list[DisplayedLevel]) -> list[messages.Level]:
         if self._later is None:

@@ -64,7 +64,7 @@ def list_instruments(market: MarketPresenter, parameters: _InstrumentsQuery) -> 
     if parameters.sort == "trades":
         states.sort(key=lambda state: -state.summary.statistics.trades if state.summary.statistics else 0)
     page, total = parameters.select((state.definition for state in states), lambda it: (it.symbol, it.name or ""))
-    instruments = [market.get_presenter(it.symbol).present_instrument(market.venue) for it in page]
+    instruments = [market.get_presenter(it.symbol).present_instrument() for it in page]
     return messages.Instruments(instruments, total)
 
 

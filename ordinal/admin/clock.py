@@ -1,6 +1,7 @@
-"""`ordinal admin accept-clock`: sets venue time to the system clock in every partition (decision 94)."""
+"""Reads venue time, and runs `ordinal admin accept-clock`, which sets it to the system clock (decision 94)."""
 
 import asyncio
+import time
 from pathlib import Path
 
 from ordinal.admin.attribution import Attribution, encode_checked
@@ -9,11 +10,12 @@ from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS, ClockAccepted
 from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
 from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.history.venue_log import explain_silence, fetch_partitions, partitions_changed_error
 from ordinal.monitor.health import read_clock
+from ordinal.times import UtcNs
 
 _NEXT_TICK_S = 1.5 * max(TICK_INTERVALS_MS) / 1000
 """Gateways learn venue time from clock ticks, and may reject orders until the next one has reached them."""
@@ -39,6 +41,17 @@ async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -
             lines.append(confirmation.location)
     await asyncio.sleep(_NEXT_TICK_S)
     return "\n".join(lines)
+
+
+async def fetch_venue_time(venue: Venue, data_dir: Path) -> UtcNs:
+    """Return a time that venue time has reached. Raises UnreachableError if the venue is not running."""
+    return max(clock.time for clock in (await _fetch_clocks(venue, data_dir)).values())
+
+
+async def estimate_venue_time(venue: Venue, data_dir: Path) -> UtcNs:
+    """Return the time that a record would get now. A cluster reports only the time of its latest record."""
+    reached, reading = await fetch_venue_time(venue, data_dir), time.time_ns()
+    return reading if 0 <= reading - reached <= MAX_CLOCK_STEP_NS else reached
 
 
 async def _fetch_clocks(venue: Venue, data_dir: Path) -> dict[str, VenueClock]:

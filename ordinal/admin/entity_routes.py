@@ -9,6 +9,7 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from ordinal.admin.attribution import encode_checked
+from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.context import (
     ByCompId,
     ByName,
@@ -51,6 +52,7 @@ from ordinal.client.admin_messages import (
 from ordinal.config.demo_credentials import check_demo_credentials, find_guarded_host
 from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
+from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import (
     InvalidKeysError,
@@ -79,6 +81,7 @@ from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.tokens import DEMO, generate_token, hash_token
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
+from ordinal.times import SECOND_NS
 
 _Table = TypeVar("_Table", bound=Table)
 _Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]
@@ -170,7 +173,8 @@ async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str
 
 async def _carry_out(context: Context, peer: OperatorPeer, plan: Plan, outcome: str) -> Result:
     location = await _publish(context, peer, plan.records)
-    return Result(f"{outcome}: {location}" if plan.records else "nothing to change", [*map(str, plan.changes)])
+    message = "\n".join([f"{outcome}: {location}", *plan.notes]) if plan.records else "nothing to change"
+    return Result(message, [*map(str, plan.changes)])
 
 
 async def _plan_confirmed(planning: Awaitable[Plan], unconfirmed: Sequence[Problem]) -> Plan:
@@ -413,9 +417,12 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
     """Cancel the orders of a cash-settled instrument, convert its positions to cash at `price`, and delist it for good.
 
     The ledger converts the positions shortly after the response. Repeating the request changes nothing, unless it
-    has `again`.
+    has `again`. With `after_s`, trading ends and the price is announced now, and the venue pays that much later. Until
+    then, another request replaces the price and the delay.
     """
     symbol = parameters.symbol
+    if body.again and body.after_s:
+        raise InvalidKeysError([Problem("after_s", "not allowed with `again`, which repeats a payment; omit one")])
     async with guard_overdrafts(context, body.allow_overdraft), _claim(context) as peer:
         if symbol not in context.writer.log.state.delisted:
             find_partition(context.writer.log.state, symbol)
@@ -423,7 +430,29 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
         plan = await _plan(context, peer, wanted, body.why)
         if plan.records and not body.allow_overdraft:
             await check_settlement(context, peer, symbol, body.price)
-        return await _change(context, peer, wanted, body.why, f"{symbol} settled at {body.price}")
+        outcome = f"{symbol} settled at {body.price}"
+        if body.after_s:  # the preview must not shorten the delay
+            settles_at = await estimate_venue_time(context.venue, context.data_dir) + body.after_s * SECOND_NS
+            wanted = replace(wanted, settles_at=settles_at)
+            outcome = f"{symbol} announced at {body.price}, to be paid at {time_text(settles_at)}"
+        return await _change(context, peer, wanted, body.why, outcome)
+
+
+async def pay_due_results(context: Context) -> list[str]:
+    """Settle the contracts whose announced result is due, in the name of whoever announced it. Return their symbols.
+
+    A replacement needs the same claim, so the plan log alone decides which of the two comes first (decision 184).
+    """
+    async with _claim(context) as peer:
+        now = await fetch_venue_time(context.venue, context.data_dir)
+        due = [result for result in context.writer.log.state.announced.values() if result.settles_at <= now]
+        records: list[RefdataRecord] = []
+        for result in due:
+            wanted = Wanted(settled={result.symbol: result.price})
+            records += (await context.writer.plan(wanted, result.who, result.why)).records
+        await context.writer.commit(peer, records)
+        await context.writer.reconcile(peer)
+    return [result.symbol for result in due]
 
 
 async def remove_session(context: Context, parameters: ByCompId, body: Command) -> Result:
@@ -549,7 +578,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
         f"instrument[{symbol}]: cancels {counts.get(symbol, 'its resting orders')}"
         for symbol, _, _ in plan.interruptions
     )
-    notes += unpruned
+    notes += unpruned + plan.notes
     if body.dry_run:
         notes.append("dry run: nothing was changed")
     elif location:

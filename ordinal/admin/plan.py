@@ -16,6 +16,7 @@ from ordinal.config.entity_checks import Entities, References, VenueFacts, check
 from ordinal.config.time_zones import offsets_agree, resolve_future_offsets
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.matching.limits import MatcherLimits
+from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.ledger.operations import DefineAsset, LedgerRefdata
 from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed
@@ -41,6 +42,7 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     RefdataRecord,
+    ResultAnnounced,
     RulesSet,
     SessionDisabled,
     SessionRemoved,
@@ -51,7 +53,7 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, RULES, Rules
 from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
-from ordinal.times import UtcSeconds
+from ordinal.times import SECOND_NS, UtcNs, UtcSeconds
 
 _ABSENT = "none"
 _NO_PASSWORD = "missing; a new session needs one, or its hash in [passwords] (ordinal hash-password makes one)"
@@ -77,6 +79,8 @@ class Wanted:
     delisted: tuple[str, ...] = ()
     settled: Mapping[str, str] = field(default_factory=dict)
     """The settlement price of each contract that ends."""
+    settles_at: UtcNs | None = None
+    """If set, those prices are only announced, and are to be paid at this time."""
     settles_again: bool = False
     """Whether to publish a settlement again if the contract is already settled."""
     removed_sessions: tuple[str, ...] = ()
@@ -112,6 +116,8 @@ class Plan:
     records: list[RefdataRecord] = field(default_factory=list)
     changes: list[Change] = field(default_factory=list)
     interruptions: list[Interruption] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    """Consequences that the operator may not expect."""
 
 
 def plan_changes(
@@ -155,7 +161,7 @@ class _Planner:
         if self._facts.has_ledger:
             self._set_assets()
         for instrument in entities.instruments:
-            self._set_instrument(instrument)
+            self._set_instrument(instrument, now)
         for participant in entities.participants:
             self._set_participant(participant)
         for account in entities.accounts:
@@ -231,15 +237,18 @@ class _Planner:
             if name not in self._state.assets:
                 self._add(AssetSet(Asset(name=name, scale=scale)), [Change(f"asset[{name}]", "added")])
 
-    def _set_instrument(self, new: Instrument) -> None:
+    def _set_instrument(self, new: Instrument, now: UtcSeconds) -> None:
         key, old = f"instrument[{new.symbol}]", self._state.last_settings.get(new.symbol)
         record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
         for name in ("max_price", "max_position", "description", "closes_at"):
             if getattr(new, name) is not None:
                 self._require_release_1_1(f"{key}.{name}")
+        self._plan.notes += _describe_closing(old, new, now)
         if old is None:
             self._add(record, [Change(key, "added")])
             return
+        if new.symbol in self._state.announced and old.closing_time != new.closing_time:
+            self._keep(f"{key}.closes_at", old.closes_at, new.closes_at, ", because the result has been announced")
         if _to_number(old.max_price) != _to_number(new.max_price):
             self._keep(f"{key}.max_price", old.max_price, new.max_price, ", so add a contract with a new symbol")
         self._keep(f"{key}.base", old.base_asset, new.base_asset, ", so add an instrument with a new symbol")
@@ -279,6 +288,8 @@ class _Planner:
             self._problems.append(
                 Problem(key, "is not cash_settled; end it with `instrument delist`", is_conflict=True)
             )
+        elif delisted is None and self._wanted.settles_at is not None:
+            self._announce(symbol, price, self._wanted.settles_at)
         elif delisted is None:
             self._add(InstrumentDelisted(symbol, settlement_price=price), [Change(key, f"settled at {price}")])
         elif Decimal(str(delisted.settlement_price)) != Decimal(price):
@@ -286,6 +297,14 @@ class _Planner:
             self._problems.append(Problem(key, message, is_conflict=True))
         elif self._wanted.settles_again:
             self._add(structs.replace(delisted, repeats=delisted.repeats + 1), [Change(key, "settled again")])
+
+    def _announce(self, symbol: str, price: str, settles_at: UtcNs) -> None:
+        self._require_release_1_1("after_s")
+        if not self._facts.monitors:
+            message = "needs a process with the role `monitor`, which makes the payment; add one, or settle at once"
+            self._problems.append(Problem("after_s", message, is_conflict=True))
+        action = f"announced at {price}, to be paid at {time_text(settles_at)}"
+        self._add(ResultAnnounced(symbol, price, settles_at), [Change(f"instrument[{symbol}]", action)])
 
     def _set_participant(self, new: Participant) -> None:
         key, record = f"participant[{new.name}]", self._state.participants.get(new.name)
@@ -388,6 +407,18 @@ class _Planner:
                 self._plan.records.append(SessionSet(session, password_hash))
 
 
+def _describe_closing(old: Instrument | None, new: Instrument, now: UtcSeconds) -> list[str]:
+    """Return a note if a new closing time has an effect at once."""
+    was_closed, is_closed = (
+        it is not None and it.closing_time is not None and it.closing_time <= now * SECOND_NS for it in (old, new)
+    )
+    if was_closed == is_closed:
+        return []
+    if is_closed:
+        return [f"{new.symbol} is closed and has no orders, because its closes_at has passed"]
+    return [f"{new.symbol} had closed, and is now halted; `instrument resume` reopens it"]
+
+
 def _to_number(text: str | None) -> Decimal | None:
     return None if text is None else Decimal(text)
 
@@ -444,7 +475,7 @@ def list_absent(state: VenueState, given: Entities) -> list[str]:
 def name_entity(record: RefdataRecord | DefineAsset) -> str:
     """Return the name of the instrument, participant, account or session that a record is about, or else ""."""
     match record:
-        case InstrumentSet(Instrument(symbol=name)) | InstrumentDelisted(name):
+        case InstrumentSet(Instrument(symbol=name)) | InstrumentDelisted(name) | ResultAnnounced(name):
             return name
         case ParticipantSet(Participant(name=name)) | AccountSet(Account(name=name)):
             return name
@@ -484,6 +515,9 @@ def find_missing_records(
         latest = venue.delisted.get(symbol, delisted)
         if latest.repeats > delisted.repeats and venue.last_settings[symbol].partition == partition:
             records.append(latest)
+    # A contract that arrives must not be open for a moment, so its result precedes it.
+    results = {symbol: venue.announced[symbol] for symbol in listings if symbol in venue.announced}
+    records += _find_different(results, held.announced)
     records += _find_different(listings, held.instruments)
     records += (venue.removed.get(name, SessionRemoved(name)) for name in select(held.sessions) if name not in sessions)
     for name, session in sessions.items():

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
-from ordinal.admin.entity_routes import ENTITY_ROUTES
+from ordinal.admin.entity_routes import ENTITY_ROUTES, pay_due_results
 from ordinal.admin.idempotency import RequestJournal
 from ordinal.admin.list_routes import LIST_ROUTES
 from ordinal.admin.log_queries import create_queries
@@ -38,6 +38,7 @@ _ROUTES = {(route.method, route.path): route for route in ADMIN_ROUTES}
 _PATIENCE_S = 0.5
 """How long a plan is left to its own writer."""
 _RULES_INTERVAL_S = 1.0
+_RESULTS_INTERVAL_S = 0.25
 
 
 class OperatorService:
@@ -118,6 +119,23 @@ class OperatorService:
                 if logged != reason_of(error):
                     logged = reason_of(error)
                     log.info("plan not completed yet", reason=logged)
+
+    async def pay_results(self, monitor: Monitor) -> None:
+        """Settle each contract whose announced result is due, until cancelled. Every monitor does this."""
+        logged = ""
+        while True:
+            await asyncio.sleep(_RESULTS_INTERVAL_S)
+            times = [result.settles_at for result in monitor.entities.announced.values()]
+            if not times or monitor.venue_time < min(times):
+                continue
+            try:
+                for symbol in await pay_due_results(self._context):
+                    log.info("announced result paid", symbol=symbol)
+                logged = ""
+            except (ApiError, CommandError, ForeignRecordsError, InvalidKeysError, LogError) as error:
+                if logged != reason_of(error):
+                    logged = reason_of(error)
+                    log.warning("announced result not paid yet", reason=logged)
 
     async def adopt_rules(self, monitor: Monitor) -> None:
         """Adopt the latest rules as soon as they can apply, and until then tell `monitor` why not. Never returns."""

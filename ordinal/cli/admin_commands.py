@@ -16,6 +16,7 @@ from ordinal.cli.admin_target import AllowOverdraft, By, Confirm, Why, api_comma
 from ordinal.cli.parameters import All, Config, Data, read_password
 from ordinal.client.admin import AdminClient
 from ordinal.client.admin_messages import (
+    MAX_SETTLEMENT_DELAY_S,
     Activate,
     CorrectTrade,
     InstrumentList,
@@ -171,12 +172,25 @@ async def settle_instrument(
     admin: AdminClient,
     symbol: Symbol,
     price: Annotated[str, typer.Option(help="The final value of one unit, in the quote asset. May be 0.")],
+    after_s: Annotated[
+        int,
+        typer.Option(
+            "--after",
+            metavar="SECONDS",
+            min=0,
+            max=MAX_SETTLEMENT_DELAY_S,
+            help="Announce now, and pay this much later.",
+        ),
+    ] = 0,
     why: Why = "",
     again: Annotated[bool, typer.Option("--again", help="Repeat a settlement whose record was quarantined.")] = False,
     allow_overdraft: AllowOverdraft = False,
 ) -> Result:
-    """End a cash-settled instrument: cancel its orders, convert every position to cash, and delist it for good."""
-    return await admin.settle(symbol, price, why, again, allow_overdraft)
+    """End a cash-settled instrument: cancel its orders, convert every position to cash, and delist it for good.
+
+    With --after, trading ends and members see the result at once. Until it is paid, another `settle` replaces it.
+    """
+    return await admin.settle(symbol, price, why, again, allow_overdraft, after_s)
 
 
 @api_command(admin_app, "phase", "reopening-auction ALFA --for 60", context_settings=_EITHER_SPELLING)

@@ -161,10 +161,19 @@ class AdminClient:
         return await self._post("/instruments/{symbol}/delist", Command(why=why), symbol=symbol)
 
     async def settle(
-        self, symbol: str, price: str, why: str = "", again: bool = False, allow_overdraft: bool = False
+        self,
+        symbol: str,
+        price: str,
+        why: str = "",
+        again: bool = False,
+        allow_overdraft: bool = False,
+        after_s: int = 0,
     ) -> Result:
-        """Cancel a cash-settled instrument's orders, convert its positions to cash at `price`, and delist it."""
-        body = Settle(price=price, why=why, again=again, allow_overdraft=allow_overdraft)
+        """Cancel a cash-settled instrument's orders, convert its positions to cash at `price`, and delist it.
+
+        With `after_s`, end trading and announce the price now, and pay that many seconds later.
+        """
+        body = Settle(price=price, why=why, again=again, allow_overdraft=allow_overdraft, after_s=after_s)
         return await self._post("/instruments/{symbol}/settle", body, symbol=symbol)
 
     async def control_session(

@@ -75,14 +75,20 @@ class CorrectTrade(MoveFunds, frozen=True, kw_only=True):
     confirm: bool = False
 
 
+MAX_SETTLEMENT_DELAY_S = 30 * 86_400
+"""The longest time from the announcement of a result to its payment."""
+
+
 class Settle(MoveFunds, frozen=True, kw_only=True):
     """The final price of a contract, as decimal text. It may be 0, and need not be a multiple of the tick size.
 
     `again` publishes an earlier settlement again, after its record was quarantined. Nothing is booked twice.
+    With `after_s` above 0, the price is announced now and paid that many seconds later.
     """
 
     price: DecimalText
     again: bool = False
+    after_s: Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S)] = 0
 
 
 class SetPassword(Command, frozen=True, kw_only=True):

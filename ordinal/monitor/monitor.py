@@ -18,7 +18,17 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
-from ordinal.exchange.telemetry.status import DEGRADED, FAILED, OK, Check, Health, MonitorStatus, NodeStatus
+from ordinal.exchange.telemetry.status import (
+    DEGRADED,
+    FAILED,
+    OK,
+    Check,
+    Health,
+    IndexerStatus,
+    MonitorStatus,
+    NodeStatus,
+    SequencerStatus,
+)
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.tokens import Tokens
 from ordinal.gateway.http.wrong_tokens import WrongTokens
@@ -28,7 +38,7 @@ from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
 from ordinal.polling import INTERVAL_S, PollResult, StatusPoller, list_supervisors, select_statuses
-from ordinal.times import MonotonicSeconds
+from ordinal.times import MonotonicSeconds, UtcNs
 
 log = logger()
 
@@ -153,6 +163,16 @@ class Monitor:
         self._collector.observe(self._poller.latest, health)
         self._metrics.clear()
         self.pipeline = self._observer.observe(self.config, self.polled, health, datetime.now(UTC))
+
+    @property
+    def venue_time(self) -> UtcNs:
+        """The latest venue time that any partition has reported, or 0."""
+        sequencers, indexers = (
+            select_statuses(self.polled, SequencerStatus),
+            select_statuses(self.polled, IndexerStatus),
+        )
+        reports = [it.partitions for it in sequencers.values()] + [it.partitions for it in indexers.values()]
+        return max((partition.venue_time for partitions in reports for partition in partitions), default=0)
 
     @property
     def has_earlier_rules(self) -> bool:

@@ -118,6 +118,7 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
             monitor.describe_member_outage = members.gateways.describe_outage
             work.append(members.gateways.run())
         work += (operator.complete_plans(monitor.plan_committed), operator.adopt_rules(monitor))
+        work.append(operator.pay_results(monitor))
         tasks: list[asyncio.Future[None]] = [*map(asyncio.create_task, work)]
         stack.push_async_callback(asyncio.wait, tasks)
         for task in tasks:

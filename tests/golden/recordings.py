@@ -51,6 +51,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "transactor-credit": ("credit-clearing", partial(Transactor, "clearing")),
     "matcher-contracts": ("contracts-sym-1", partial(Matcher, "sym-1")),
     "clearer-contracts": ("contracts-sym-1", partial(ClearingPartitioner, "sym-1")),
+    "marketdata-contracts": ("contracts-sym-1", partial(MarketDataDecoder, "sym-1")),
     "transactor-contracts": ("contracts-clearing", partial(Transactor, "clearing")),
     "risk": ("credit-clearing", RiskDecoder),
     "transactor-functions": ("functions", partial(Transactor, "clearing")),

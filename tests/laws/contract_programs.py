@@ -3,9 +3,11 @@
 import random
 from functools import cache
 
+from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.operator_commands import ResetBudgets
+from ordinal.exchange.records.trading.reference_data import ResultAnnounced
 from tests.exchange.ledger.risk.contract_venue import CONTRACTS, MEMBERS, ContractVenue, put_random_input
 from tests.kit.symbol_partition import BUY, SELL
 
@@ -22,7 +24,7 @@ def _run_venue(seed: int, length: int) -> ContractVenue:
         venue.list_contract(symbol, units, **keys)
     for member in MEMBERS:
         venue.submit(Deposit(member, "USD", 1_000))
-    for event in (_open_position, _freeze, _move, _bust, _move, _reset, _end_check, _settle):
+    for event in (_open_position, _freeze, _move, _bust, _move, _reset, _end_check, _close, _settle):
         venue.run()
         event(venue)
         stopped = choice.sample(list(venue.stages), choice.randrange(2))
@@ -66,6 +68,13 @@ def _end_check(venue: ContractVenue) -> None:
     venue.run()
     venue.set_participant("FORD", credit_check=False)
     venue.send("FORD", BUY, 1, 1, symbol="MIST")
+
+
+def _close(venue: ContractVenue) -> None:
+    """Give the other contract a closing time, and announce the result of RAIN."""
+    symbol, (units, keys) = list(CONTRACTS.items())[-1]
+    venue.list_contract(symbol, units, **keys, closes_at=time_text(venue.now + 10**9))
+    venue.put(venue.homes["RAIN"], "refdata", ResultAnnounced("RAIN", "1", venue.now + 10**9))
 
 
 def _settle(venue: ContractVenue) -> None:

@@ -360,6 +360,7 @@ CASES = (
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), rulebook_program),
     Case("transactor", lambda: Transactor("clearing"), amendment_program),
     Case("matcher", lambda: Matcher("sym-1"), partial(contract_program, "sym-1")),
+    Case("marketdata", lambda: MarketDataDecoder("sym-1"), partial(contract_program, "sym-1")),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), partial(contract_program, "sym-1")),
     Case("transactor", lambda: Transactor("clearing"), partial(contract_program, "clearing")),
     Case("matcher", lambda: Matcher("sym-1"), script_program),

@@ -1,7 +1,10 @@
-"""Handles the records that change, delist or move an instrument (docs/decisions/0078, 0079)."""
+"""Handles the records that change, delist or move an instrument, or announce its result (decisions 78, 79 and 184)."""
+
+from msgspec import structs
 
 from ordinal.exchange.matching.cl_ord_ids import MOVED_ORDER
 from ordinal.exchange.matching.handlers.credit import CreditHandler
+from ordinal.exchange.matching.handlers.phases import PhaseHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
@@ -12,8 +15,10 @@ from ordinal.exchange.records.trading.entities import Instrument, parse_decimal
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, InstrumentSet
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, InstrumentSet, ResultAnnounced
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.records.trading.terms import Terms, read_terms
 from ordinal.exchange.records.trading.trade_tape import CancelReason
 
 
@@ -24,22 +29,48 @@ class ListingHandler:
     each order and trade before the change of its units. The exception is a first listing that does not start halted.
     """
 
-    def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders, credit: CreditHandler) -> None:
+    def __init__(
+        self, market: Market, tape: TapeWriter, live: LiveOrders, credit: CreditHandler, phases: PhaseHandler
+    ) -> None:
         self._market = market
         self._tape = tape
         self._live = live
         self._credit = credit
+        self._phases = phases
 
     def on_set(self, record: InstrumentSet) -> None:
         """List an instrument, or change a listed one."""
         instrument = self._market.instruments.get(record.instrument.symbol)
+        is_silent = instrument is None and not record.halted
         if instrument is None or instrument.phase is TradingPhase.DELISTED:
             self._list(instrument, record.instrument, record.halted)
         else:
+            self._phases.follow_terms(instrument)  # a closing time that has passed applies, even if no tick has come
             self._change(instrument, record.instrument)
         instrument = self._market.instruments[record.instrument.symbol]
         instrument.quote_scale = record.quote_scale
         self._market.count_open_lots(instrument)
+        if self._market.rules >= Rules.RELEASE_1_1:
+            terms = read_terms(record.instrument)
+            if is_silent:  # market data takes these from the listing itself
+                instrument.terms, instrument.open_interest = terms, "0" if terms.cash_settled else None
+            self._set_terms(instrument, terms)
+            self._publish_open_interest(instrument)
+
+    def on_announced(self, record: ResultAnnounced) -> None:
+        """End trading in a contract and publish its result, now or once it is listed here."""
+        self._market.announced[record.symbol] = record
+        instrument = self._market.instruments.get(record.symbol)
+        if instrument is not None and instrument.phase is not TradingPhase.DELISTED:
+            self._set_terms(instrument, instrument.terms)
+
+    def on_tick(self) -> None:
+        """Publish the open interest of the contracts for which it has changed."""
+        changed, instruments = self._market.positions.changed, self._market.instruments
+        for symbol in sorted(changed):
+            if symbol in instruments and instruments[symbol].phase is not TradingPhase.DELISTED:
+                self._publish_open_interest(instruments[symbol])
+        changed.clear()
 
     def on_delisted(self, record: InstrumentDelisted) -> None:
         """Delist an instrument, or repeat its settlement. Reject any other record if it is not listed."""
@@ -52,14 +83,24 @@ class ListingHandler:
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
             instrument.enter_phase(TradingPhase.DELISTED)
             self._tape.write_phase(instrument)
+            self._market.announced.pop(record.symbol, None)
+            self._phases.follow_terms(instrument)
         if record.settlement_price is not None:
             self._market.positions.close(record.symbol)
             self._tape.write_settled(record.symbol, parse_decimal(record.settlement_price))
+            if self._market.rules >= Rules.RELEASE_1_1:
+                price = record.settlement_price
+                terms = structs.replace(instrument.terms, announced_price=None, settles_at=None, settlement_price=price)
+                self._set_terms(instrument, structs.replace(terms, cash_settled=True))
+                self._publish_open_interest(instrument)
 
     def on_moved_orders(self, payload: bytes) -> None:
         """Take the ClOrdIDs or the positions that an instrument brings, or reject a malformed record."""
         market, record = self._market, try_decode(moved_orders.decode_moved_orders, payload)
         if isinstance(record, PositionsMoved) and market.positions.since is not None:
+            market.positions.changed[record.symbol] = None
+            if not record.is_complete:
+                market.positions.incomplete[record.symbol] = None
             for participant, quantity in record.quantities.items():
                 is_known = participant in market.participants
                 if is_known and market.positions.carry(record.symbol, record.source, participant, int(quantity)):
@@ -70,6 +111,24 @@ class ListingHandler:
             ids.adopt(record.others, NO_ORDER)
         else:
             self._tape.write_input_rejected(moved_orders.STREAM)
+
+    def _set_terms(self, instrument: TradedInstrument, terms: Terms) -> None:
+        """Give an instrument these terms and any announced result, follow them, and publish them if they are new."""
+        if (result := self._market.announced.get(instrument.symbol)) is not None:
+            terms = structs.replace(terms, announced_price=result.price, settles_at=result.settles_at)
+        was_changed, instrument.terms = terms != instrument.terms, terms
+        self._phases.follow_terms(instrument)
+        if was_changed:
+            self._tape.write_terms(instrument)
+
+    def _publish_open_interest(self, instrument: TradedInstrument) -> None:
+        if not instrument.terms.cash_settled:
+            return
+        is_settled = instrument.terms.settlement_price is not None
+        quantity = "0" if is_settled else self._market.positions.count_open_interest(instrument.symbol)
+        if quantity != instrument.open_interest:
+            instrument.open_interest = quantity
+            self._tape.write_open_interest(instrument)
 
     def _list(self, delisted: TradedInstrument | None, listing: Instrument, halted: bool) -> None:
         instrument = delisted or TradedInstrument(listing.symbol, listing.units, listing.max_order_qty, None)

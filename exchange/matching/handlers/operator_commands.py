@@ -11,6 +11,7 @@ from ordinal.exchange.matching.handlers.phases import PhaseHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.order_validation import explain_end
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.codec import MAX_INT, decimal_text
@@ -73,6 +74,9 @@ class OperatorHandler:
             self._tape.write_command_rejected(RejectReason.UNKNOWN_SYMBOL, symbol)
         elif instrument.phase is TradingPhase.DELISTED:
             self._tape.write_command_rejected(RejectReason.INSTRUMENT_DELISTED, symbol)
+        elif instrument.terms.forbids_trading(self._tape.now) and _allows_trading(command):
+            remedy = "" if instrument.terms.announced_price else "; to reopen it, first postpone or remove closes_at"
+            self._tape.write_command_rejected(RejectReason.CONTRACT_CLOSED, explain_end(instrument) + remedy)
         elif isinstance(command, PhaseSet):
             self._phases.on_command(command, instrument)
         elif isinstance(command, InstrumentHalted):
@@ -116,6 +120,12 @@ class OperatorHandler:
             if ids.find_terminal_record(order_position) is not None:
                 reason = RejectReason.ORDER_ENDED
         self._tape.write_command_rejected(reason, str(order_position))
+
+
+def _allows_trading(command: InstrumentHalted | InstrumentResumed | PhaseSet) -> bool:
+    if isinstance(command, PhaseSet):
+        return command.phase is not TradingPhase.CLOSED
+    return isinstance(command, InstrumentResumed)
 
 
 class AmendmentHandler:
@@ -241,6 +251,7 @@ class AmendmentHandler:
             and self._market.participants[order.participant].position_of(order.cl_ord_id) == order.position
             and target.terminal_units == instrument.units
             and instrument.phase is not TradingPhase.DELISTED
+            and not instrument.has_ended
         )
 
     def _resolve_forgotten(self, order_position: int) -> ResolvedOrder:

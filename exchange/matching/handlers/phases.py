@@ -1,6 +1,6 @@
 """Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 89).
 
-It also applies the other deadlines, the expiry of orders, because their order matters (decision 95).
+It also applies the other deadlines, the expiry of orders and closing times, because their order matters (decision 95).
 """
 
 from ordinal.exchange.matching.auctions import cancel_collected, uncross
@@ -14,6 +14,7 @@ from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason
 from ordinal.exchange.reference.trading_calendar import find_period
 from ordinal.times import SECOND_NS, UtcNs
 
@@ -46,6 +47,7 @@ class PhaseHandler:
         for instrument in self._market.instruments.values():
             if instrument.auction is not None and instrument.auction.end is not None:
                 instrument.auction.end = max(self._tape.now, instrument.auction.end - step_ns)
+            self.follow_terms(instrument)
         if self._market.schedule is not None:
             self.on_schedule(self._market.schedule[0])
 
@@ -75,13 +77,30 @@ class PhaseHandler:
         self.apply_deadlines()
         self._change(instrument, self._market.scheduled_phase)
 
+    def follow_terms(self, instrument: TradedInstrument) -> None:
+        """End trading if the instrument's terms forbid it now, or halt the instrument if they no longer do.
+
+        An auction has no uncross, because its trades would be later than the closing time (decision 183).
+        """
+        has_ended = instrument.phase is not TradingPhase.DELISTED and instrument.terms.forbids_trading(self._tape.now)
+        was_changed, instrument.has_ended = has_ended != instrument.has_ended, has_ended
+        self._market.track_closing_time(instrument)
+        if was_changed and instrument.phase is not TradingPhase.DELISTED:
+            for order in list(instrument.orders()):
+                self._live.cancel(order, CancelReason.CONTRACT_CLOSED)
+            instrument.enter_phase(TradingPhase.CLOSED if has_ended else TradingPhase.HALTED)
+            self._tape.write_phase(instrument)
+
     def apply_deadlines(self) -> None:
         """Apply everything that is due at the current record. Call this before anything that can trade.
 
-        Orders expire before phases change, so that an uncross fills no order after its expiry.
+        Orders expire and contracts close before phases change, so that an uncross fills no order too late.
         """
         market, now = self._market, self._tape.now
         self._live.expire_good_till_date(now)
+        if market.closing_times and min(market.closing_times.values()) <= now:
+            for symbol in sorted(symbol for symbol, time in market.closing_times.items() if time <= now):
+                self.follow_terms(market.instruments[symbol])
         if market.day.roll_over(now):
             self._live.end_day()
         self._apply_due_changes(now)
@@ -137,7 +156,7 @@ class PhaseHandler:
                 instrument.auction.end = None
 
     def _list_active(self) -> list[TradedInstrument]:
-        return [each for each in self._market.instruments.values() if each.phase not in _SUSPENDED]
+        return [it for it in self._market.instruments.values() if it.phase not in _SUSPENDED and not it.has_ended]
 
 
 def _find_time_limit(instrument: TradedInstrument) -> UtcNs | None:

@@ -11,6 +11,7 @@ from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import IMMEDIATE_OR_CANCEL, LIMIT
+from ordinal.exchange.matching.order_validation import explain_end
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.order_entry import (
@@ -125,6 +126,8 @@ class ScriptHandler:
         order = target.order
         if COUNTERPARTY not in self._market.participants:
             return Reject(RejectReason.UNKNOWN_PARTICIPANT, COUNTERPARTY)
+        if (instrument := self._market.instruments[order.attributes.symbol]).has_ended:
+            return Reject(RejectReason.CONTRACT_CLOSED, explain_end(instrument))
         if step.quantity > order.leaves:
             return Reject(RejectReason.QUANTITY_TOO_LARGE, "the fill exceeds the unfilled quantity")
         side = Side.SELL if BOOK_SIDES[order.attributes.side] == Side.BUY else Side.BUY
@@ -142,6 +145,7 @@ class ScriptHandler:
         self._tape.write_late_trade(order, other, target.terminal_units)
         quantity = step.quantity * to_exact(*target.terminal_units[2:])
         self._market.positions.add(terms.symbol, order.participant, order.attributes.side, quantity, self._tape.cause)
+        self._market.positions.add(terms.symbol, COUNTERPARTY, side, quantity, self._tape.cause)
         self._amend_totals(order, target.terminal_status)
         return None
 

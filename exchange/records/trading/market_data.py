@@ -13,6 +13,7 @@ from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.terms import Terms
 from ordinal.exchange.records.trading.trade_tape import Notional
 from ordinal.times import UtcNs
 
@@ -113,6 +114,22 @@ class IndicationChanged(Payload, frozen=True, tag=Kind.INDICATION_CHANGED.value)
     imbalance_side: Side | None
 
 
+class TermsChanged(Payload, frozen=True, tag=Kind.TERMS_CHANGED.value):
+    """An instrument has new terms, which replace all earlier ones."""
+
+    symbol: str
+    time: UtcNs
+    terms: Terms
+
+
+class OpenInterestChanged(Payload, frozen=True, tag=Kind.OPEN_INTEREST_CHANGED.value):
+    """The sum of a contract's long positions, as decimal text. None means that it is not known."""
+
+    symbol: str
+    time: UtcNs
+    quantity: str | None
+
+
 class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.value):
     """A trade was corrected to `trade`, or busted if that has quantity 0. The rest is what follows from it.
 
@@ -166,6 +183,8 @@ MarketDataRecord = (
     | BookChanged
     | PhaseChanged
     | IndicationChanged
+    | TermsChanged
+    | OpenInterestChanged
     | PublicTradeAmended
     | TradingDayStarted
     | TimeSetBack

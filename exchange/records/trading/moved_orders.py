@@ -32,12 +32,14 @@ class ClOrdIdsMoved(Payload, frozen=True, tag=Kind.CL_ORD_IDS_MOVED.value):
 class PositionsMoved(Payload, frozen=True, tag=Kind.POSITIONS_MOVED.value):
     """For some participants, the exact quantity of `symbol` that each has bought minus sold in the partition `source`.
 
-    A quantity replaces any that an earlier record had for the same source and participant.
+    A quantity replaces any that an earlier record had for the same source and participant. `is_complete` is false if
+    `source` had the instrument before the rules of release 1.1, whose earlier trades it has not counted.
     """
 
     symbol: str
     source: str
     quantities: dict[str, WideAmount]
+    is_complete: bool = True
 
 
 MovedRecord = ClOrdIdsMoved | PositionsMoved

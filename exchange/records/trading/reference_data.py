@@ -88,6 +88,20 @@ class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.valu
     repeats: int = 0
 
 
+class ResultAnnounced(Payload, frozen=True, tag=Kind.RESULT_ANNOUNCED.value):
+    """Ends trading in a contract, and publishes the price that it will pay. It replaces any earlier announcement.
+
+    It pays nothing. At the venue time `settles_at`, the operator service writes the InstrumentDelisted that does. In a
+    move, the new partition receives this record before the listing.
+    """
+
+    symbol: _Text
+    price: DecimalText
+    settles_at: _Positive
+    who: str = CONFIG
+    why: str = ""
+
+
 class ParticipantSet(Payload, frozen=True, tag=Kind.PARTICIPANT_SET.value):
     """Lets a participant trade, or replaces its settings. It keeps its first `user_partition`.
 
@@ -223,6 +237,7 @@ class TokenRevoked(Payload, frozen=True, tag=Kind.TOKEN_REVOKED.value):
 RefdataRecord = (
     InstrumentSet
     | InstrumentDelisted
+    | ResultAnnounced
     | ParticipantSet
     | AccountSet
     | AssetSet

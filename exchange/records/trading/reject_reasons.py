@@ -83,6 +83,8 @@ class RejectReason(IntEnum):
     """The order to cancel or replace is already filled, canceled or expired."""
     SUPERSEDED_CL_ORD_ID = 23
     """OrigClOrdID(41) of a cancel or replace was superseded by an earlier replace."""
+    CONTRACT_CLOSED = 210
+    """The instrument has reached its closing time, or its result has been announced."""
     INSTRUMENT_HALTED = 30
     """The operator has halted the instrument: nothing enters its book until it is resumed."""
     MARKET_CLOSED = 83

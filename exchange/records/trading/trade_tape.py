@@ -22,6 +22,7 @@ from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdSta
 from ordinal.exchange.records.trading.phases import TradingPhase as TradingPhase
 from ordinal.exchange.records.trading.reference_data import ValidUnits
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.terms import Terms
 from ordinal.times import UtcNs
 
 STREAM = "tape"
@@ -73,6 +74,8 @@ class CancelReason(IntEnum):
     """A record about the participant's credit was quarantined, or the operator has reset its budgets."""
     CREDIT_CHECK_ENDED = 36
     """The order was in a collateralized contract, and the operator has turned off its participant's credit check."""
+    CONTRACT_CLOSED = 37
+    """The instrument reached its closing time, or its result was announced."""
     THROTTLED = 51
     """The order needed a long search of the book, and its participant had used up its quota for searches."""
     INSTRUMENT_CHANGED = 60
@@ -439,6 +442,23 @@ class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
     identifiers: Identifiers = NO_IDENTIFIERS
 
 
+class TermsSet(TapeRecord, frozen=True, tag=Kind.TERMS_SET.value):
+    """An instrument has new terms. It takes no ordinal. A first listing that is not halted has no such record."""
+
+    symbol: str
+    terms: Terms
+
+
+class OpenInterestCounted(TapeRecord, frozen=True, tag=Kind.OPEN_INTEREST_COUNTED.value):
+    """The sum of a contract's long positions has changed. It takes no ordinal.
+
+    `quantity` is decimal text, or None if the contract may have trades from before the rules of release 1.1.
+    """
+
+    symbol: str
+    quantity: str | None
+
+
 class ContractSettled(TapeRecord, frozen=True, tag=Kind.CONTRACT_SETTLED.value):
     """A cash-settled instrument was delisted, and its positions are worth `price`, as (mantissa, decimals)."""
 
@@ -514,6 +534,8 @@ TapePayload = (
     | AuctionIndicated
     | InstrumentStateChanged
     | ListingChanged
+    | TermsSet
+    | OpenInterestCounted
     | ContractSettled
     | PositionSettled
     | BudgetReported

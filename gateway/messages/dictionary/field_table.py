@@ -337,6 +337,7 @@ _TABLE: Final = """
 969 MinPriceIncrement FLOAT
 1003 TradeID STRING
 1057 AggressorIndicator BOOLEAN
+1079 MaturityTime TZTIMEONLY
 1082 SecondaryDisplayQty QTY
 1083 DisplayWhen CHAR
 1084 DisplayMethod CHAR
@@ -372,6 +373,7 @@ _TABLE: Final = """
 1137 DefaultApplVerID STRING
 1138 DisplayQty QTY
 1140 MaxTradeVol QTY
+1149 HighLimitPrice PRICE
 1180 ApplID STRING
 1181 ApplSeqNum SEQNUM
 1182 ApplBegSeqNum SEQNUM

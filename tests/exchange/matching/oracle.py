@@ -59,6 +59,7 @@ from ordinal.exchange.records.trading.reference_data import (
     InstrumentSet,
     LimitSet,
     ParticipantSet,
+    ResultAnnounced,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
@@ -136,6 +137,7 @@ UNIT_REJECTS = (
     RejectReason.INVALID_MAX_FLOOR,
 )
 FREELY_WORDED = (
+    RejectReason.CONTRACT_CLOSED,
     RejectReason.UNSUPPORTED_ORDER_TYPE,
     RejectReason.UNSUPPORTED_TIME_IN_FORCE,
     RejectReason.UNSUPPORTED_TERM,
@@ -169,6 +171,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     def __init__(self) -> None:
         super().__init__()
         self.kill_switches: list[tuple[KillScope, str]] = []
+        self.announced: set[str] = set()
         self.sender = "", ""
         """The participant and session of the current request."""
         self.zone = ZoneOffsets("UTC")
@@ -213,7 +216,11 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.on_reference_data(request)
             return tape
         if isinstance(request, InstrumentSet | InstrumentDelisted):
-            return self.on_listing(request)
+            symbol = request.instrument.symbol if isinstance(request, InstrumentSet) else None
+            return self.follow_closing(symbol) + self.on_listing(request) + self.follow_closing(symbol)
+        if isinstance(request, ResultAnnounced):
+            self.announced.add(request.symbol)
+            return self.follow_closing(request.symbol)
         if isinstance(request, ClOrdIdsMoved):
             self.on_moved_ids(request)
             return []
@@ -282,6 +289,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             reason = RejectReason.INSTRUMENT_DELISTED if old else RejectReason.UNKNOWN_SYMBOL
             return [self.reject_command(reason, symbol)]
         if isinstance(record, InstrumentDelisted):
+            self.announced.discard(symbol)
+            old.has_ended = False
             tape = self.cancel_all(symbol, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
             tape.append(self.publish_phase(old, TradingPhase.DELISTED))
             if record.settlement_price is not None:
@@ -303,11 +312,27 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         elif is_listed:
             tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
             tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
-        self.instruments[symbol] = new
+        self.instruments[symbol], new.has_ended = new, is_listed and old.has_ended
         if is_listed and old.options.fee_rates != listing.fee_rates:
             self.estimate_again(self.all_live(symbol))
         settings = listing.units, listing.max_order_qty, listing.price_band_bps
         return [*tape, ListingChanged(*self.head(), symbol, new.phase, *settings, *assets, listing.min_value)]
+
+    def is_over(self, symbol: str | None, time: int) -> bool:
+        """Return whether a listed instrument may not trade at a time."""
+        instrument = self.instruments.get(symbol)
+        if instrument is None or instrument.delisted:
+            return False
+        closes_at = instrument.options.closing_time
+        return symbol in self.announced or (closes_at is not None and closes_at <= time)
+
+    def follow_closing(self, symbol: str | None) -> list[Any]:
+        instrument = self.instruments.get(symbol)
+        if instrument is None or instrument.has_ended == self.is_over(symbol, self.now):
+            return []
+        instrument.has_ended = not instrument.has_ended
+        phase = TradingPhase.CLOSED if instrument.has_ended else TradingPhase.HALTED
+        return [*self.cancel_all(symbol, CancelReason.CONTRACT_CLOSED), self.publish_phase(instrument, phase)]
 
     def cancel_all(self, symbol: str, reason: CancelReason) -> list[Any]:
         return [self.mark_canceled(order, UNSOLICITED, reason) for order in self.all_live(symbol)]
@@ -375,6 +400,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def apply_deadlines(self) -> list[Any]:
         tape = end_event([self.expire(order) for order in self.orders if order.leaves and self.has_expired(order)])
+        for symbol in sorted(self.instruments):
+            tape += self.follow_closing(symbol)
         if self.is_day_over():
             tape += self.end_day()
         return tape + self.advance_phases()
@@ -394,6 +421,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return 0 < terms.expire_time <= self.now
 
     def expires_in_auction(self, order: SlowOrder, end: int) -> bool:
+        if self.is_over(order.symbol, end):
+            return True
         if order.terms.expire_time:
             return order.terms.expire_time <= end
         end = min([end, *(time for time, _ in self.list_transitions() if time > self.now)])
@@ -437,6 +466,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         match command:
             case KillSwitchSet():
                 return self.set_kill_switch(command)
+            case PhaseSet(phase=phase) if phase != TradingPhase.CLOSED and self.is_over(command.symbol, self.now):
+                return [self.reject_command(RejectReason.CONTRACT_CLOSED)]
+            case InstrumentResumed() if self.is_over(command.symbol, self.now):
+                return [self.reject_command(RejectReason.CONTRACT_CLOSED)]
             case PhaseSet():
                 is_listed = command.symbol in self.instruments and not self.instruments[command.symbol].delisted
                 return (self.apply_deadlines() if is_listed or command.symbol is None else []) + self.set_phase(command)
@@ -916,6 +949,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         yield from self.validate_max_price(draft)
         if self.is_account_unknown(participant, order.account):
             yield RejectReason.UNKNOWN_ACCOUNT
+        if instrument.has_ended:
+            yield RejectReason.CONTRACT_CLOSED
         yield from validate_phase(draft, instrument.phase)
         yield from self.validate_prices(draft)
         yield from self.validate_minimum(draft)

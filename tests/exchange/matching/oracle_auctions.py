@@ -75,7 +75,7 @@ class SlowAuctions(SlowTrading):
         for instrument in self.instruments.values():
             if instrument.phase == phase:
                 instrument.ends_at = None
-            elif not instrument.halted and not instrument.delisted:
+            elif not instrument.halted and not instrument.delisted and not instrument.has_ended:
                 tape += self.change_phase(instrument, phase)
         return tape
 
@@ -95,6 +95,7 @@ class SlowAuctions(SlowTrading):
     def set_phase(self, command: PhaseSet) -> list[Any]:
         if command.symbol is None:
             instruments = [each for each in self.instruments.values() if not each.halted and not each.delisted]
+            instruments = [each for each in instruments if not each.has_ended]
         elif command.symbol not in self.instruments:
             return [self.reject_command(RejectReason.UNKNOWN_SYMBOL, command.symbol)]
         elif self.instruments[command.symbol].delisted:

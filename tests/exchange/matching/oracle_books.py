@@ -71,6 +71,7 @@ class SlowInstrument:
     indication: tuple[int | None, int, int] = NO_INDICATION
     starter: "tuple[SlowOrder, SlowOrder, int] | None" = None
     """The order that caused the volatility auction, the order that it met, and the trading day."""
+    has_ended: bool = False
 
     @property
     def halted(self) -> bool:

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec import structs
 
+from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.epochs import EpochBegan
 from ordinal.exchange.records.trading.credit import BlockOrders, GrantBudget, RecallBudget, RevokeBudget
@@ -51,7 +52,7 @@ from ordinal.exchange.records.trading.order_entry import (
     order_stream,
 )
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.exchange.matching.oracle_books import (
@@ -151,6 +152,8 @@ class RandomProgram:
             self.first_price = min(100, self.first_price)
             highest = self.first_price + choice.choice((4, 6, self.first_price))
             self.max_prices = {"ALFA": f"{highest / 100:.2f}"} | ({"BETA": "60"} if self.one_in(2) else {})
+        self.has_closings = self.steps[self.change_listing] > 2
+        """A closed instrument trades again only after another change, so this needs many of those."""
         self.has_position_limits = self.one_in(3)
         if self.max_prices or self.has_position_limits:
             self.steps[self.carry_positions] = 2
@@ -647,6 +650,8 @@ class RandomProgram:
         if symbol in self.slow.instruments and self.one_in(2):
             units = self.slow.instruments[symbol].units
         options = self.draw_instrument_options(symbol)
+        if self.has_closings and self.one_in(2):
+            options["closes_at"] = time_text(self.now + self.choice.choice((-1, 1, 3, 10, 86_400)) * SECOND)
         return instrument_set(symbol, units, self.choice.choice((12, LARGEST_ORDER)), halted=self.one_in(3), **options)
 
     def change_listing(self) -> Step:
@@ -657,6 +662,8 @@ class RandomProgram:
             ids = sorted({*known, *(f"N{self.position + offset}" for offset in range(-10, 10))})
             ids = self.choice.sample(ids, 8)
             return 0, "moved-orders", ClOrdIdsMoved(symbol, "sym-2", "ACME", tuple(ids[:5]), tuple(ids[5:]))
+        if draw == 5 and self.has_closings and self.one_in(3):
+            return 0, "refdata", ResultAnnounced(symbol, "0.5", self.now + SECOND)
         if draw == 3:
             return 0, "refdata", InstrumentDelisted(symbol, moved_to="sym-2")
         if draw == 4:

@@ -622,7 +622,8 @@ def test_snapshot_layout_is_stable() -> None:
         "min_notional": None, "price_band": 150, "protection": 5, "reference_price": 1_000, "volatility_auction_s": 60,
         "phase": 2, "last_trade_price": 990, "prices_start": 1, "band_center": 990, "band_start": 2, "barred": {},
         "orders": [order], "peaks": {}, "waiting": [], "auction_end": None, "indicated": None, "starter": None,
-        "max_price": None, "max_position": 50,
+        "max_price": None, "max_position": 50, "terms": {"closes_at": 2 * 10**18}, "open_interest": "4",
+        "has_ended": False,
     }  # fmt: skip
     connection = {
         "fencing_token": 1, "gateway": "gateway-1", "instance_id": 1, "cancels": True, "grace_ticks": 0,
@@ -655,7 +656,7 @@ def test_snapshot_layout_is_stable() -> None:
         "limits": {"ACME": ((5, 1), 2)},
         "amended_orders": {},
         "schedule": None,
-        "positions": (0, {"ALFA": {"ACME": "4" + "0" * 36}}, {"ALFA": {"sym-2": {"ACME": "1" + "0" * 36}}}),
+        "positions": (0, {"ALFA": {"ACME": "4" + "0" * 36}}, {"ALFA": {"sym-2": {"ACME": "1" + "0" * 36}}}, ["ALFA"]),
     }
     matcher = Matcher("sym-1")
     matcher.restore({"state": encode(expected)})

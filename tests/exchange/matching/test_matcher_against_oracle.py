@@ -7,6 +7,7 @@ import os
 import random
 from collections import Counter
 from collections.abc import Iterator
+from fractions import Fraction
 
 import pytest
 from hypothesis import given, settings
@@ -35,7 +36,7 @@ STEPS = int(os.environ.get("ORACLE_STEPS", "8000"))
 SEED = int(os.environ.get("ORACLE_SEED", "0"))
 PROGRAM_STEPS = 400
 SEEDS = range(SEED, SEED + STEPS // PROGRAM_STEPS)
-SPARE_PROGRAMS = 60
+SPARE_PROGRAMS = 150
 """Further programs, which run only until every expected outcome has occurred."""
 BOUNDS = [
     (module, name, getattr(module, name), getattr(oracle_trading, name))
@@ -55,7 +56,7 @@ REJECTS = (
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
     RejectReason.CREDIT_UNAVAILABLE, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
     RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED, RejectReason.PRICE_ABOVE_MAXIMUM,
-    RejectReason.POSITION_LIMIT, RejectReason.CREDIT_CHECK_REQUIRED,
+    RejectReason.POSITION_LIMIT, RejectReason.CREDIT_CHECK_REQUIRED, RejectReason.CONTRACT_CLOSED,
 )  # fmt: skip
 CANCELS = sorted(set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED})
 """test_poss_dup.py covers a loss, test_quotas.py the quota, and the sandbox's tests a scripted cancel."""
@@ -101,6 +102,7 @@ class Comparison:
         now = self.partition.now
         expected = self.slow.apply(self.partition.next_position, now - self.partition.delay, now, stream, request)
         tape = self.partition.put(stream, request)
+        tape = [it for it in tape if it.kind not in (Kind.TERMS_SET, Kind.OPEN_INTEREST_COUNTED)]
         assert tape == expected, request
         for record in tape:
             values = (getattr(record, name, None) for name in ("reason", "reject_reason", "phase"))
@@ -113,6 +115,9 @@ class Comparison:
                 assert [order.position for order in resting.orders()] == queue, "priority"
             live = [order.position for order in self.slow.all_live(symbol)]
             assert [order.position for order in instrument.orders()] == live
+            if stream == "clock" and instrument.terms.cash_settled and not self.slow.instruments[symbol].delisted:
+                longs = sum(max(0, self.slow.position_in(symbol, participant)) for participant in self.slow.used)
+                assert instrument.terms.settlement_price or Fraction(instrument.open_interest) == longs
             for participant in self.slow.used:
                 position = self.partition.matcher._market.positions.net[symbol].get(participant, 0)
                 assert position == self.slow.position_in(symbol, participant) * oracle_credit.EXACT

@@ -19,7 +19,7 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionDisconnected,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced
 from ordinal.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
 from tests.kit.records import day_end_at, instrument_set, new_order, participant_set
@@ -92,6 +92,7 @@ def test_short_grant_does_not_reject_an_order_that_is_younger_than_its_request(m
         (lambda market: market.put("operator", RecordsLost("ada", "test", 0, 0, 0)), "DATA_LOST"),
         (lambda market: market.put("refdata", InstrumentDelisted("ALFA")), "DELISTED"),
         (lambda market: market.put("refdata", InstrumentDelisted("ALFA", settlement_price="1")), "DELISTED"),
+        (lambda market: market.put("refdata", ResultAnnounced("ALFA", "1", 2**62)), "CONTRACT_CLOSED"),
         (lambda market: market.put("refdata", InstrumentDelisted("ALFA", moved_to="sym-2")), "INSTRUMENT_MOVED"),
         (lambda market: market.put("refdata", instrument_set("ALFA", (5, 2, 1, 0))), "INSTRUMENT_CHANGED"),
     ],

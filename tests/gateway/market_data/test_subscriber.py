@@ -19,13 +19,16 @@ from ordinal.exchange.records.trading.market_data import (
     InstrumentDefined,
     InstrumentRedefined,
     MarketDataRecord,
+    OpenInterestChanged,
     PhaseChanged,
     PublicTrade,
     PublicTradeAmended,
+    TermsChanged,
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.terms import Terms
 from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
@@ -148,7 +151,8 @@ def test_fix_4_2_has_milliseconds_and_volume_in_387() -> None:
         "35=X|262=M1|268=1|279=0|269=2|278=sym-1-7-T1|55=ALFA|270=9.91|271=5|272=20260105|273=09:00:00.123|387=8|"
     ]
     assert client.request("V", f"262=M2|263=0|264=1|267=1|269=B|{ALFA}") == [
-        "35=Y|262=M2|281=8|58=MD_UNSUPPORTED_ENTRY_TYPE: MDEntryType(269) is not supported (B; allowed: 0 1 2 4 5 7 8)|"
+        "35=Y|262=M2|281=8|58=MD_UNSUPPORTED_ENTRY_TYPE: MDEntryType(269) is not supported "
+        "(B; allowed: 0 1 2 4 5 6 7 8)|"
     ]
 
 
@@ -547,3 +551,43 @@ def test_list_has_the_name_and_the_identifiers() -> None:
     changed = InstrumentDefined("ALFA", (1, 2, 1, 0), 7, None, "ALFA", "USD", None, "Alfa \u20ac", identifiers)
     (listed,) = client.publish(InstrumentRedefined(changed, 8, NOW, TradingPhase.HALTED))
     assert "|55=ALFA|48=GB00BH4HKS39|22=4|454=2|455=A.L|456=5|455=BBG000C6K6G9|456=S|107=Alfa ?|561=1|" in listed
+
+
+@pytest.mark.parametrize("version", Version)
+def test_result_is_a_settlement_entry_that_is_expected_until_it_is_paid(version: Version) -> None:
+    client = Client(version)
+    assert client.request("V", f"262=M1|263=1|264=0|267=1|269=6|{ALFA}")[0].endswith("268=0|")
+    (announced,) = client.publish(TermsChanged("ALFA", NOW, Terms(announced_price="0", settles_at=NOW)))
+    time = "123|" if version is Version.FIX_4_2 else "123456|286=3|"
+    assert announced.endswith(f"268=1|279=0|269=6|55=ALFA|270=0|272=20260105|273=09:00:00.{time}")
+    assert client.request("V", f"262=M2|263=0|264=0|267=1|269=6|{ALFA}")[0].endswith(f"273=09:00:00.{time}")
+    assert (
+        client.publish(TermsChanged("ALFA", NOW, Terms(description="Rain", announced_price="0", settles_at=NOW))) == []
+    )
+    (paid,) = client.publish(TermsChanged("ALFA", NOW, Terms(settlement_price="0.5")))
+    assert paid.endswith("268=1|279=0|269=6|55=ALFA|270=0.5|286=2|")
+
+
+@pytest.mark.parametrize("version", [Version.FIX_4_4, Version.FIX_5_0_SP2])
+def test_open_interest_is_an_entry_while_it_is_known(version: Version) -> None:
+    client = Client(version)
+    client.publish(OpenInterestChanged("ALFA", NOW, "0"))
+    assert client.request("V", f"262=M1|263=1|264=0|267=1|269=C|{ALFA}")[0].endswith("268=1|269=C|271=0|")
+    assert client.publish(OpenInterestChanged("ALFA", NOW, "7"))[0].endswith("268=1|279=0|269=C|55=ALFA|271=7|")
+    assert client.publish(OpenInterestChanged("ALFA", NOW, None))[0].endswith("268=1|279=2|269=C|55=ALFA|")
+
+
+def test_each_version_has_the_terms_of_a_contract() -> None:
+    changed = TermsChanged("ALFA", NOW, Terms(True, "Rain\nat noon", "1", "50", NOW))
+    text = "58=tick size 0.01; largest order 1000; quoted in USD; maximum price 1; maximum position 50; "
+    text += "closes at 20260105-09:00:00 UTC|"
+    for version, fields in (
+        (Version.FIX_4_4, "107=Rain at noon|"),
+        (Version.FIX_5_0_SP2, "1079=09:00:00Z|969=0.01|107=Rain at noon|1149=1|1140=1000|"),
+    ):
+        client = Client(version)
+        client.request("x", "320=L1|559=0|55=ALFA|263=1|")
+        assert client.publish(changed)[0].endswith(f"146=1|55=ALFA|541=20260105|{fields}561=1|{text}")
+    client = Client(Version.FIX_4_2)
+    client.request("e", "324=S1|55=ALFA|263=1|")
+    assert client.publish(changed) == ["35=f|324=S1|55=ALFA|200=202601|205=05|107=Rain at noon|325=Y|326=17|"]

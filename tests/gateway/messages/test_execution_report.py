@@ -168,6 +168,9 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.CREDIT_CHECK_ENDED), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=CREDIT_CHECK_ENDED: only credit-checked participants may trade this contract|"),
+    (amend(UNSOLICITED, reason=CancelReason.CONTRACT_CLOSED), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=CONTRACT_CLOSED: the contract has closed|"),
     (TRIGGERED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
      "636=Y|378=99|58=TRIGGERED: a trade reached the stop price|"),

@@ -187,7 +187,7 @@ EXTENDED = {
         "W, 268 has 278 2446",
         "X has 1180 1181 1350",
         "X, 268 has 2446",
-        "y, 146 has 969 1140",
+        "y, 146 has 969 1079 1140 1149",
         "BX is not in this version",
         "BY is not in this version",
         "150 allows ['L']",

@@ -12,13 +12,16 @@ from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
+    OpenInterestChanged,
     PhaseChanged,
     PublicTrade,
     PublicTradeAmended,
+    TermsChanged,
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.terms import Terms
 from ordinal.gateway.public_api.messages import Status, Subscribe
 from ordinal.gateway.public_api.presenter import MarketPresenter, present_phase
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_updates
@@ -80,6 +83,8 @@ def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
             "sequence": 2, "type": "update", "symbol": "ALFA", "book_sequence": 2, "previous_book_sequence": 1,
             "position": 6, "time": "1970-01-01T00:00:10.000000Z", "status": "continuous", "changes": [], "trades": [],
             "amended_trades": [], "statistics": None, "close": None, "previous_close": "10", "indication": None,
+            "closes_at": None, "open_interest": None, "announced_price": None, "settles_at": None,
+            "settlement_price": None,
         }
     ]  # fmt: skip
 
@@ -119,3 +124,23 @@ async def test_whole_book_is_presented_in_slices_as_of_one_moment() -> None:
         asyncio.get_running_loop().call_soon(asks.set, DisplayedLevel(2_500, 0, 0))
     assert len(asks.prices) == 2_499
     assert [int(level["price"]) for level in json.loads(encode_reply())["asks"]] == [*range(1, 2_501)]
+
+
+def test_update_follows_each_step_in_the_life_of_a_contract() -> None:
+    market, sent = build_market(), []
+    session = WebSocketSubscriber(sent.append, 1)
+    session.handle(Subscribe("ALFA"), market)()
+    for record in (
+        TermsChanged("ALFA", 1, Terms(closes_at=10**9)),
+        OpenInterestChanged("ALFA", 2, "7"),
+        TermsChanged("ALFA", 3, Terms(announced_price="0", settles_at=2 * 10**9)),
+        TermsChanged("ALFA", 4, Terms(settlement_price="1")),
+    ):
+        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
+    keys = "book_sequence", "closes_at", "open_interest", "announced_price", "settles_at", "settlement_price"
+    assert [[update[key] for key in keys] for update in map(json.loads, sent)] == [
+        [1, "1970-01-01T00:00:01.000000Z", None, None, None, None],
+        [2, "1970-01-01T00:00:01.000000Z", "7", None, None, None],
+        [3, None, "7", "0", "1970-01-01T00:00:02.000000Z", None],
+        [4, None, "0", None, None, "1"],
+    ]

@@ -367,3 +367,48 @@ async def test_collateralized_contract_keeps_its_terms_and_follows_a_move_and_a_
         while await buyer.list_orders():  # noqa: ASYNC110
             await asyncio.sleep(0.01)
     assert (await seller.get_balances())["USD"].collateral == 0
+
+
+async def wait_for_terms(desk: Desk, symbol: str, **expected: object) -> None:
+    """Wait until the public API shows these values for an instrument."""
+    async with aiohttp.ClientSession() as http, asyncio.timeout(DEADLINE_S):
+        while True:
+            listed = await (await http.get(f"{desk.url}/api/v1/instruments")).json()
+            if any(it["symbol"] == symbol and expected.items() <= it.items() for it in listed.get("instruments", ())):
+                return
+            await asyncio.sleep(0.05)
+
+
+async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor(
+    desk: Desk, venue: RunningVenue
+) -> None:
+    keys = {"cash_settled": True, "max_price": "1", "description": "Rain at noon"}
+    rain = await desk.add_instrument(**keys, closes_at="2199-01-01T01:00:00+01:00")
+    seller, buyer = await desk.add_member({"USD": "60"}), await desk.add_member({"USD": "41"})
+    await trade(seller, buyer, rain, 100, "0.40")
+    await buyer.buy(rain, 1, "0.10")
+    await wait_for_terms(desk, rain, **keys, closes_at="2199-01-01T00:00:00.000000Z", open_interest="100")
+
+    assert (await find_refusal(desk.operator.settle(rain, "2", after_s=60)))[0] == "invalid_request"
+    assert (await find_refusal(desk.operator.settle(rain, "1", after_s=2_592_001)))[0] == "invalid_request"
+    result = await desk.operator.settle(rain, "0", after_s=3_600)
+    settles_at = result.message.removeprefix(f"{rain} announced at 0, to be paid at ").partition(": ")[0]
+    await wait_for_terms(desk, rain, status="closed", announced_price="0", settles_at=settles_at)
+    assert await buyer.list_orders() == []
+    assert (await desk.ledger.get_balances(buyer.name)).balances[rain].total == "100"
+    await desk.admin.halt(rain)
+    await desk.admin.change_instrument(rain, {"partition": "sym-2"})
+    await wait_for_terms(desk, rain, partition="sym-2", status="closed", announced_price="0", open_interest="100")
+
+    await desk.operator.settle(rain, "1", after_s=1)
+    venue.kill(venue.find("monitor"))
+    async with asyncio.timeout(DEADLINE_S):
+        while not venue.events("announced result paid"):  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+    await wait_for_terms(desk, rain, status="delisted", settlement_price="1", announced_price=None, open_interest="0")
+    async with connect(venue.ledger_url, "demo") as ledger, asyncio.timeout(DEADLINE_S):
+        while (await ledger.get_balances(buyer.name)).balances["USD"].total != "101.00":  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    async with connect_admin(desk.url, "demo") as admin:
+        code, message = await find_refusal(admin.settle(rain, "0", after_s=60))
+    assert (code, message.partition(";")[0]) == ("conflict", f"instrument[{rain}]: was settled at 1, which is final")

@@ -1,5 +1,6 @@
 """The planner, and the records that a partition lacks."""
 
+import tomllib
 from dataclasses import replace
 from typing import Any
 
@@ -19,6 +20,7 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     decode_reference_data,
 )
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from tests.kit.configs import demo_venue
 from tests.kit.records import instrument_set, participant_set, session_set
@@ -313,3 +315,35 @@ def test_a_member_token_has_a_session_for_each_monitor() -> None:
     ]  # fmt: skip
     log.apply(Wanted(revoked_tokens=("desk",)))
     assert list_sessions() == []
+
+
+def test_closing_time_is_one_instant_however_it_is_written() -> None:
+    texts = "2027-03-01T17:00:00Z", "2027-03-01T18:30:00+01:30", '"2027-03-01t12:00:00.0000009-05:00"'
+    times = [instrument("RAIN", **tomllib.loads(f"closes_at = {text}")).closing_time for text in texts]
+    assert times == [1_803_920_400 * 10**9] * 3
+    for text in ("2027-03-01T17:00:00", "2027-03-01", '"2027-02-30T17:00:00Z"', '"9999-03-01T17:00:00Z"'):
+        with pytest.raises(InvalidKeysError, match="is not allowed; allowed: an RFC 3339 time with its offset"):
+            instrument("RAIN", **tomllib.loads(f"closes_at = {text}"))
+
+
+def test_announced_result_fixes_the_closing_time_and_precedes_a_move(log: Log) -> None:
+    def change(**keys: Any) -> Wanted:
+        return Wanted(Entities(instruments=(instrument("RAIN", cash_settled=True, **keys),)))
+
+    past, announcement = "2020-01-01T00:00:00Z", Wanted(settled={"RAIN": "1"}, settles_at=NOW * 10**9)
+    assert log.problems(change(closes_at=past))[0].startswith("instrument[RAIN].closes_at: needs the rules of")
+    log.apply(Wanted(rules=LATEST_RULES))
+    assert [log.apply(wanted).notes for wanted in (change(closes_at=past), change())] == [
+        ["RAIN is closed and has no orders, because its closes_at has passed"],
+        ["RAIN had closed, and is now halted; `instrument resume` reopens it"],
+    ]
+    assert [*map(str, log.apply(announcement).changes)] == [
+        "instrument[RAIN] announced at 1, to be paid at 2027-01-15T08:00:00.000000Z"
+    ]
+    assert log.problems(change(closes_at=past))[0].endswith("because the result has been announced")
+    log.reconcile()
+    log.apply(change(partition="sym-2"))
+    assert [type(record).__name__ for record in log.reconcile()["sym-2"]] == ["ResultAnnounced", "InstrumentSet"]
+    log.apply(Wanted(settled={"RAIN": "0"}))
+    assert log.state.announced == {}
+    assert log.problems(announcement)[0].startswith("instrument[RAIN]: was settled at 0, which is final")

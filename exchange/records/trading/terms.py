@@ -1,0 +1,40 @@
+"""The terms of an instrument that market data publishes in addition to its definition (decision 184)."""
+
+from ordinal.exchange.records.codec import Options
+from ordinal.exchange.records.trading.entities import Instrument
+from ordinal.times import UtcNs
+
+
+class Terms(Options, frozen=True):
+    """What an instrument is about, and how it ends. Prices and quantities are decimal text.
+
+    `announced_price` will be paid at `settles_at`, unless the operator replaces it. The payment clears both, and sets
+    `settlement_price`.
+    """
+
+    cash_settled: bool = False
+    description: str | None = None
+    max_price: str | None = None
+    max_position: str | None = None
+    closes_at: UtcNs | None = None
+    announced_price: str | None = None
+    settles_at: UtcNs | None = None
+    settlement_price: str | None = None
+
+    def forbids_trading(self, now: UtcNs) -> bool:
+        """Return whether the closing time has come, or the result is known."""
+        return self.announced_price is not None or (self.closes_at is not None and self.closes_at <= now)
+
+
+NO_TERMS = Terms()
+
+
+def read_terms(listing: Instrument) -> Terms:
+    """Return the terms that an instrument's settings give it."""
+    return Terms(
+        cash_settled=listing.cash_settled,
+        description=listing.description,
+        max_price=listing.max_price,
+        max_position=listing.max_position,
+        closes_at=listing.closing_time,
+    )
