@@ -197,7 +197,8 @@ async def _find_name(peers: Mapping[str, OperatorPeer], command: EmergencyComman
         for task in reads:
             task.cancel()
     if silent:
-        raise UnreachableError([f"no responding partition has the {kind} {name}; nothing was published", *silent])
+        problem = f"cannot look up the {kind} {name}, because a partition does not respond"
+        raise UnreachableError([f"{problem}; nothing was published, so repeat the command", *silent])
     allowed = dict.fromkeys(each for partition in peers for each in known[partition])
     raise UnknownNameError(f"no {kind} {name}; allowed: {list_names(allowed)}")
 
