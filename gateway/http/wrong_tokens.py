@@ -64,7 +64,8 @@ class WrongTokens:
             if not was_limited:
                 raise
             await asyncio.sleep(WRONG_TOKEN_DELAY_MS / 1000)
-            raise ApiError("overloaded", f"the token is unknown, and {self._describe_limit()}; correct it") from None
+            # Not `overloaded`: clients retry that, and would keep their own address at the limit.
+            raise ApiError("unauthorized", f"{error.message}; {self._describe_limit()}") from None
         if key is not None:
             self._remember(key)
 

@@ -82,7 +82,7 @@ async def server(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Server]:
 async def test_wrong_tokens_are_counted_and_a_few_are_logged_without_their_secrets(server: Server) -> None:
     with capture_logs() as lines:
         statuses = [await server.send(secret) for secret in ["", "", "", "", *[GENERATED + "x"] * 20]]
-    assert (statuses, server.wrong_tokens.count) == ([401] * 7 + [429] * 17, 20)
+    assert (statuses, server.wrong_tokens.count) == ([401] * 24, 20)
     wrong = {"event": "wrong token", "log_level": "warning", "peer": "127.0.0.1", "path": "/kill"}
     limited = {"event": "too many wrong tokens", "log_level": "warning", "peer": "127.0.0.1", "limit": 3, "total": 3}
     assert lines[:6] == [*(wrong | {"total": n} for n in (1, 2, 3)), limited, *(wrong | {"total": n} for n in (4, 5))]
