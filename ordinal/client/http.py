@@ -16,6 +16,16 @@ if TYPE_CHECKING:
 
 _KEEPALIVE_S = 5
 """Below the servers' default timeouts, so that the client closes an idle connection first."""
+_CERTIFICATE_ALERTS = (
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED",
+    "TLSV1_ALERT_UNKNOWN_CA",
+    "SSLV3_ALERT_BAD_CERTIFICATE",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED",
+    "SSLV3_ALERT_CERTIFICATE_REVOKED",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN",
+    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE",
+)
+"""How a server refuses a client's certificate. In TLS 1.3, the client has by then written its request."""
 
 
 class NotSentError(Exception):
@@ -34,6 +44,9 @@ def convert_client_errors() -> Iterator[None]:
     except aiohttp.ClientConnectorError as error:
         raise NotSentError(reason_of(error)) from error
     except aiohttp.ClientError as error:
+        if isinstance(cause := error.__cause__, ssl.SSLError) and cause.reason in _CERTIFICATE_ALERTS:
+            problem = "this port needs a valid client certificate from a CA that it trusts"
+            raise NotSentError(f"{problem} ({cause.reason})") from error
         raise ConnectionError(reason_of(error)) from error
 
 
