@@ -5,6 +5,7 @@ import ssl
 from collections import Counter
 from collections.abc import Callable, Collection, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from datetime import UTC, datetime
 from functools import partial
 from operator import attrgetter
 from pathlib import Path
@@ -32,7 +33,7 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
-from ordinal.exchange.streams.tls import TlsEntry, server_context, trust_own_certificate
+from ordinal.exchange.streams.tls import TlsEntry, Validity, read_validity, server_context, trust_own_certificate
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
 from ordinal.gateway.clock import instant
@@ -89,6 +90,7 @@ class Gateway:
         """Whether the stored reference data has been read. Until then, changes of sessions are history."""
         self._opening: dict[str, asyncio.Task[None]] = {}
         """The tasks that add a session, by CompID, and those that wait for a user partition, by `/` and its name."""
+        self._validity = Validity()
         self._dates = TradeDates()
         self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
         self._feed_names: list[str] = []
@@ -329,6 +331,7 @@ class Gateway:
             await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
         if "market_data" in self.ports:
             await self.market_data.follow(self._config.market_data_partitions)
+        self._validity = read_validity(entry.tls)
         for purpose, number in entry.ports.items():
             port = self.ports[purpose]
             tls = None if entry.tls is None else self._prepare_tls(entry.tls, purpose)
@@ -393,6 +396,7 @@ class Gateway:
             user_partitions={name: dispatcher.status() for name, dispatcher in self._dispatchers.items()},
             stalled_partitions=self._stalled_partitions,
             full_ports=[port.acceptor.port for port in ports if port.acceptor.is_full()],
+            certificate_problem=self._validity.explain(datetime.now(UTC)),
             rejections=dict(rejections),
             counters=GatewayCounters(
                 logons_rejected=sum(port.rejected_logons.counts.total() for port in ports),

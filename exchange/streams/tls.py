@@ -4,11 +4,15 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from ordinal.exchange.telemetry.reasons import reason_of
 
-_EXTENSIONS_TAG, _DNS_NAME_TAG = 0xA3, 0x82
+CERTIFICATE_WARNING_DAYS = 14
+"""How long before its expiry a certificate is reported, but at most for the last tenth of its validity."""
+_EARLIEST, _LATEST = datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC)
+_VERSION_TAG, _UTC_TIME_TAG, _EXTENSIONS_TAG, _DNS_NAME_TAG = 0xA0, 0x17, 0xA3, 0x82
 _SUBJECT_ALT_NAME = b"\x55\x1d\x11"
 """The object identifier 2.5.29.17."""
 
@@ -24,6 +28,23 @@ class TlsEntry:
     key: str
     client_authorities: str | None = None
     operator_authorities: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Validity:
+    """The period in which a certificate is valid."""
+
+    start: datetime = _EARLIEST
+    end: datetime = _LATEST
+
+    def explain(self, now: datetime) -> str:
+        """Return why clients reject the certificate or soon will, or "" if neither."""
+        if now < self.start:
+            return f"its TLS certificate is not valid before {self.start:%Y-%m-%d %H:%M} UTC; check the system clock"
+        if self.end - now > min(timedelta(days=CERTIFICATE_WARNING_DAYS), (self.end - self.start) / 10):
+            return ""
+        verb = "expired" if now > self.end else "expires"
+        return f"its TLS certificate {verb} at {self.end:%Y-%m-%d %H:%M} UTC; renew it, and restart the process"
 
 
 def server_context(entry: TlsEntry) -> ssl.SSLContext:
@@ -100,13 +121,37 @@ def list_certificate_names(entry: TlsEntry) -> list[str]:
     The ssl module decodes only the certificate of a peer. One that cannot be decoded here has no names.
     """
     with suppress(ValueError, IndexError, KeyError):
-        certificate = _split_der(ssl.PEM_cert_to_DER_cert(_read_own_certificate(entry)))[0][1]
-        fields = dict(_split_der(_split_der(certificate)[0][1]))
+        fields = dict(_read_fields(entry))
         for _, extension in _split_der(_split_der(fields[_EXTENSIONS_TAG])[0][1]):
             (_, identifier), *_, (_, value) = _split_der(extension)
             if identifier == _SUBJECT_ALT_NAME:
                 return [name.decode() for tag, name in _split_der(_split_der(value)[0][1]) if tag == _DNS_NAME_TAG]
     return []
+
+
+def read_validity(entry: TlsEntry | None) -> Validity:
+    """Return the validity of the venue's certificate (RFC 5280, 4.1.2.5). Raises OSError.
+
+    It is unlimited without TLS, and if the certificate cannot be decoded here.
+    """
+    if entry is not None:
+        with suppress(ValueError, IndexError):
+            _serial, _algorithm, _issuer, period, *_ = (it for tag, it in _read_fields(entry) if tag != _VERSION_TAG)
+            start, end = (_decode_time(tag, text.decode()) for tag, text in _split_der(period))
+            return Validity(start, end)
+    return Validity()
+
+
+def _decode_time(tag: int, text: str) -> datetime:
+    if tag == _UTC_TIME_TAG:  # it has no century
+        text = ("19" if text >= "50" else "20") + text
+    return datetime.strptime(text, "%Y%m%d%H%M%S%z")
+
+
+def _read_fields(entry: TlsEntry) -> list[tuple[int, bytes]]:
+    """Return the signed fields of the venue's certificate."""
+    certificate = _split_der(ssl.PEM_cert_to_DER_cert(_read_own_certificate(entry)))[0][1]
+    return _split_der(_split_der(certificate)[0][1])
 
 
 def _split_der(data: bytes) -> list[tuple[int, bytes]]:

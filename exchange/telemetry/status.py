@@ -348,6 +348,8 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """The partitions that it has reported to its market data subscribers as stale."""
     order_latency: Histogram | None = None
     """None without an order-entry port."""
+    certificate_problem: str = ""
+    """Why clients reject the TLS certificate that it has loaded, or soon will."""
 
 
 # --- the ledger service
@@ -373,6 +375,8 @@ class HttpServerStatus(ProcessStatus, kw_only=True):
     """Connections that its ports have closed to protect themselves, by reason."""
     wrong_tokens: int = 0
     """The wrong tokens and sign-in codes that its clients have presented."""
+    certificate_problem: str = ""
+    """Why clients reject the TLS certificate that it has loaded, or soon will."""
 
 
 class LedgerStatus(HttpServerStatus, tag="ledger"):

@@ -7,6 +7,7 @@ import asyncio
 import time
 from collections.abc import Iterable
 from contextlib import AsyncExitStack, suppress
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
@@ -21,7 +22,7 @@ from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServic
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, STATE
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.streams.tls import server_context
+from ordinal.exchange.streams.tls import read_validity, server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LedgerStatus
 from ordinal.gateway.http.application import (
@@ -153,6 +154,7 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
     api = ApiServer(ledger, config.path, config.limits.select(LedgerApiLimits), wrong_tokens)
     plan_log = PlanLogReader(clients[COMMAND], lambda state: api.set_tokens(state.index_tokens()))
     home = next(partition.sequencer for partition in config.partitions if partition.name == CLEARING)
+    validity = read_validity(config.ledger.tls)
 
     def status() -> LedgerStatus:
         sequencers = {home: sequencer_status(config, clients)[home]}
@@ -160,7 +162,8 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
         if own.ready and not plan_log.caught_up.is_set():
             own = replace(own, ready=False, reason="reading the tokens")
         own = replace(own, http_disconnects=api.disconnects.counts, wrong_tokens=wrong_tokens.count)
-        return replace(own, sequencers=sequencers, plan_log=plan_log.end)
+        problem = validity.explain(datetime.now(UTC))
+        return replace(own, sequencers=sequencers, plan_log=plan_log.end, certificate_problem=problem)
 
     async with AsyncExitStack() as stack:
         for client in connections:

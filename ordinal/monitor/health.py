@@ -31,6 +31,7 @@ from ordinal.exchange.telemetry.status import (
     GatewayStatus,
     Health,
     HostStatus,
+    HttpServerStatus,
     IndexerStatus,
     LedgerStatus,
     NodeStatus,
@@ -167,7 +168,7 @@ class HealthEvaluator:
         checks = (*check_stores(polled), *lost, *self._check_nodes(polled, node), *partitions.values())
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers, *committers)
         clock = _check_clock(polled)
-        checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled))))
+        checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
         states = tuple(self._states.differences.values())
         differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)
@@ -417,6 +418,15 @@ def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:
     problem = f"the orders of {names} are rejected, because a record about their credit was quarantined"
     remedy = f"ordinal admin CONFIG reset-budgets {suspended[0]}"
     return Check("budgets", True, True, False, 0.0, f"{problem}: {remedy}")
+
+
+def _check_certificates(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+    """Yield a check for each process whose certificate needs renewal. The file may already have a newer one."""
+    for process, result in polled.items():
+        problems = [part.certificate_problem for part in select_parts(result.status, GatewayStatus)]
+        problems += (part.certificate_problem for part in select_parts(result.status, HttpServerStatus))
+        if reason := _join_reasons(dict.fromkeys(problems)):
+            yield Check(f"{process} certificate", True, True, False, 0.0, reason)
 
 
 def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:

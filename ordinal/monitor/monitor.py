@@ -16,6 +16,7 @@ from ordinal.exchange.records.partitions import COMMAND, PartitionKind
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.tls import read_validity
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.exchange.telemetry.status import (
@@ -86,6 +87,7 @@ class Monitor:
         self.relay = client.relay
         """The monitor's connection to the other nodes of a cluster. None on the local engine."""
         self._connect = connect
+        self._validity = read_validity(config.monitor.tls)
         self.tokens: Tokens | None = None
         """None until the plan log has been read. They stay valid while it is unreachable."""
         self.entities = VenueState()
@@ -208,6 +210,7 @@ class Monitor:
             plan_log=end,
             http_disconnects=self.disconnects.counts,
             wrong_tokens=self.wrong_tokens.count,
+            certificate_problem=self._validity.explain(datetime.now(UTC)),
         )
 
     def render_metrics(self, has_sessions: bool) -> bytes:

@@ -7,12 +7,13 @@ import ssl
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 import trustme
 
+from ordinal import ApiError, Client
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
 from ordinal.exchange.streams.tls import client_context
@@ -21,7 +22,7 @@ from tests.kit.operations import add_credentials, admin
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.stock_quickfix import StockClient
-from tests.kit.waiting import DEADLINE_S
+from tests.kit.waiting import DEADLINE_S, wait_for
 
 TLS = """
 [tls]
@@ -35,6 +36,7 @@ STREAMS = (
     ('runs = ["gateway"]', 'runs = ["gateway"]\nsequencer_transport = "tcp"'),
 )
 """The gateway is connected to the sequencer by TCP."""
+EXPIRY = datetime.now(UTC) + timedelta(days=3)
 
 
 @pytest.fixture(scope="module")
@@ -46,7 +48,8 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("tls")
     authority = trustme.CA()
     authority.cert_pem.write_to_path(directory / "authority.pem")
-    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(directory / "venue.pem")
+    expiring = authority.issue_cert("127.0.0.1", not_after=EXPIRY)
+    expiring.private_key_and_cert_chain_pem.write_to_path(directory / "venue.pem")
     member = authority.issue_cert("member@example.org")
     member.private_key_and_cert_chain_pem.write_to_path(directory / "member.pem")
     member.private_key_pem.write_to_path(directory / "member.key")
@@ -112,6 +115,25 @@ def test_monitor_accepts_operator_but_not_member_certificates(venue: RunningVenu
         console(venue, files, "member.pem")
 
 
+def test_health_names_each_process_whose_certificate_expires_soon(venue: RunningVenue, files: Path) -> None:
+    url = f"https://127.0.0.1:{venue.http_port}/health/ready"
+    context = client_context(files / "authority.pem", files / "operator.pem")
+
+    def read_reasons() -> dict[str, str]:
+        try:
+            with urllib.request.urlopen(url, timeout=DEADLINE_S, context=context) as answer:
+                health = json.load(answer)
+        except urllib.error.HTTPError as error:  # a process is slow to answer its poll
+            error.close()
+            return {}
+        reasons = {check["name"]: check["reason"] for check in health["checks"] if "certificate" in check["name"]}
+        return reasons if health["status"] == "degraded" else {}
+
+    problem = f"its TLS certificate expires at {EXPIRY:%Y-%m-%d %H:%M} UTC; renew it, and restart the process"
+    processes = venue.find_all("gateway", "ledger", "monitor")
+    wait_for(read_reasons, {f"{process} certificate": problem for process in processes})
+
+
 def test_admin_command_uses_the_certificates_of_its_environment(
     venue: RunningVenue, files: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -135,6 +157,18 @@ def greeted(venue: RunningVenue, context: ssl.SSLContext) -> bool:
             return connection.recv(1) != b""
     except (ssl.SSLError, ConnectionError):
         return False
+
+
+@pytest.mark.parametrize("certificate", [None, "member.pem"])
+def test_order_with_a_refused_certificate_is_not_in_doubt(
+    venue: RunningVenue, files: Path, certificate: str | None
+) -> None:
+    tls = client_context(files / "authority.pem", None if certificate is None else files / certificate)
+    url = f"https://127.0.0.1:{venue.http_port}"
+    with Client(url, "acme", tls=tls, timeout_s=5) as client, pytest.raises(ApiError) as raised:
+        client.buy("ALFA", 1, "9.50")
+    assert raised.value.code == "unreachable"
+    assert "this port needs a valid client certificate from a CA that it trusts" in raised.value.message
 
 
 def test_sequencer_port_accepts_only_the_venue_certificate(venue: RunningVenue, files: Path) -> None:

@@ -2,12 +2,13 @@
 
 import asyncio
 import ssl
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 import trustme
 
-from ordinal.exchange.streams.tls import TlsEntry, check_streams_certificate, streams_context
+from ordinal.exchange.streams.tls import TlsEntry, check_streams_certificate, read_validity, streams_context
 
 
 def certificate(authority: trustme.CA, file: Path) -> TlsEntry:
@@ -25,6 +26,28 @@ async def reach(ours: TlsEntry, theirs: TlsEntry) -> None:
         reader, writer = await asyncio.open_connection(*address, ssl=streams_context(ours, server_side=False))
         writer.close()
         assert await reader.read() == b""
+
+
+@pytest.mark.parametrize(
+    ("end", "now", "problem"),
+    [
+        ("2031-01-01", "2029-12-31", "is not valid before 2030-01-01 00:00 UTC; check the system clock"),
+        ("2031-01-01", "2030-12-17", ""),
+        ("2031-01-01", "2030-12-19", "expires at 2031-01-01 00:00 UTC; renew it, and restart the process"),
+        ("2060-01-01", "2060-01-02", "expired at 2060-01-01 00:00 UTC; renew it, and restart the process"),
+        ("2030-01-02", "2030-01-01 21:00", ""),
+        ("2030-01-02", "2030-01-01 22:00", "expires at 2030-01-02 00:00 UTC; renew it, and restart the process"),
+    ],
+)
+def test_certificate_is_reported_near_and_outside_its_validity(
+    tmp_path: Path, end: str, now: str, problem: str
+) -> None:
+    start, expiry, today = (datetime.fromisoformat(it).replace(tzinfo=UTC) for it in ("2030-01-01", end, now))
+    file = tmp_path / "venue.pem"
+    issued = trustme.CA().issue_cert("127.0.0.1", not_before=start, not_after=expiry)
+    issued.private_key_and_cert_chain_pem.write_to_path(file)
+    explanation = read_validity(TlsEntry(str(file), str(file))).explain(today)
+    assert explanation.removeprefix("its TLS certificate ") == problem
 
 
 def test_sequencer_with_a_different_certificate_is_rejected(tmp_path: Path) -> None:
