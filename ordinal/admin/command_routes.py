@@ -90,7 +90,7 @@ async def _send_to_matcher(peer: OperatorPeer, partition: str, command: Operator
 async def halt_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:
     """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled."""
     command = InstrumentHalted(parameters.symbol, context.who, body.why)
-    return Result(await run_emergency_command(context.deployment, command))
+    return Result(await run_emergency_command(context.deployment, command, context.names))
 
 
 async def resume_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:
@@ -197,7 +197,7 @@ async def _check_near_trade(context: Context, query: FindTradePrice, price: str)
 
 async def _set_kill_switch(context: Context, scope: KillScope, name: str, active: bool, body: Command) -> Result:
     command = KillSwitchSet(scope, name, active, context.who, body.why)
-    return Result(await run_emergency_command(context.deployment, command))
+    return Result(await run_emergency_command(context.deployment, command, context.names))
 
 
 async def kill_session(context: Context, parameters: ByCompId, body: Command) -> Result:

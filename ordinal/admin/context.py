@@ -3,10 +3,11 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
+from ordinal.admin.emergency import PartitionNames
 from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.writer import VenueWriter
@@ -66,6 +67,8 @@ class Context:
     """
     creates_only: bool = False
     """Whether the request has the header `If-None-Match: *`."""
+    names: dict[str, PartitionNames] = field(default_factory=dict)
+    """What the service's kill switches and halts have read so far."""
 
     @property
     def venue(self) -> Venue:

@@ -6,10 +6,12 @@ No step waits for all partitions, for another writer or for a status, so a fault
 import asyncio
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
 from functools import partial
 
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.operator_peer import TIMEOUT_S, Confirmation, OperatorPeer
+from ordinal.admin.stream_summary import StreamSummary
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.process_plan import OPERATOR
@@ -50,17 +52,49 @@ _LISTING_S = 1.0
 """How long the reply to a kill switch, which is in effect by then, waits for the list of partitions."""
 
 
-async def run_emergency_command(deployment: Deployment, command: EmergencyCommand) -> str:
+@dataclass(slots=True)
+class _Names:
+    venue: VenueState = field(default_factory=VenueState)
+    sessions: dict[str, None] = field(default_factory=dict)
+    """Every order-entry session that has existed. A removed one may still have orders."""
+
+
+class PartitionNames(StreamSummary[_Names]):
+    """The names in a partition's reference data. Unlike a plan, a kill switch ignores records that it cannot read."""
+
+    def __init__(self, partition: str) -> None:
+        super().__init__(partition, reference_data.STREAM, _Names)
+
+    async def read(self, peer: OperatorPeer, command: EmergencyCommand) -> list[str]:
+        """Return the names of the kind that a command has."""
+        names = await self.update(peer)
+        if isinstance(command, InstrumentHalted):
+            return list(names.venue.instruments)
+        return list(names.venue.participants if command.scope is KillScope.PARTICIPANT else names.sessions)
+
+    def _apply(self, payload: bytes) -> None:
+        record = decode_reference_data(payload)
+        self.state.venue.apply(record)
+        if isinstance(record, SessionSet) and record.session.purpose == "order_entry":
+            self.state.sessions[record.session.comp_id] = None
+
+
+async def run_emergency_command(
+    deployment: Deployment, command: EmergencyCommand, names: dict[str, PartitionNames] | None = None
+) -> str:
     """Send a kill switch to every partition, or a halt to the instrument's, and return a summary.
 
-    Raises CommandError unless every partition has confirmed it. Repeating a command is safe.
+    Raises CommandError unless every partition has confirmed it. Repeating a command is safe. A caller that sends
+    many keeps `names` between them, which starts empty, so that each reads only the new reference data.
     """
     venue = deployment.venue
     if not venue.symbol_partitions:
         raise UsageError(f"{venue.file}: has no symbol partition, and so no orders to block")
     # Each partition gets its own connection, so that the failure of one cannot affect the others.
     peers = {name: OperatorPeer(venue, deployment.data_dir) for name in venue.symbol_partitions}
-    sending = asyncio.ensure_future(_send_to_partitions(peers, command))
+    names = {} if names is None else names
+    names |= {name: PartitionNames(name) for name in peers if name not in names}
+    sending = asyncio.ensure_future(_send_to_partitions(peers, names, command))
     watching = asyncio.ensure_future(_wait_for_stop(deployment, peers))
     listing = asyncio.ensure_future(_list_running_partitions(deployment, command))
     try:
@@ -110,16 +144,18 @@ async def _list_running_partitions(deployment: Deployment, command: EmergencyCom
         return [partition.name for partition in await PartitionPoller(client, deployment.observer).poll() or ()]
 
 
-async def _send_to_partitions(peers: Mapping[str, OperatorPeer], command: EmergencyCommand) -> dict[str, _Outcome]:
+async def _send_to_partitions(
+    peers: Mapping[str, OperatorPeer], names: Mapping[str, PartitionNames], command: EmergencyCommand
+) -> dict[str, _Outcome]:
     payload, partitions = encode_checked(command), tuple(peers)
     async with AsyncExitStack() as stack:
         for name, peer in peers.items():
             peer.start([name])
             stack.push_async_callback(peer.close)
         if isinstance(command, InstrumentHalted):
-            partitions = (await _find_name(peers, command),)
+            partitions = (await _find_name(peers, names, command),)
         elif command.active and command.scope is not KillScope.VENUE:  # a switch can outlive its session
-            await _find_name(peers, command)
+            await _find_name(peers, names, command)
         outcomes = await asyncio.gather(*(_send(peers[name], name, payload) for name in partitions))
     return dict(zip(partitions, outcomes, strict=True))
 
@@ -162,7 +198,9 @@ def _summarize_kill_switch(command: KillSwitchSet, outcomes: Mapping[str, _Outco
     return "\n".join((f"kill switch of {command.target} {describe(sum(canceled))}", *lines))
 
 
-async def _find_name(peers: Mapping[str, OperatorPeer], command: EmergencyCommand) -> str:
+async def _find_name(
+    peers: Mapping[str, OperatorPeer], names: Mapping[str, PartitionNames], command: EmergencyCommand
+) -> str:
     """Return the first partition to confirm that it has what a command names.
 
     Raises UnknownNameError, or UnreachableError if only a partition that does not respond could know the name.
@@ -179,7 +217,7 @@ async def _find_name(peers: Mapping[str, OperatorPeer], command: EmergencyComman
         try:
             with peer.convert_errors(partition):
                 async with asyncio.timeout(TIMEOUT_S):
-                    known[partition] = await retry_until_connected(partial(_read_names, peer, partition, command))
+                    known[partition] = await retry_until_connected(partial(names[partition].read, peer, command))
                     if kind == _SESSION and name not in known[partition]:
                         await asyncio.sleep(_PATIENCE_S)
                         if len(known) < len(peers):  # only its home partition defines a session
@@ -201,17 +239,6 @@ async def _find_name(peers: Mapping[str, OperatorPeer], command: EmergencyComman
         raise UnreachableError([f"{problem}; nothing was published, so repeat the command", *silent])
     allowed = dict.fromkeys(each for partition in peers for each in known[partition])
     raise UnknownNameError(f"no {kind} {name}; allowed: {list_names(allowed)}")
-
-
-async def _read_names(peer: OperatorPeer, partition: str, command: EmergencyCommand) -> list[str]:
-    """Return a partition's names of the kind that a command has. A removed session may still have orders."""
-    records = [*map(decode_reference_data, await peer.read(partition, reference_data.STREAM))]
-    if isinstance(command, InstrumentHalted):
-        return list(VenueState(records).instruments)
-    if command.scope is KillScope.PARTICIPANT:
-        return list(VenueState(records).participants)
-    sessions = (record.session for record in records if isinstance(record, SessionSet))
-    return [session.comp_id for session in sessions if session.purpose == "order_entry"]
 
 
 async def _list_sessions(peer: OperatorPeer, partition: str) -> list[str]:

@@ -2,9 +2,11 @@
 
 import shlex
 from collections.abc import Collection, Iterable
+from dataclasses import dataclass
 from pathlib import Path
 
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
+from ordinal.admin.stream_summary import StreamSummary
 from ordinal.config.process_plan import default_data_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError
@@ -59,14 +61,28 @@ def explain_halt(venue: Venue, data_dir: Path, symbol: str) -> str:
     return f"needs a halt and cancels its resting orders; first run: {shlex.join(command)}"
 
 
-async def is_closed_by_loss(peer: OperatorPeer, partitions: Iterable[str]) -> bool:
+@dataclass(slots=True)
+class _LatestEvent:
+    is_loss: bool | None = None
+    """Whether a loss came after the last resumption. None if there has been neither."""
+
+
+class LossWatch(StreamSummary[_LatestEvent]):
+    """Follows the losses and the resumptions of trading in one partition."""
+
+    def __init__(self, partition: str) -> None:
+        super().__init__(partition, operator_commands.STREAM, _LatestEvent)
+
+    def _apply(self, payload: bytes) -> None:
+        command = decode_operator_command(payload)
+        if isinstance(command, RecordsLost) or _ends_halt(command):
+            self.state.is_loss = isinstance(command, RecordsLost)
+
+
+async def is_closed_by_loss(peer: OperatorPeer, watches: Iterable[LossWatch]) -> bool:
     """Return whether the venue has recorded a loss, and no instrument has been resumed since."""
-    latest: set[type] = set()
-    for partition in partitions:
-        commands = map(decode_operator_command, await peer.read(partition, operator_commands.STREAM))
-        if events := [it for it in commands if isinstance(it, RecordsLost) or _ends_halt(it)]:
-            latest.add(type(events[-1]))
-    return latest == {RecordsLost}
+    latest = [(await watch.update(peer)).is_loss for watch in watches]
+    return True in latest and False not in latest
 
 
 def _ends_halt(command: OperatorCommand | None) -> bool:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec import structs
 
-from ordinal.admin.halts import explain_halt, is_closed_by_loss, lock_halts
+from ordinal.admin.halts import LossWatch, explain_halt, is_closed_by_loss, lock_halts
 from ordinal.admin.instrument_move import carry_instruments
 from ordinal.admin.ledger_accounts import read_scales
 from ordinal.admin.log_queries import LogQueries
@@ -23,6 +23,7 @@ from ordinal.admin.plan import (
     name_entity,
     plan_changes,
 )
+from ordinal.admin.stream_summary import StreamSummary
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import resolve_scales
 from ordinal.config.venue import Venue
@@ -30,7 +31,7 @@ from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.records.codec import Payload, encode, try_decode
 from ordinal.exchange.records.ledger.operations import DefineAsset, decode_ledger_refdata
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
-from ordinal.exchange.records.positions import Epoch, Position
+from ordinal.exchange.records.positions import Position
 from ordinal.exchange.records.tables import InvalidKeysError, Problem
 from ordinal.exchange.records.trading import operator_commands, plans, reference_data
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet, decode_operator_command
@@ -41,34 +42,23 @@ from ordinal.exchange.reference.venue_state import PlanBuffer, VenueState
 WILL_COMPLETE = "The venue will complete it"
 
 
-class StreamFold:
-    """The state that a stream defines, up to stream position `end`. It is kept from one command to the next."""
+class StreamFold(StreamSummary[VenueState]):
+    """The entities that a stream defines. `update` raises CheckFailedError for a record of an unknown kind."""
+
+    _slice_records = None
+    """Other tasks read `state` at any time, and must not see an earlier one than they have seen before."""
 
     def __init__(self, partition: str, stream: str, decode: Callable[[bytes], PlanRecord | DefineAsset | None]) -> None:
-        self.state = VenueState()
-        self.end = 0
+        super().__init__(partition, stream, VenueState)
         self.changed: list[str] = []
         """The name of an entity for each time that it may have changed in `state`."""
-        self._partition = partition
-        self._stream = stream
         self._decode = decode
-        self._epoch: Epoch | None = None
         self._buffer = PlanBuffer()
 
-    async def update(self, peer: OperatorPeer) -> VenueState:
-        """Read the new records, and return `state`. Raises UnreachableError, or CheckFailedError for an unknown one."""
-        while True:
-            first = self.end
-            epoch, payloads = await peer.read_from(self._partition, self._stream, first)
-            if epoch != self._epoch and self.end:  # the previous epoch may have lost records that were not settled
-                self.state, self.end, self._buffer = VenueState(), 0, PlanBuffer()
-                self.changed += dict.fromkeys(self.changed)
-            self._epoch = epoch
-            if first <= self.end:  # another task may have advanced the fold meanwhile
-                for payload in payloads[self.end - first :]:
-                    self._apply(payload)
-                    self.end += 1
-                return self.state
+    def _reset(self) -> None:
+        super()._reset()
+        self._buffer = PlanBuffer()
+        self.changed += dict.fromkeys(self.changed)
 
     def _apply(self, payload: bytes) -> None:
         record = self._decode(payload)
@@ -111,6 +101,7 @@ class VenueWriter:
             name: StreamFold(name, reference_data.STREAM, decode_reference_data) for name in venue.symbol_partitions
         }
         self._ledger = StreamFold(CLEARING, reference_data.STREAM, partial(try_decode, decode_ledger_refdata))
+        self._losses = [LossWatch(name) for name in venue.symbol_partitions]
         self._agreed: dict[str, tuple[int, int]] = {}
         """The lengths of `changed` in the log and in a partition's fold, when that last lacked nothing."""
 
@@ -154,7 +145,7 @@ class VenueWriter:
         planned = {record.instrument.symbol: record for record in plan.records if isinstance(record, InstrumentSet)}
         listings = (self.log.state.instruments | planned).items()
         new = [it for symbol, it in listings if not it.halted and symbol not in held[it.instrument.partition]]
-        if new and await is_closed_by_loss(peer, self.folds):
+        if new and await is_closed_by_loss(peer, self._losses):
             plan.records += (structs.replace(record, halted=True) for record in new)
             plan.changes += (Change(f"instrument[{it.instrument.symbol}]", "halted after a data loss") for it in new)
 

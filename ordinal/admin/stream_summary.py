@@ -1,0 +1,52 @@
+"""Keeps what a stream's records amount to from one command to the next, so that each reads only the new records."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.exchange.records.positions import Epoch
+
+_SLICE_RECORDS = 1_000
+"""The most records that are applied before other tasks run, because the process may carry orders (decision 176)."""
+
+_State = TypeVar("_State")
+
+
+class StreamSummary(Generic[_State]):
+    """The `state` after the first `end` records of a stream. `create` returns that of an empty stream."""
+
+    _slice_records: int | None = _SLICE_RECORDS
+
+    def __init__(self, partition: str, stream: str, create: Callable[[], _State]) -> None:
+        self.state = create()
+        self.end = 0
+        self._partition = partition
+        self._stream = stream
+        self._create = create
+        self._epoch: Epoch | None = None
+
+    async def update(self, peer: OperatorPeer) -> _State:
+        """Read the new records, and return `state`. Raises UnreachableError. Several tasks may call this at once."""
+        while True:
+            first = self.end
+            epoch, payloads = await peer.read_from(self._partition, self._stream, first)
+            if epoch != self._epoch and self.end:  # the previous epoch may have lost records that were not settled
+                self._reset()
+            self._epoch, state = epoch, self.state
+            # Another task may have applied some of these records meanwhile, or started again for another epoch.
+            while self.state is state and first <= self.end:
+                start = self.end - first
+                for payload in payloads[start : start + (self._slice_records or len(payloads))]:
+                    self._apply(payload)
+                    self.end += 1
+                if self.end >= first + len(payloads):
+                    return state
+                await asyncio.sleep(0)
+
+    def _reset(self) -> None:
+        self.state, self.end = self._create(), 0
+
+    def _apply(self, payload: bytes) -> None:
+        """Apply the next record to `state`."""
+        raise NotImplementedError
