@@ -37,7 +37,7 @@ class WrongTokens:
         self.count = 0
         self._max_failures = max_failures
         self._failed = FailedLogons(max_failures)
-        self._turns: WeakValueDictionary[str | int, asyncio.Lock] = WeakValueDictionary()
+        self._check_locks: WeakValueDictionary[str | int, asyncio.Lock] = WeakValueDictionary()
         self._waiting = 0
         self._verified: dict[tuple[str | int, str], None] = {}
         """The addresses that have presented a valid short token, each with its hash, least recent first."""
@@ -80,7 +80,7 @@ class WrongTokens:
         if self._waiting < SHORT_TOKEN_QUEUE:
             self._waiting += 1
             try:
-                async with self._turns.setdefault(site_of(address), asyncio.Lock()):
+                async with self._check_locks.setdefault(site_of(address), asyncio.Lock()):
                     if is_connected():  # a client that has left delays nobody
                         await asyncio.sleep(1 / SHORT_TOKEN_CHECKS_PER_S)
                         return

@@ -3,6 +3,8 @@
 Work for a connection starts only in a *turn*, and is short. One iteration of the loop has a *round* of turns, so that
 orders and operator commands wait for one round at most. The next turn goes to the next lane, to the peer in it that has
 used the least time, and to the connection of that peer that has used the least.
+
+This decides who uses the loop next. `FairQueue` has another job: it shares a slot that a request keeps while it waits.
 """
 
 import asyncio
@@ -75,7 +77,7 @@ class _Entrant:
 _Waiting = TypeVar("_Waiting", bound=_Entrant)
 
 
-class _FairQueue(Generic[_Waiting]):
+class _CpuQueue(Generic[_Waiting]):
     """Start-time fair queueing, with a head start for those that have used less than their share."""
 
     def __init__(self) -> None:
@@ -92,7 +94,7 @@ class _FairQueue(Generic[_Waiting]):
         """Limit what an entrant has saved up while it was idle."""
         entrant.place = max(entrant.place, self._fair_place - _HEAD_START_NS)
 
-    def move(self, entrant: _Waiting, other: "_FairQueue[_Waiting]") -> None:
+    def move(self, entrant: _Waiting, other: "_CpuQueue[_Waiting]") -> None:
         """Give an entrant a place in another queue that is as far from the fair one."""
         entrant.place += other._fair_place - self._fair_place
 
@@ -130,7 +132,7 @@ class Peer(_Entrant):
     def __init__(self, lane: "Lane", name: str) -> None:
         self.lane = lane
         self.name = name
-        self.waiting: _FairQueue[Share] = _FairQueue()
+        self.waiting: _CpuQueue[Share] = _CpuQueue()
         self.is_queued = False
 
 
@@ -140,7 +142,7 @@ class Lane:
     def __init__(self, turns: "Turns", port: int | None) -> None:
         self.turns = turns
         self.port = port
-        self.waiting: _FairQueue[Peer] = _FairQueue()
+        self.waiting: _CpuQueue[Peer] = _CpuQueue()
         self.allowance = Allowance(AUTHENTICATED_PERCENT if port is None else ANONYMOUS_PERCENT, 100, _BURST_NS)
         self._peers: WeakValueDictionary[object, Peer] = WeakValueDictionary()
 
