@@ -173,7 +173,10 @@ class WebSocketConnection:
     async def _write(self) -> None:
         while await self._has_messages.wait():
             self._has_messages.clear()
-            while self._queue and (message := self._queue[0] or self._reply) is not None:
+            while self._queue:
+                message = self._reply if self._queue[0] is None else self._queue[0]
+                if message is None:  # the reply that has this place is still being built, and later updates wait for it
+                    break
                 self._queue.popleft()
                 self._write_deadline = time.monotonic() + self._timeout_s
                 await self._socket.send_frame(message, WSMsgType.TEXT)
