@@ -33,6 +33,7 @@ _SCHEDULES = (
     {"continuous": "23:57", "closing_auction": "23:58", "close": "23:59:01"},
 )
 """A run starts at 23:59:00 and takes a little over two seconds, unless a clock jumps."""
+_CLOSES_AT = "2025-12-31T23:59:01.5Z"
 _WHO, _WHY = "operator", "simulated"
 _MAKER_FEES = ("-0.02", "-0.1", "0", "0.033", "4")
 _TAKER_FEES = ("0.1", "0.777", "30")
@@ -75,7 +76,10 @@ def draw_terms(rng: random.Random, venue: Venue) -> Venue:
 
 def _draw_instrument(rng: random.Random, instrument: Instrument, is_collateralized: bool) -> Instrument:
     keys = {"cash_settled": True, "max_price": rng.choice(_MAX_PRICES)} if is_collateralized else {}
-    return structs.replace(instrument, max_position=rng.choice((None, None, "30", "60")), **keys | _draw_rates(rng))
+    max_position = rng.choice((None, None, "30", "60"))
+    if is_collateralized and max_position == "60":
+        keys["closes_at"] = _CLOSES_AT
+    return structs.replace(instrument, max_position=max_position, **keys | _draw_rates(rng))
 
 
 def draw_change(rng: random.Random, symbols: Sequence[str], collateralized: Sequence[str]) -> Change:

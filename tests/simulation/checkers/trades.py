@@ -1,7 +1,7 @@
 """Checks properties of trades that hold under any auction or expiry rules, and that all readers follow amendments.
 
-A trade respects its phase and both orders' limits and expiry. The fills and fees that stand in each member's FIX
-reports and the trades of the public feed are those that stand on the tape.
+A trade respects its phase, its closing time and both orders' limits and expiry. The fills and fees that stand in each
+member's FIX reports and the trades of the public feed are those that stand on the tape.
 """
 
 from collections.abc import Iterable
@@ -10,6 +10,7 @@ from fractions import Fraction
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.records.trading.order_entry import Side, TimeInForce
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import read_fee, read_quantity
@@ -40,6 +41,10 @@ def _check_tape(evidence: Evidence, partition: str) -> tuple[_Standing, dict[str
     standing: _Standing = {}
     phases: dict[str, TradingPhase] = {}
     uncross_prices: dict[str, int] = {}
+    refdata = (decode_reference_data(record.payload) for record in evidence.stream(partition, "refdata"))
+    closing_times = {
+        it.instrument.symbol: it.instrument.closing_time for it in refdata if isinstance(it, InstrumentSet)
+    }
     for _, record in evidence.tape(partition):
         if isinstance(record, InstrumentStateChanged):
             phases[record.symbol] = record.phase
@@ -50,6 +55,8 @@ def _check_tape(evidence: Evidence, partition: str) -> tuple[_Standing, dict[str
             assert is_continuous != record.is_auction, f"in phase {phases.get(record.symbol)}: {record}"
             if not is_continuous:
                 assert uncross_prices.setdefault(record.symbol, record.price) == record.price, f"two prices: {record}"
+            closes_at = closing_times[record.symbol]
+            assert closes_at is None or record.transact_time < closes_at, f"after the closing time: {record}"
             _check_orders(record)
         elif isinstance(record, TradeAmended):
             key = record.trade_cause, record.trade_number
