@@ -25,12 +25,12 @@ from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.checkers.payments import Positions, Terms, read_fee
+from tests.simulation.checkers.payments import CountedPositions, ListedTerms, read_fee
 from tests.simulation.hosting import QUOTE, TRADERS
 
 
 @dataclass
-class _Member:
+class _Holder:
     """A participant's ledger account. Amounts are fractions of whole units."""
 
     totals: Counter[str] = field(default_factory=Counter)
@@ -56,7 +56,7 @@ def check(evidence: Evidence) -> None:
 
 def _check_tape(evidence: Evidence, partition: str) -> dict[str, tuple[Trade, set[str]]]:
     """Check `max_position`. Return each trade by ID, with those who had been unchecked or had got a higher rate."""
-    terms, positions, trades = Terms(), Positions(evidence.max_prices), {}
+    terms, positions, trades = ListedTerms(), CountedPositions(evidence.max_prices), {}
     excused: set[str] = set()
     busted: set[tuple[str, str]] = set()
     for _, record in evidence.list_events(partition):
@@ -86,7 +86,7 @@ class _Ledger:
     def __init__(self, evidence: Evidence) -> None:
         self._max_prices = evidence.max_prices
         self._units = {asset: Fraction(1, 10**scale) for asset, scale in evidence.view.assets.items()}
-        self._members: defaultdict[str, _Member] = defaultdict(_Member)
+        self._members: defaultdict[str, _Holder] = defaultdict(_Holder)
         self._holds: dict[str, Hold] = {}
         self._settled: dict[str, Fraction] = {}
         """The settlement prices."""
@@ -126,7 +126,7 @@ class _Ledger:
         holds = (hold for hold in self._holds.values() if (hold.source, hold.asset) == (name, QUOTE))
         return sum(hold.amount for hold in holds) * self._units[QUOTE]
 
-    def _check_worst_case(self, name: str, member: _Member, transaction: Transaction) -> None:
+    def _check_worst_case(self, name: str, member: _Holder, transaction: Transaction) -> None:
         cash = member.totals[QUOTE] - self._sum_holds(name)
         for symbol, highest in self._max_prices.items():
             prices = (self._settled[symbol],) if symbol in self._settled else (0, highest)

@@ -34,7 +34,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeHalf,
 )
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.checkers.payments import EXACT, Positions, Terms, read_fee
+from tests.simulation.checkers.payments import EXACT, CountedPositions, ListedTerms, read_fee
 from tests.simulation.hosting import QUOTE
 
 
@@ -103,9 +103,9 @@ class _Budgets:
     """The budgets of one symbol partition, as its inputs and its tape imply them."""
 
     def __init__(self, max_prices: dict[str, Fraction]) -> None:
-        self._terms = Terms()
+        self._terms = ListedTerms()
         self._max_prices = max_prices
-        self._positions = Positions(max_prices)
+        self._positions = CountedPositions(max_prices)
         self._since: dict[str, int] = {}
         """The position at which each checked participant's check was turned on, or its budgets were reset."""
         self._budgets: dict[tuple[str, int, str], _Budget] = {}

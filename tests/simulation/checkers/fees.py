@@ -13,7 +13,7 @@ from math import floor, trunc
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.checkers.payments import Terms, read_fee, read_value
+from tests.simulation.checkers.payments import ListedTerms, read_fee, read_value
 
 Rates = tuple[Fraction, Fraction]
 Carried = defaultdict[str, Fraction]
@@ -23,7 +23,7 @@ Carried = defaultdict[str, Fraction]
 def check(evidence: Evidence) -> None:
     """Raise AssertionError for the first wrong fee."""
     for partition in evidence.symbol_partitions():
-        terms, carried = Terms(), defaultdict[str, Fraction](Fraction)
+        terms, carried = ListedTerms(), defaultdict[str, Fraction](Fraction)
         standing: dict[tuple[int, int], tuple[Trade | TradeAmended, Rates]] = {}
         for _, record in evidence.list_events(partition):
             terms.apply(record)
@@ -40,7 +40,7 @@ def check(evidence: Evidence) -> None:
                     _carry(record, rates, carried, 1)
 
 
-def _find_rates(terms: Terms, trade: Trade) -> Rates:
+def _find_rates(terms: ListedTerms, trade: Trade) -> Rates:
     maker, taker = (terms.find_rates(half.participant, trade.symbol) for half in (trade.maker, trade.taker))
     return (max(maker[0], Fraction()), max(taker[0], Fraction())) if trade.is_auction else (maker[0], taker[1])
 
@@ -50,7 +50,7 @@ def _carry(trade: Trade | TradeAmended, rates: Rates, carried: Carried, sign: in
         carried[half.participant] += sign * 100 * (rate * read_value(trade) - read_fee(half))
 
 
-def _check_trade(terms: Terms, trade: Trade, rates: Rates, carried: Carried) -> None:
+def _check_trade(terms: ListedTerms, trade: Trade, rates: Rates, carried: Carried) -> None:
     value, income = 100 * read_value(trade), 100 * (read_fee(trade.maker) + read_fee(trade.taker))
     for half, rate in zip((trade.maker, trade.taker), rates, strict=True):
         name, rounded = half.participant, trunc(rate * value)

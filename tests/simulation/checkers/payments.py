@@ -41,7 +41,7 @@ def list_payments(trade: Trade | TradeAmended) -> tuple[Payment, Payment]:
     return (buyer, QUOTE, read_value(trade) + max(0, read_fee(buyer))), (seller, trade.symbol, read_quantity(trade))
 
 
-class Positions:
+class CountedPositions:
     """What the participants have bought less what they have sold, by participant and symbol."""
 
     def __init__(self, max_prices: dict[str, Fraction]) -> None:
@@ -76,7 +76,7 @@ class Positions:
             self.net[half.participant, trade.symbol] += quantity if half.attributes.side == Side.BUY else -quantity
 
 
-class Terms:
+class ListedTerms:
     """The instruments and participants of one symbol partition."""
 
     def __init__(self) -> None:

@@ -19,7 +19,7 @@ from ordinal.exchange.records.trading import credit
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
-from tests.simulation.checkers.payments import EXACT, Positions, list_payments, read_fee, read_value
+from tests.simulation.checkers.payments import EXACT, CountedPositions, list_payments, read_fee, read_value
 from tests.simulation.hosting import QUOTE
 from tests.simulation.world import SECOND
 
@@ -65,7 +65,7 @@ class SlowLedger:
         self.contracts: dict[str, Fraction | None] = {}
         """The settlement price of each, if it has one."""
         self.max_prices: dict[str, Fraction] = {}
-        self._positions = Positions(self.max_prices)
+        self._positions = CountedPositions(self.max_prices)
         self.scales: dict[str, int] = {}
         self.checked: set[str] = set()
         self._accounts: set[str] = set()
