@@ -14,7 +14,7 @@ from ordinal.exchange.records.trading.operator_commands import is_command_stream
 from ordinal.exchange.records.trading.order_entry import GATEWAY_STREAMS
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.reference_data import decode_reference_data
-from ordinal.exchange.records.trading.trade_tape import BudgetReported
+from ordinal.exchange.records.trading.trade_tape import BudgetReported, OpenInterestCounted, TermsSet
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
 
@@ -37,7 +37,9 @@ def check(evidence: Evidence) -> None:
             caused = slow.apply(record.position, *times, record.stream, request)
             expected += caused
         written = [decode_record(record.payload) for record, _ in evidence.tape(partition)]
-        written = [record for record in written if not isinstance(record, BudgetReported)]
+        written = [
+            record for record in written if not isinstance(record, BudgetReported | TermsSet | OpenInterestCounted)
+        ]
         for position, (one, other) in enumerate(zip(expected, written, strict=False)):
             assert one == other, f"{partition} tape {position}: written {other!r}, expected {one!r}"
         assert len(expected) == len(written), f"{partition}: tape of {len(written)}, expected {len(expected)}"
