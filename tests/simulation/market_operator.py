@@ -76,7 +76,7 @@ def draw_terms(rng: random.Random, venue: Venue) -> Venue:
 
 def _draw_instrument(rng: random.Random, instrument: Instrument, is_collateralized: bool) -> Instrument:
     keys = {"cash_settled": True, "max_price": rng.choice(_MAX_PRICES)} if is_collateralized else {}
-    max_position = rng.choice((None, None, "30", "60"))
+    max_position = rng.choice((None, None, "12", "40"))
     if is_collateralized and max_position == "60":
         keys["closes_at"] = _CLOSES_AT
     return structs.replace(instrument, max_position=max_position, **keys | _draw_rates(rng))
