@@ -11,6 +11,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.market_data.marks import Marks
 from ordinal.exchange.market_data.standing_trades import StandingTrades
 from ordinal.exchange.market_data.state import (
     STATE_PART,
@@ -44,7 +45,7 @@ from ordinal.exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import UTC
+from ordinal.exchange.records.trading.phases import UTC, TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     REMEMBERED_TRADES,
     TICK_INTERVAL_MS,
@@ -89,6 +90,7 @@ _RestingOrder = tuple[str, Side, int, int]
 _Order = TypeVar("_Order")
 
 _BUY, _SELL = Side.BUY, Side.SELL  # looking up an enum member is slow
+_RELEASE_1_1 = Rules.RELEASE_1_1
 
 
 class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
@@ -121,6 +123,7 @@ class MarketDataDecoder:
         self._private: _PrivateState[_RestingOrder] = _PrivateState()
         self._share: Callable[[_RestingOrder], _RestingOrder] = create_sharer()
         self._trades = StandingTrades()
+        self._marks = Marks()
         self._outputs: list[tuple[Destination, bytes]] = []
         self._now: UtcNs = 0
         """The sequencing time of the current record."""
@@ -190,10 +193,11 @@ class MarketDataDecoder:
         return ((self._destination, encode(InputSkipped(position))),)
 
     def snapshot(self) -> Iterator[Part]:
-        """Yield the public state, which readers also restore, the resting orders and the window of trades."""
+        """Yield the public state, which readers also restore, the resting orders, the trades and the marks."""
         yield Part(STATE_PART, False, lambda: encode_state(self.state))
         yield Part(_PRIVATE_PART, False, lambda: msgspec.msgpack.encode(self._private))
         yield from self._trades.snapshot()
+        yield from self._marks.snapshot()
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore the state from a snapshot. Raises ValueError if it is malformed."""
@@ -202,6 +206,7 @@ class MarketDataDecoder:
         resting = {position: self._share(_decode_resting_order(order)) for position, order in saved.resting.items()}
         self._private = _PrivateState(saved.day, resting, saved.last_day_end, saved.tick_interval_ms, saved.rules)
         self._trades.restore(parts)
+        self._marks.restore(parts)
 
     def _on_reference_data(self, payload: bytes, position: int, now: UtcNs) -> None:
         record = decode_reference_data(payload)
@@ -213,12 +218,14 @@ class MarketDataDecoder:
         elif isinstance(record, LimitSet) and record.name == TICK_INTERVAL_MS and record.value in TICK_INTERVALS_MS:
             self._private.tick_interval_ms = record.value
         elif isinstance(record, LimitSet) and record.name == RULES:
+            if self._private.rules < _RELEASE_1_1 <= record.value:
+                self._start_marks()
             self._private.rules = record.value
         elif isinstance(record, InstrumentSet) and not record.halted:  # the tape announces one that starts halted
             listing = record.instrument
             if listing.symbol not in self._state.instruments:
                 self._emit(_define(listing, listing.min_value))
-                if self._private.rules >= Rules.RELEASE_1_1:
+                if self._private.rules >= _RELEASE_1_1:
                     self._publish_first_terms(listing, now)
 
     def _publish_first_terms(self, listing: Instrument, now: UtcNs) -> None:
@@ -228,10 +235,22 @@ class MarketDataDecoder:
         if terms.cash_settled:
             self._emit(OpenInterestChanged(listing.symbol, now, "0"))
 
+    def _start_marks(self) -> None:
+        for symbol, instrument in self.state.instruments.items():
+            if instrument.summary.trades:
+                self._marks.inherit(symbol, instrument.summary.trades)
+        self._publish_marks()
+
+    def _publish_marks(self) -> None:
+        for mark in self._marks.take_changes():
+            self._emit(mark)
+
     def _on_tick(self, tick: clock.MatcherHeartbeat) -> None:
         self._roll_over(tick.tick_time)
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
         if not self._state.is_mid_event and tick.tick * self._private.tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
+            if self._marks.new_trades:
+                self._publish_marks()
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: UtcNs) -> None:
@@ -258,6 +277,9 @@ class MarketDataDecoder:
             self._emit(PhaseChanged(record.symbol, record.cause, record.transact_time, record.phase))
         self._end_event(record.transact_time)  # such as at the response that follows the cancels of a mass cancel
         if isinstance(record, ListingChanged):  # its `refdata` record precedes the cancels in the old units
+            if (known := self._state.instruments.get(record.symbol)) and known.phase is TradingPhase.DELISTED:
+                self._marks.relist(record.symbol)
+                self._publish_marks()
             definition = _define(record, record.min_notional)
             self._emit(InstrumentRedefined(definition, record.cause, record.transact_time, record.phase))
         elif isinstance(record, AuctionIndicated) and record.symbol in self._state.instruments:
@@ -270,6 +292,8 @@ class MarketDataDecoder:
         elif isinstance(record, TradeAmended) and record.symbol in self._state.instruments:
             trade, summary = _publish_amended_trade(record), self.state.instruments[record.symbol].summary
             self._emit(self._trades.amend(record.symbol, record.cause, record.transact_time, trade, summary))
+            self._marks.amend(record)
+            self._publish_marks()
 
     def _end_event(self, now: UtcNs) -> None:
         if self._state.is_mid_event:
@@ -302,7 +326,12 @@ class MarketDataDecoder:
         new_trades.append(public)
         if len(new_trades) == _MAX_NEW_TRADES:
             self._summarize_trades()
+            self._marks.summarize()
         self._emit_book_change(instrument, trade, public, trade.ends_event)
+        if maker.participant != taker.participant and self._private.rules >= _RELEASE_1_1:
+            self._marks.new_trades[symbol].append(public)
+            if instrument.mark is None or instrument.mark.price is None:  # otherwise the next heartbeat is soon enough
+                self._publish_marks()
         # When a matcher catches up, the heartbeat that ends a day can overtake that day's last trades.
         if time < self._private.last_day_end:
             self._start_day(self._private.last_day_end)

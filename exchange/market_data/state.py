@@ -16,6 +16,7 @@ from ordinal.exchange.records.trading.market_data import (
     IndicationChanged,
     InstrumentDefined,
     InstrumentRedefined,
+    MarkChanged,
     MarketDataRecord,
     MarketHeartbeat,
     OpenInterestChanged,
@@ -81,6 +82,7 @@ class InstrumentState(msgspec.Struct):
       never resets, but each partition has its own.
     - `time`: the time of the latest such record, or 0.
     - `summary`: the statistics, closing prices, candles and latest trades.
+    - `mark`: for valuations only. No feed publishes it, so it does not count in `sequence`.
     - `indication`: set while an auction would trade.
     - `open_interest`: the sum of a contract's long positions as decimal text, or None if it is not known.
     """
@@ -93,6 +95,7 @@ class InstrumentState(msgspec.Struct):
     bids: DisplayedSide = msgspec.field(default_factory=lambda: DisplayedSide(Side.BUY))
     asks: DisplayedSide = msgspec.field(default_factory=lambda: DisplayedSide(Side.SELL))
     summary: TradeSummary = msgspec.field(default_factory=TradeSummary)
+    mark: MarkChanged | None = None
     indication: IndicationChanged | None = None
     terms: Terms = NO_TERMS
     open_interest: str | None = None
@@ -188,6 +191,8 @@ class MarketState(msgspec.Struct):
                     instrument.sequence += 1
                     instrument.time = record.time
                 instrument.summary.start_day()
+        elif isinstance(record, MarkChanged):
+            self.instruments[record.symbol].mark = record
         elif isinstance(record, TimeSetBack):
             self.instruments[record.symbol].set_back(record)
 

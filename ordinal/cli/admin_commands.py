@@ -569,7 +569,7 @@ async def list_commands(admin: AdminClient, limit: _Limit = 100) -> PastCommands
 async def show_valuation(
     admin: AdminClient, participant: Annotated[str, typer.Argument(metavar="PARTICIPANT", help="Such as ACME.")]
 ) -> Valuation:
-    """Show a member's positions at the last prices, with its equity and PnL."""
+    """Show a member's positions at the current marks, with its equity and PnL."""
     return await admin.get_valuation(participant)
 
 

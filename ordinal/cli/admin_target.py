@@ -17,7 +17,7 @@ import uvloop
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.service import OperatorService
 from ordinal.cli.deployment_target import find_deployment
-from ordinal.cli.ledger_output import print_rows
+from ordinal.cli.ledger_output import hide_unused_collateral, print_rows
 from ordinal.cli.parameters import Data, Json, PortBase, print_notice
 from ordinal.client.admin import AdminClient, connect_admin
 from ordinal.client.admin_messages import (
@@ -168,7 +168,7 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
         print_rows(response.members)
         print(f"{len(response.members)} of {response.total} members; amounts in {response.currency}")
     elif isinstance(response, Valuation):
-        print_rows(response.positions, empty="no positions")
+        print_rows(hide_unused_collateral(response.positions), empty="no positions")
         print(f"equity {response.equity}, net deposits {response.net_deposits}, PnL {response.pnl} {response.currency}")
     else:
         for item in msgspec.to_builtins(msgspec.structs.astuple(response)[0]):

@@ -58,13 +58,19 @@ def print_outcomes(outcomes: Sequence[Outcome]) -> None:
         print(prefix + printable(line), file=sys.stdout if outcome.status == "ok" else sys.stderr)
 
 
+def hide_unused_collateral(items: Iterable[Mapping[str, object] | msgspec.Struct]) -> list[dict[str, object]]:
+    """Return the rows of a table, without the column `collateral` if it has only zeros."""
+    rows = [asdict(item) if isinstance(item, msgspec.Struct) else dict(item) for item in items]
+    if any(Decimal(str(row["collateral"])) for row in rows):
+        return rows
+    return [{name: value for name, value in row.items() if name != "collateral"} for row in rows]
+
+
 def print_balances(balances: Balances) -> None:
     """Print one row per asset. The column `collateral` appears only if the account has any."""
-    has_collateral = any(Decimal(balance.collateral) for balance in balances.balances.values())
-    hidden = ("net_deposits",) if has_collateral else ("net_deposits", "collateral")
     rows = ({"asset": asset, **asdict(balance)} for asset, balance in balances.balances.items())
-    rows = ({name: value for name, value in row.items() if name not in hidden} for row in rows)
-    print_rows(rows, empty="all balances are zero")
+    rows = ({name: value for name, value in row.items() if name != "net_deposits"} for row in rows)
+    print_rows(hide_unused_collateral(rows), empty="all balances are zero")
     if balances.frozen:
         print("the account is frozen")
     if balances.overdrawn:

@@ -312,7 +312,7 @@ class AdminClient:
         return await self._get(PastCommands, "/commands", limit=str(limit))
 
     async def get_valuation(self, participant: str) -> Valuation:
-        """Return a member's positions at the last prices, with its equity and PnL."""
+        """Return a member's positions at the current marks, with its equity and PnL."""
         call = AdminCall("GET", VALUATION_PATH, {"participant": participant})
         return msgspec.json.decode(await self.send(call), type=Valuation)
 

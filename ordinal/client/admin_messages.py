@@ -287,17 +287,21 @@ class PastCommands(Struct, frozen=True):
 
 
 class Position(Struct, frozen=True):
-    """A member's balance of one asset. `price` and `value` are in the valuation's currency, or null without a price."""
+    """A member's balance of one asset. `price` and `value` are in the valuation's currency, or null without a price.
+
+    `collateral` is the part of `quantity` that is locked for short positions. It counts towards equity.
+    """
 
     asset: str
     quantity: str
     net_deposits: str
     price: str | None
     value: str | None
+    collateral: str = "0"
 
 
 class Valuation(Struct, frozen=True, omit_defaults=True):
-    """A member's positions, cash included, at the last prices. `pnl` is `equity` minus `net_deposits`.
+    """A member's positions, cash included, at the current marks. `pnl` is `equity` minus `net_deposits`.
 
     `overdrawn` has the amounts by which it is beyond its credit lines, if that blocks it.
     """

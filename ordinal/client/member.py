@@ -220,7 +220,7 @@ class AsyncClient:
         return (await self._call("GET", "balances", _Balances)).balances
 
     async def get_positions(self) -> Positions:
-        """Return the participant's positions at the last prices, with its equity and PnL."""
+        """Return the participant's positions at the current marks, with its equity and PnL."""
         return await self._call("GET", "positions", Positions)
 
     async def get_identity(self) -> MemberIdentity:

@@ -1,9 +1,9 @@
-"""Values the members' ledger balances at the last prices, outside the ledger (decision 137)."""
+"""Values the members' ledger balances at the current marks, outside the ledger (decisions 137 and 187)."""
 
 import asyncio
 import time
-from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from decimal import Context, Decimal, localcontext
 from typing import NamedTuple, TypeVar
 
@@ -13,9 +13,12 @@ from ordinal.client.admin_messages import Position, Standing, Valuation
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.market_data.state import InstrumentState
+from ordinal.exchange.market_data.state import InstrumentState, MarketState
 from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.responses import Balance, Balances
 from ordinal.gateway.public_api.source import MarketDataSource
@@ -27,7 +30,7 @@ RANKING_CACHE_S = 1.0
 _CACHE_FACTOR = 4
 """A slow ranking is reused for this many times its duration, so that anonymous clients cannot keep the ledger busy."""
 _PRICES_CACHE_FACTOR = 20
-"""In a moving market, prices are reused for this many times the processor time that it took to find them."""
+"""Prices are reused for this many times the processor time that it took to find them, or until a new result."""
 _LEDGER_TIMEOUT_S = 2
 
 _EXACT = Context(prec=200)
@@ -35,6 +38,16 @@ _EXACT = Context(prec=200)
 _CROSS_RATE = Context(prec=28)
 
 _Result = TypeVar("_Result")
+
+
+class Mark(NamedTuple):
+    """An instrument's price in the asset `quote`, and the volume of the asset `base` on which that is based."""
+
+    base: str
+    quote: str
+    price: Decimal
+    volume: Decimal
+    is_listed: bool
 
 
 class Prices(NamedTuple):
@@ -71,25 +84,61 @@ def select_currency(instruments: Iterable[InstrumentState]) -> str:
     return max(sorted(counts), key=counts.__getitem__, default=DEFAULT_QUOTE_ASSET)
 
 
-def find_prices(instruments: Iterable[InstrumentState], currency: str) -> dict[str, Decimal]:
-    """Return the price of each asset that a chain of last trades connects to `currency`.
+def list_results(venue: VenueState) -> dict[str, str]:
+    """Return the final or announced price of each contract that has one, by symbol."""
+    settled = {symbol: it.settlement_price for symbol, it in venue.delisted.items() if it.settlement_price is not None}
+    return settled | {symbol: it.price for symbol, it in venue.announced.items()}
 
-    The shortest chain counts, and among those the one that ends with the latest trade.
+
+def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules: int) -> list[Mark]:
+    """Return the mark of each instrument that has one. A contract with a result is worth exactly that."""
+    by_symbol: defaultdict[str, list[InstrumentState]] = defaultdict(list)
+    for market in markets:
+        for symbol, instrument in market.instruments.items():
+            by_symbol[symbol].append(instrument)
+    marks = []
+    for symbol, states in by_symbol.items():
+        states.sort(key=lambda it: (it.phase is not TradingPhase.DELISTED, it.time))
+        definition, is_listed = states[-1].definition, states[-1].phase is not TradingPhase.DELISTED
+        found = (results[symbol], "0") if symbol in results else _select_mark(states, rules)
+        if found is not None:
+            price, volume = map(Decimal, found)
+            marks.append(Mark(definition.base_asset, definition.quote_asset, price, volume, is_listed))
+    return marks
+
+
+def _select_mark(states: Sequence[InstrumentState], rules: int) -> tuple[str, str] | None:
+    """Return the price and volume of an instrument, given its state in each partition that has had it, oldest first.
+
+    After a move, the old partition's mark applies until the new one has traded as much. One lot cannot replace it.
     """
-    traded = [(each.summary.trades[-1], each.definition) for each in instruments if each.summary.trades]
-    traded.sort(key=lambda each: each[0].time)
-    pairs = [(it.base_asset, it.quote_asset, Decimal(price_text(trade.price, trade.units))) for trade, it in traded]
+    if rules < Rules.RELEASE_1_1:  # an upgrade is in progress, and market data has no marks yet
+        trades = states[-1].summary.trades
+        return (price_text(trades[-1].price, trades[-1].units), "0") if trades else None
+    selected = None
+    for mark in (state.mark for state in states):
+        if mark and mark.price is not None and (selected is None or Decimal(mark.traded) >= Decimal(selected[1])):
+            selected = mark.price, mark.volume
+    return selected
+
+
+def find_prices(marks: Sequence[Mark], currency: str) -> dict[str, Decimal]:
+    """Return the price of each asset that a chain of marks connects to `currency`.
+
+    The shortest chain counts. Among those, a listed instrument comes first, and then the most volume of the asset.
+    """
     prices = {currency: Decimal(1)}
     while True:
-        found = {}
-        for base, quote, price in pairs:
+        found = []
+        for base, quote, price, volume, is_listed in marks:
             if quote in prices and base not in prices:
-                found[base] = _CROSS_RATE.multiply(price, prices[quote])
+                found.append((is_listed, volume, base, _CROSS_RATE.multiply(price, prices[quote])))
             elif base in prices and quote not in prices and price:
-                found[quote] = _CROSS_RATE.divide(prices[base], price)
+                rate = _CROSS_RATE.divide(prices[base], price)
+                found.append((is_listed, _CROSS_RATE.multiply(volume, price), quote, rate))
         if not found:
             return prices
-        prices |= found
+        prices |= {asset: price for _, _, asset, price in sorted(found)}
 
 
 def sum_balances(participant: str, balances: Mapping[str, Balance], prices: Prices) -> Standing:
@@ -117,7 +166,8 @@ def value_balances(participant: str, balances: Mapping[str, Balance], prices: Pr
         if quantity or Decimal(balance.net_deposits):
             value = None if price is None else prices.format_value(_EXACT.multiply(quantity, price))
             price_or_none = None if price is None else f"{price:f}"
-            positions.append(Position(asset, balance.total, balance.net_deposits, price_or_none, value))
+            amounts = balance.total, balance.net_deposits, price_or_none, value, balance.collateral
+            positions.append(Position(asset, *amounts))
     totals = sum_balances(participant, balances, prices)
     return Valuation(participant, prices.currency, totals.equity, totals.net_deposits, totals.pnl, positions)
 
@@ -168,11 +218,11 @@ class Valuer:
         self.ledger = MonitorLedger(monitor.config)
         self._prices: Prices | None = None
         self._prices_expire: MonotonicSeconds = 0.0
-        self._has_market_moved = False
+        self._results: dict[str, str] = {}
+        """The final prices that `_prices` includes."""
         self._ranking: asyncio.Task[Standings | ApiError] | None = None
         self._ranking_expires: MonotonicSeconds = 0.0
         self._leaderboard: _Leaderboard | None = None
-        source.listeners.append(lambda _updates: self._note_update())
         source.on_interrupted.append(self._forget_prices)
 
     def list_public_members(self) -> Collection[str]:
@@ -216,7 +266,9 @@ class Valuer:
 
         started = time.monotonic()
         try:
-            return await self.ledger.read(read)
+            results, ranking = list_results(self._monitor.entities), await self.ledger.read(read)
+            # After a settlement meanwhile, some members would count at the mark, and others at what they were paid.
+            return ranking if results == list_results(self._monitor.entities) else await self.ledger.read(read)
         except ApiError as error:
             return error
         finally:
@@ -224,19 +276,16 @@ class Valuer:
             self._ranking_expires = now + max(RANKING_CACHE_S, _CACHE_FACTOR * (now - started))
 
     def _get_prices(self) -> Prices:
-        if self._prices is None or (self._has_market_moved and time.monotonic() >= self._prices_expire):
-            started = time.thread_time()
-            instruments = self._source.get_market().instruments.values()
-            currency = select_currency(instruments)
+        results = list_results(self._monitor.entities)
+        if self._prices is None or results != self._results or time.monotonic() >= self._prices_expire:
+            started, market = time.thread_time(), self._source.get_market()
+            marks = list_marks(market.partitions.values(), results, self._monitor.entities.rules)
+            currency = select_currency(market.instruments.values())
             record = self._monitor.entities.assets.get(currency)
             scale = DEFAULT_QUOTE_SCALE if record is None else record.asset.scale
-            self._prices = Prices(currency, scale, find_prices(instruments, currency))
+            self._prices, self._results = Prices(currency, scale, find_prices(marks, currency)), results
             self._prices_expire = time.monotonic() + _PRICES_CACHE_FACTOR * (time.thread_time() - started)
-            self._has_market_moved = False
         return self._prices
-
-    def _note_update(self) -> None:
-        self._has_market_moved = True
 
     def _forget_prices(self) -> None:
         self._prices = None

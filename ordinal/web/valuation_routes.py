@@ -29,7 +29,7 @@ def _select(parameters: Search, members: Iterable[Standing]) -> tuple[list[Stand
 
 
 async def get_valuation(valuer: Valuer, parameters: _Member) -> Valuation:
-    """Return a member's positions at the last prices, with its equity and PnL."""
+    """Return a member's positions at the current marks, with its equity and PnL."""
     return await valuer.value_member(parameters.participant)
 
 

@@ -29,6 +29,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED}
     output_kinds |= {Kind.POSITION_REPORTED, Kind.POSITION_SETTLED}
     output_kinds |= {Kind.TERMS_SET, Kind.OPEN_INTEREST_COUNTED, Kind.TERMS_CHANGED, Kind.OPEN_INTEREST_CHANGED}
+    output_kinds |= {Kind.MARK_CHANGED}
     output_kinds |= {Kind.TRADE_AMENDED, Kind.FILL_AMENDED, Kind.TRADE_BUSTED, Kind.TRADE_CORRECTED}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds
 

@@ -46,7 +46,7 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
     start, set_up, leaderboard, end, export = find_blocks("sh")
     assert start == "ordinal run\n" and len(set_up.splitlines()) == 3
     (tmp_path / "venue.toml").write_text(config + "[limits]\nstall_timeout_ms = 120_000\n")
-    (tmp_path / "members.csv").write_text(members + "".join(f"{name},true,100000,50\n" for name in OTHERS))
+    (tmp_path / "members.csv").write_text(members + "".join(f"{name},true,100000,cancel_newest\n" for name in OTHERS))
     (tmp_path / "data").mkdir()
     with running_venue(tmp_path / "data" / "venue", tmp_path / "venue.toml") as venue:
         (tmp_path / "trade.py").write_text(program.replace("9080", str(venue.http_port)))
@@ -59,9 +59,10 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
         assert run(f"python trade.py {tokens['ada']} buy 20 700") == "filled\n"
         with Client(url, tokens["bob"]) as bob:
             assert bob.sell("JAR", "30", "900").status == "new"
-            for enter, quantity, price in ((bob.sell, "1", "900"), (bob.buy, "100", "1141")):
-                with pytest.raises(ApiError, match="INSUFFICIENT_CREDIT"):
-                    enter("JAR", quantity, price)
+            for enter, price, code in ((bob.sell, "900", "POSITION_LIMIT"), (bob.buy, "2001", "PRICE_ABOVE_MAXIMUM")):
+                with pytest.raises(ApiError, match=code):
+                    enter("JAR", "1", price)
+            assert bob.buy("JAR", "1", "900").reason == "SELF_TRADE"
         for name in OTHERS:
             with Client(url, tokens[name]) as player:
                 assert player.buy("JAR", "1", "600").status == "new"
@@ -69,7 +70,7 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
         assert [venue.http(f"/api/v1/operator/{name}")[0] for name in ("sessions", "ranking")] == [401, 401]
         assert "bob" not in venue.http("/metrics")[1]
 
-        (tmp_path / "members.csv").write_text(members.splitlines()[0] + "\nlate,true,100000,50\n")
+        (tmp_path / "members.csv").write_text(members.splitlines()[0] + "\nlate,true,100000,cancel_newest\n")
         run(set_up)
         assert list(read_tokens()) == ["late"]
 

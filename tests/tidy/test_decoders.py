@@ -31,6 +31,7 @@ def decoder_files() -> list[Path]:
         "ordinal.exchange.ledger.state",
         "ordinal.exchange.ledger.risk",
         "ordinal.exchange.market_data.decoder",
+        "ordinal.exchange.market_data.marks",
         "ordinal.exchange.market_data.standing_trades",
         "ordinal.exchange.market_data.state",
         "ordinal.exchange.market_data.summary",

@@ -147,6 +147,20 @@ class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.val
     earlier_trade: PublicTrade | None
 
 
+class MarkChanged(Payload, frozen=True, tag=Kind.MARK_CHANGED.value):
+    """The price at which valuations count an instrument, or None if its trades were busted. Amounts are decimal text.
+
+    `volume` is the quantity on which the price is based, and `time` is that of the last trade that has counted.
+    `traded` is the quantity that has counted since the instrument was last listed in this partition.
+    """
+
+    symbol: str
+    time: UtcNs
+    price: str | None
+    volume: str
+    traded: str
+
+
 class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value):
     """The previous trading day has ended. The statistics of every instrument start again."""
 
@@ -186,6 +200,7 @@ MarketDataRecord = (
     | TermsChanged
     | OpenInterestChanged
     | PublicTradeAmended
+    | MarkChanged
     | TradingDayStarted
     | TimeSetBack
     | MarketHeartbeat

@@ -153,7 +153,7 @@ async def get_own_balances(context: Context, parameters: Request) -> Balances:
 
 
 async def get_own_positions(context: Context, parameters: Request) -> Valuation:
-    """Return the participant's positions at the last prices, with its equity and PnL."""
+    """Return the participant's positions at the current marks, with its equity and PnL."""
     return await context.valuer.value_member(present_member(context.token).participant)
 
 

@@ -4,14 +4,25 @@ import asyncio
 import json
 from collections.abc import Iterator
 from decimal import Decimal
+from typing import Any
 
 import pytest
 
 from ordinal.client.admin_messages import Position, Standing, Valuation
-from ordinal.exchange.market_data.state import InstrumentState
-from ordinal.exchange.records.trading.market_data import InstrumentDefined, PublicTrade
+from ordinal.exchange.market_data.state import InstrumentState, MarketState
+from ordinal.exchange.records.trading.market_data import InstrumentDefined, MarkChanged, PublicTrade
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.gateway.ledger_api.responses import Balance
-from ordinal.web.valuation import Prices, find_prices, rank_by_pnl, select_currency, sum_balances, value_balances
+from ordinal.web.valuation import (
+    Prices,
+    find_prices,
+    list_marks,
+    rank_by_pnl,
+    select_currency,
+    sum_balances,
+    value_balances,
+)
 from tests.kit.configs import write_demo
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -20,25 +31,48 @@ from tests.kit.waiting import wait_until
 CENTS = (1, 2, 1, 0)
 
 
-def traded(pair: str, cents: int | None, time: int = 1) -> InstrumentState:
-    instrument = InstrumentState("sym-1", InstrumentDefined(pair, CENTS, 100, None, *pair.split("/")))
-    if cents is not None:
-        instrument.summary.add([PublicTrade(1, 1, time, cents, 1, None, CENTS)])
-    return instrument
+def traded(pair: str, price: str | None, volume: str = "1", since_listing: str = "1", **state: Any) -> InstrumentState:
+    mark = MarkChanged(pair, 1, price, volume, since_listing)
+    return InstrumentState("sym-1", InstrumentDefined(pair, CENTS, 100, None, *pair.split("/")), mark=mark, **state)
+
+
+def price_all(*instruments: InstrumentState, **results: str) -> dict[str, Decimal]:
+    """Return the prices in USD. A symbol that is repeated has moved to another partition."""
+    markets = [MarketState("sym-1", {it.definition.symbol: it}) for it in instruments]
+    return find_prices(list_marks(markets, {f"{name}/USD": it for name, it in results.items()}, LATEST_RULES), "USD")
 
 
 def balance(total: str, net_deposits: str) -> Balance:
     return Balance(total=total, held="0", reserved="0", available=total, credit_line="0", net_deposits=net_deposits)
 
 
-def test_prices_follow_the_shortest_chain_and_then_the_latest_trade() -> None:
+def test_prices_follow_the_shortest_chain_and_then_the_most_volume() -> None:
     instruments = [
-        traded("ALFA/USD", 1100, time=3), traded("ALFA/USD", 1000, time=2), traded("ALFA/EUR", 100, time=4),
-        traded("USD/EUR", 80), traded("SAP/EUR", 2000), traded("NEW/USD", None), traded("SONY/JPY", 500),
+        traded("ALFA/USD", "11"), traded("ALFA/EUR", "1", "500"), traded("USD/EUR", "0.8", "10"),
+        traded("EUR/USD", "900", "7"), traded("SAP/EUR", "20"), traded("NEW/USD", None), traded("SONY/JPY", "5"),
     ]  # fmt: skip
     assert select_currency(instruments[:4]) == "EUR"
-    assert select_currency(instruments[:3]) == "USD"
-    assert find_prices(instruments, "USD") == {"USD": 1, "ALFA": 11, "EUR": Decimal("1.25"), "SAP": 25}
+    assert select_currency(instruments[:1] + instruments[2:4]) == "USD"
+    assert price_all(*instruments) == {"USD": 1, "ALFA": 11, "EUR": Decimal("1.25"), "SAP": 25}
+
+
+def test_a_moved_instrument_keeps_its_mark_until_it_has_traded_as_much_again() -> None:
+    old = traded("JAR/USD", "700", "20", phase=TradingPhase.DELISTED)
+    assert price_all(traded("JAR/USD", None), old)["JAR"] == 700
+    assert price_all(traded("JAR/USD", "2000", "19", "19"), old)["JAR"] == 700
+    assert price_all(traded("JAR/USD", "750", "5", "20"), old)["JAR"] == 750
+
+
+def test_a_contract_with_a_result_is_worth_that_whatever_its_trades() -> None:
+    prices = price_all(traded("JAR/USD", "700"), traded("RAIN/USD", None), JAR="0", RAIN="1")
+    assert prices == {"USD": 1, "JAR": 0, "RAIN": 1}
+
+
+def test_the_last_trade_counts_during_an_upgrade() -> None:
+    instrument = traded("ALFA/USD", None)
+    instrument.summary.add([PublicTrade(1, 1, 1, 1050, 1, None, CENTS)])
+    [mark] = list_marks([MarketState("sym-1", {"ALFA/USD": instrument})], {}, Rules.RELEASE_1_0)
+    assert mark.price == Decimal("10.50")
 
 
 def test_deposits_are_not_pnl_and_an_asset_without_a_price_counts_as_zero() -> None:
@@ -67,7 +101,7 @@ def test_equal_pnl_shares_a_rank() -> None:
 
 async def trade(venue: RunningVenue) -> None:
     acme, bolt, crux = [await venue.logged_on(name) for name in ("ACME-1", "BOLT-1", "CRUX-1")]
-    for buyer, terms in ((acme, "40 BETA 9.90"), (crux, "1 BETA 10.10")):
+    for buyer, terms in ((acme, "40 BETA 9.90"), (crux, "50 BETA 10.10"), (bolt, "100 BETA 10.80")):
         await buyer.order("b", f"buy {terms}")
         await bolt.order(f"s{terms[0]}", f"sell {terms}")
         await buyer.until("|150=F|")

@@ -468,9 +468,13 @@ async def test_a_web_member_trades_a_contract_without_self_trades_and_hears_of_i
         await east.enter("buy", "10", "0.40", symbol="RAIN")
         balances = await poll(west, "balances", lambda it: "RAIN" in it["balances"])
         assert select(balances["balances"]["USD"], "total", "collateral") == ("104.00", "10.00")
+        valuation = await poll(west, "positions", lambda it: it["equity"] == "100.00")
+        assert [select(it, "price", "collateral") for it in valuation["positions"]] == [("0.40", "0"), ("1", "10.00")]
 
         cursor = (await west.expect("GET", "member"))["cursor"]
         async with west.open_stream(cursor=cursor) as stream:
+            administer(venue, "instrument", "settle", "RAIN", "--price", "0", "--after", "3600")
+            await poll(west, "positions", lambda it: it["pnl"] == "4.00")
             administer(venue, "instrument", "settle", "RAIN", "--price", "1")
             while (event := await stream.receive())["event"] != "settlement":
                 pass

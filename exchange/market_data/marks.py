@@ -1,0 +1,178 @@
+"""The mark of each instrument: the volume-weighted median price of its recent trades between two participants.
+
+Neither the passage of time nor a number of trades pushes a trade out, only later volume (docs/operators/valuation.md).
+Prices and quantities are decimals, and not ticks and lots, because an instrument's units can change.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from decimal import Context, Decimal, localcontext
+from heapq import nlargest
+from itertools import accumulate
+
+import msgspec
+
+from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.decoding.trade_window import TradeKey
+from ordinal.exchange.records.trading.market_data import MarkChanged, PublicTrade
+from ordinal.exchange.records.trading.trade_tape import TradeAmended
+from ordinal.times import SECOND_NS, UtcNs
+
+MINUTES_KEPT = 60
+"""The minutes with trades that are kept per instrument."""
+BUSIEST_MINUTES = 3
+"""The mark covers at least as much volume as this many of the busiest kept minutes have together."""
+PRICES_PER_MINUTE = 100
+"""Beyond this many prices in one minute, the one with the least volume is left out."""
+
+_MINUTE_NS = 60 * SECOND_NS
+_PART = "marks"
+_EXACT = Context(prec=100)
+_ZERO = Decimal(0)
+
+
+class _Minute(msgspec.Struct, array_like=True):
+    """The volume at each price in the minute that begins with the trade `first`, at the time `start`."""
+
+    start: UtcNs
+    first: TradeKey
+    volumes: dict[Decimal, Decimal] = {}
+
+    @property
+    def volume(self) -> Decimal:
+        return sum(self.volumes.values(), _ZERO)
+
+
+class _RecentTrades(msgspec.Struct, array_like=True):
+    """An instrument's minutes, oldest first. See MarkChanged for `time` and `traded`.
+
+    `last_inherited` is the last trade from before the marks began. Up to that one, self-trades are included.
+    """
+
+    minutes: list[_Minute] = []
+    time: UtcNs = 0
+    traded: Decimal = _ZERO
+    last_inherited: TradeKey = (0, 0)
+
+    def add(self, trades: Iterable[PublicTrade]) -> None:
+        """Include the next trades. The loop calls no function for most of them, because it runs for every trade."""
+        minutes = self.minutes
+        with localcontext(_EXACT):
+            for trade in trades:
+                if not minutes or not 0 <= trade.time - minutes[-1].start < _MINUTE_NS:
+                    self._start_minute(trade)
+                tick, tick_decimals, lot, lot_decimals = trade.units
+                price = Decimal(trade.price * tick).scaleb(-tick_decimals)
+                quantity = Decimal(trade.quantity * lot).scaleb(-lot_decimals)
+                volumes = minutes[-1].volumes
+                volumes[price] = volumes.get(price, _ZERO) + quantity
+                if len(volumes) > PRICES_PER_MINUTE:
+                    del volumes[min(volumes, key=volumes.__getitem__)]
+                self.time = trade.time
+                self.traded += quantity
+
+    def _start_minute(self, trade: PublicTrade) -> None:
+        """Start a minute. The last one continues instead, if that would drop more volume than has followed it."""
+        minutes = self.minutes
+        if len(minutes) == MINUTES_KEPT:
+            if minutes[0].volume > sum(minute.volume for minute in minutes[1:]):
+                return
+            del minutes[0]
+        minutes.append(_Minute(trade.time, trade.key))
+
+    def amend(self, record: TradeAmended) -> None:
+        """Replace a trade's old terms with its new ones, if its minute is still kept."""
+        key = record.trade_cause, record.trade_number
+        minute = next((it for it in reversed(self.minutes) if it.first <= key), None)
+        if minute is None:
+            return
+        tick, tick_decimals, lot, lot_decimals = record.units
+        with localcontext(_EXACT):
+            for ticks, lots in ((record.price, record.quantity), (record.old_price, -record.old_quantity)):
+                price, change = Decimal(ticks * tick).scaleb(-tick_decimals), Decimal(lots * lot).scaleb(-lot_decimals)
+                minute.volumes[price] = minute.volumes.get(price, _ZERO) + change
+                self.traded = max(_ZERO, self.traded + change)
+        minute.volumes = {price: volume for price, volume in minute.volumes.items() if volume > 0}
+
+    def find_mark(self, symbol: str) -> MarkChanged:
+        """Return the mark of the latest minutes that have as much volume as the busiest ones."""
+        with localcontext(_EXACT):
+            sizes = [sum(minute.volumes.values(), _ZERO) for minute in self.minutes]
+            needed = sum(nlargest(BUSIEST_MINUTES, sizes))
+            count, volume = next(it for it in enumerate(accumulate(reversed(sizes)), 1) if it[1] >= needed)
+            price = f"{_find_median(self.minutes[-count:], volume):f}" if volume else None
+        return MarkChanged(symbol, self.time, price, f"{volume:f}", f"{self.traded:f}")
+
+
+def _find_median(minutes: Sequence[_Minute], total: Decimal) -> Decimal:
+    """Return the price that has at most half of the volume on each side. Of two, return the one that traded first."""
+    volumes: dict[Decimal, Decimal] = {}
+    for minute in minutes:
+        for price, volume in minute.volumes.items():
+            volumes[price] = volumes.get(price, _ZERO) + volume
+    below, middle = _ZERO, []
+    for price in sorted(volumes):
+        if 2 * below <= total <= 2 * (below + volumes[price]):
+            middle.append(price)
+        below += volumes[price]
+    return min(middle, key=list(volumes).index)
+
+
+class Marks:
+    """The marks of a partition. The decoder appends each trade that counts to `new_trades` itself, to save a call."""
+
+    def __init__(self) -> None:
+        self.new_trades: defaultdict[str, list[PublicTrade]] = defaultdict(list)
+        """The trades that `_recent` lacks, by symbol. A symbol is here if its mark has yet to be published."""
+        self._recent: dict[str, _RecentTrades] = {}
+
+    def inherit(self, symbol: str, trades: Sequence[PublicTrade]) -> None:
+        """Begin with the public trades of an instrument that has traded under the rules of release 1.0."""
+        self._recent[symbol] = _RecentTrades(last_inherited=trades[-1].key)
+        self.new_trades[symbol] += trades
+
+    def amend(self, record: TradeAmended) -> None:
+        """Follow a bust or correction."""
+        self.summarize()
+        if (recent := self._recent.get(record.symbol)) is None:
+            return
+        is_inherited = (record.trade_cause, record.trade_number) <= recent.last_inherited
+        if is_inherited or record.maker.participant != record.taker.participant:
+            recent.amend(record)
+            self.new_trades.setdefault(record.symbol, [])
+
+    def relist(self, symbol: str) -> None:
+        """Count an instrument's `traded` quantity from zero again."""
+        self.summarize()
+        if symbol in self._recent:
+            self._recent[symbol].traded = _ZERO
+            self.new_trades.setdefault(symbol, [])
+
+    def summarize(self) -> None:
+        """Add the new trades to their minutes."""
+        for symbol, trades in self.new_trades.items():
+            if trades:
+                self._recent.setdefault(symbol, _RecentTrades()).add(trades)
+                trades.clear()
+
+    def take_changes(self) -> list[MarkChanged]:
+        """Return the marks that may have changed since the last call."""
+        self.summarize()
+        changes = [self._recent[symbol].find_mark(symbol) for symbol in self.new_trades]
+        self.new_trades.clear()
+        return changes
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the part of a snapshot."""
+        yield Part(_PART, False, self._encode)
+
+    def _encode(self) -> bytes:
+        self.summarize()
+        return msgspec.json.encode((sorted(self._recent.items()), list(self.new_trades)))
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore from a snapshot, which has no marks if release 1.0 wrote it. Raises ValueError if it is malformed."""
+        if _PART in parts:
+            recent, changed = msgspec.json.decode(parts[_PART], type=tuple[list[tuple[str, _RecentTrades]], list[str]])
+            self._recent = dict(recent)
+            self.new_trades.update({symbol: [] for symbol in changed})
