@@ -35,6 +35,10 @@ log = logger()
 Listener = Callable[[Mapping[str, InstrumentUpdate]], None]
 """Receives the updates by symbol. It must use them before it returns, and must not block."""
 
+UPDATE_PERCENT = 20
+"""The listeners' share of the time. Beyond it, updates are conflated for longer, so that commands and orders get by."""
+_LONGEST_INTERVAL_S = 1.0
+"""The longest interval that this share can cause."""
 _MAX_PENDING_RECORDS = 10_000
 """A backlog of this size is published without waiting for the conflation interval."""
 
@@ -110,8 +114,10 @@ class MarketDataFeed:
         readers = [self._readers[partition] for partition in self.markets]
         while readers := [reader for reader in readers if reader.has_events]:
             if updates := [update for reader in readers for update in reader.apply_events().values()]:
-                self._next_publish_s = time.monotonic() + self.limits.conflation_ms / 1000
+                began_s = time.monotonic()
                 self._notify(updates)
+                paced_s = min((time.monotonic() - began_s) * 100 / UPDATE_PERCENT, _LONGEST_INTERVAL_S)
+                self._next_publish_s = began_s + max(self.limits.conflation_ms / 1000, paced_s)
 
     def _notify(self, changes: Iterable[InstrumentUpdate]) -> None:
         updates = select_updates(self.instruments, self.markets.values(), changes)

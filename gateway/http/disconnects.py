@@ -19,6 +19,8 @@ class Disconnect(Enum):
     EVICTED = "HTTP connection evicted"
     WEBSOCKET_EVICTED = "WebSocket evicted"
     SLOW_WEBSOCKET = "slow WebSocket client disconnected"
+    COSTLY_WEBSOCKET = "costly WebSocket client disconnected"
+    SLOW_READER = "slow HTTP client disconnected"
     TLS_FAILED = "TLS handshake failed"
 
 

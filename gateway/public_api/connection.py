@@ -62,7 +62,7 @@ class WebSocketConnection:
         self._has_messages = asyncio.Event()
         self._reply_sent = asyncio.Event()
         self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
-        self.subscriber = WebSocketSubscriber(self._enqueue, limits.websocket_subscriptions)
+        self.subscriber = WebSocketSubscriber(self._enqueue, limits.websocket_subscriptions, self.address)
 
     def check_handshake(self) -> None:
         """Raise ApiError if the request is not a WebSocket handshake."""
@@ -97,6 +97,7 @@ class WebSocketConnection:
         if not self._closing.done():
             self._closing.set_result((code, reason))
             self._queue.clear()
+            self.subscriber.clear()
 
     def evict(self) -> None:
         """Close the connection to make room for that of another address."""
@@ -105,9 +106,14 @@ class WebSocketConnection:
             self._request.transport.abort()
         self.close(WSCloseCode.TRY_AGAIN_LATER, "the venue is full, and this address has the most connections")
 
+    def close_as_costly(self) -> None:
+        """Close the connection because it has missed an update, for which there was no time."""
+        self._disconnects.add(Disconnect.COSTLY_WEBSOCKET, peer=self.address, limit="websocket_update_work")
+        self.close(WSCloseCode.TRY_AGAIN_LATER, "the venue is busy; subscribe to fewer symbols, or to a smaller depth")
+
     async def _exchange_messages(self) -> tuple[int, str]:
         """Run until the connection must close, and return the close code and reason."""
-        # Updates are not metered: the venue's trading causes them, and they must not use up the address's share.
+        # Updates must not use up the address's share, because trading causes them. `send_updates` bounds them.
         tasks = (asyncio.create_task(self._share.meter(self._read())), asyncio.create_task(self._write()))
         try:
             await asyncio.wait((self._closing, *tasks), return_when=asyncio.FIRST_COMPLETED)

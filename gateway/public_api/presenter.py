@@ -85,6 +85,8 @@ class InstrumentPresenter:
         self._symbol = instrument.definition.symbol
         self._units = instrument.definition.units
         self._status = present_phase(instrument.phase)
+        self._update_trades: tuple[list[messages.Trade], list[messages.Trade]] | None = None
+        """The encoded trades and amended trades of the current update, which are the same for every depth."""
 
     def present_instrument(self) -> messages.Instrument:
         """Return the definition, the best prices and the statistics."""
@@ -169,6 +171,12 @@ class InstrumentPresenter:
         is_new_state = update.is_new_statistics or update.is_new_phase or update.is_new_indication
         if not (changes or is_new_state or update.is_new_terms or update.is_new_open_interest):
             return None
+        if self._update_trades is None:
+            self._update_trades = (
+                encode_slice(list(map(self._present_trade, update.trades))),
+                encode_slice([self._present_trade(each.trade) for each in update.amendments]),
+            )
+        trades, amended_trades = self._update_trades
         return messages.Update(
             symbol=self._symbol,
             book_sequence=self._instrument.sequence,
@@ -176,8 +184,8 @@ class InstrumentPresenter:
             time=time_text(self._instrument.time),
             status=self._status,
             changes=list(map(self._present_change, changes)),
-            trades=list(map(self._present_trade, update.trades)),
-            amended_trades=[self._present_trade(each.trade) for each in update.amendments],
+            trades=trades,
+            amended_trades=amended_trades,
             statistics=self._present_statistics(),
             close=_format_price(self._summary.close),
             previous_close=_format_price(self._summary.previous_close),

@@ -6,6 +6,7 @@ The handlers of routes do not await, and their docstrings appear in the OpenAPI 
 import asyncio
 import time
 from collections.abc import Mapping
+from functools import partial
 from typing import Annotated, Literal
 
 import msgspec
@@ -16,7 +17,7 @@ from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.connections import get_share
-from ordinal.gateway.http.disconnects import Disconnects
+from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import ANYONE, Route
@@ -28,13 +29,14 @@ from ordinal.gateway.public_api.messages import Depth, Interval, Symbol
 from ordinal.gateway.public_api.presenter import MarketPresenter
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
+from ordinal.gateway.public_api.unsent import UnsentResponses
 from ordinal.gateway.public_api.whole_books import WholeBooks
 from ordinal.gateway.transport.eviction import ConnectionsByAddress
 
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
 HTTP_RESPONSE_BYTES = 32 * 1024 * 1024
-"""Size of the unsent market data responses at which further REST requests are rejected."""
+"""Size of the unsent market data responses at which a further one disconnects a client that has not read its own."""
 
 
 class _InstrumentsQuery(Search, frozen=True, kw_only=True):
@@ -102,7 +104,7 @@ class PublicApi:
         self._source = source
         self._books = WholeBooks(source.get_market)
         self._limits = limits
-        self._unsent_bytes = 0
+        self._unsent = UnsentResponses(HTTP_RESPONSE_BYTES)
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._admitted: ConnectionsByAddress[WebSocketConnection] = ConnectionsByAddress()
         """The connections that have not been evicted."""
@@ -123,15 +125,15 @@ class PublicApi:
         async with self._books.open_market(query, request.remote or "", get_share(request)) as market:
             if request.transport is None:  # the client has left while it waited
                 return web.Response()
-            if self._unsent_bytes >= HTTP_RESPONSE_BYTES:
-                raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
             result = route.handler(market, query)
         body = msgspec.json.encode(result)
-        self._unsent_bytes += len(body)
-        try:
+        with self._unsent.hold(request.remote or "", len(body), partial(self._drop_slow_reader, request)):
             return await send_result(request, body, self._limits.http_client_timeout_ms)
-        finally:
-            self._unsent_bytes -= len(body)
+
+    def _drop_slow_reader(self, request: web.Request) -> None:
+        if request.transport is not None:
+            self._disconnects.add(Disconnect.SLOW_READER, peer=request.remote, limit="http_response_bytes")
+            request.transport.abort()
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
         self._source.get_market()
@@ -161,7 +163,8 @@ class PublicApi:
         self._admitted.add(connection, connection.address)
 
     def _send_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        send_updates(self._connections, updates, self._source.get_market())
+        for subscriber in send_updates(self._connections, updates, self._source.get_market()):
+            self._connections[subscriber].close_as_costly()
 
     def _schedule_heartbeat(self) -> None:
         if self._heartbeat is None and self._connections:

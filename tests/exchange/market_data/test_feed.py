@@ -1,5 +1,6 @@
 """The feed's handling of staleness and of instruments that change or move, with records delivered by hand."""
 
+import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -89,3 +90,26 @@ async def test_staleness_survives_a_wrong_clock(
     await feed.follow(["sym-1"])
     feed.close()
     assert feed.stale_partitions(wall_s * SECOND, silent_s * SECOND) == (["sym-1"] if is_stale else [])
+
+
+@pytest.mark.parametrize(("listeners_s", "interval_s"), [(0.01, 0.1), (0.08, 0.4), (0.5, 1.0)])
+async def test_slow_listeners_lengthen_the_conflation_interval(
+    listeners_s: float, interval_s: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock, client = Mock(monotonic=Mock(return_value=0.0), monotonic_ns=lambda: 0), Mock()
+    client.subscribe.side_effect = lambda _, reader, *__: (reader.on_subscribed({}), reader.on_level(0))
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.time", clock)
+    no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_part", no_checkpoint)
+    feed = MarketDataFeed({"sym-1": client}, MarketDataLimits())
+    with monkeypatch.context() as patch:
+        patch.setattr(asyncio.get_running_loop(), "call_later", call_later := Mock())
+        await feed.follow(["sym-1"])
+        reader = client.subscribe.call_args.args[1]
+        feed.listeners.append(lambda _: clock.monotonic.configure_mock(return_value=listeners_s))
+        listed = InstrumentDefined("ALFA", (1, 0, 1, 0), 1000, None, "ALFA", "USD")
+        reader.on_records(ReadRun("market-data", 0, 0, 0, 0, [encode(listed)]))
+        call_later.call_args.args[1]()
+        reader.on_records(ReadRun("market-data", 1, 1, 0, 0, [encode(MarketHeartbeat(SECOND))]))
+        reader.on_level(2)
+    assert listeners_s + call_later.call_args.args[0] == pytest.approx(interval_s)

@@ -144,3 +144,22 @@ def test_update_follows_each_step_in_the_life_of_a_contract() -> None:
         [3, None, "7", "0", "1970-01-01T00:00:02.000000Z", None],
         [4, None, "0", None, None, "1"],
     ]
+
+
+def test_costly_subscribers_miss_an_update_and_all_others_get_it() -> None:
+    market, sent = build_market(), list[bytes]()
+    for price in range(100, 1_100):
+        market.instruments["ALFA"].asks.set(DisplayedLevel(price, 1, 1))
+
+    def subscribe(address: str, depth: int) -> WebSocketSubscriber:
+        subscriber = WebSocketSubscriber(sent.append, 1, address)
+        subscriber.handle(Subscribe("ALFA", depth), market)
+        return subscriber
+
+    costly = [subscribe("10.0.0.1", depth) for depth in range(800, 1_000)]
+    same_address = [subscribe("10.0.0.1", depth) for depth in (0, 10) for _ in range(250)]
+    other_address = subscribe("10.0.0.2", 1_000)
+    updates = apply_records(market.partitions["sym-1"], [trade(5, 10)])
+    missed = send_updates([*costly, *same_address, other_address], updates, market)
+    assert (len(missed), set(missed) <= set(costly)) == (113, True)
+    assert [[each["price"] for each in json.loads(update)["trades"]] for update in sent] == [["10"]] * 588
