@@ -39,6 +39,8 @@ _CURSOR_WAIT_S = 3
 """How long a cursor may be ahead, as one from another monitor can be, before the matcher is asked."""
 _CONNECT_COST = 20
 """The number of requests that a new WebSocket counts as. Its cursor can cause a read of the log."""
+_TURN_RECORDS = 32
+"""The events that are sent in one turn, which then takes about a millisecond."""
 _BUFFER_BYTES = 64 * 1024
 _CLOSE_S = 2
 _OVERLOAD_PAUSE_S = 0.1
@@ -222,13 +224,18 @@ class MemberConnection:
         except HistoryRemovedError:
             problem = "cursor: the venue no longer has the events that follow it"
             raise ApiError("history_removed", f"{problem}; start again from GET /api/v1/orders") from None
-        holder = name_holder(self._access.token)
-        async with self._turns.take_turn(holder) if len(payloads) == BATCH_RECORDS else nullcontext():
-            frames = _encode_events(partition, payloads, dict(self._positions))
-        for position, frame in enumerate(frames, first + 1):
-            self._positions[partition] = position
-            if frame is not None:
-                await self._socket.send_frame(frame, WSMsgType.TEXT)
+        holder, is_backlog = name_holder(self._access.token), len(payloads) == BATCH_RECORDS
+        for offset in range(0, len(payloads), _TURN_RECORDS):
+            if offset:
+                await asyncio.sleep(0)
+            # Without turns, a member's many sockets would use up the share of all tokens, including the operator's.
+            await get_share(self._request).wait_for_turn()
+            async with self._turns.take_turn(holder) if is_backlog else nullcontext():
+                frames = _encode_events(partition, payloads[offset : offset + _TURN_RECORDS], dict(self._positions))
+            for frame in frames:
+                self._positions[partition] += 1
+                if frame is not None:
+                    await self._socket.send_frame(frame, WSMsgType.TEXT)
 
 
 async def _find_start(desk: OrderDesk, cursor: str | None) -> Positions:
