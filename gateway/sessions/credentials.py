@@ -14,6 +14,7 @@ from typing import TypeVar
 from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
+from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.operating_system import set_thread_niceness
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import SESSION
@@ -103,9 +104,10 @@ class _ValidPassword:
 class Authenticator:
     """Verifies passwords, at most CREDENTIAL_CHECKS at once and one per session. Each takes tens of milliseconds.
 
-    An attack on one session therefore does not delay the others. At most `max_pending` checks run or wait. An address
-    that has sent the valid password needs no further hashing. It is slowed down after `max_failures`, and not blocked,
-    so that an attacker at the same address cannot lock out the member (decision 171).
+    An attack on one session therefore does not delay the others. Addresses take turns at a session, so its member does
+    not wait for the guesses of others. At most `max_pending` checks run or wait. An address that has sent the valid
+    password needs no further hashing. It is slowed down after `max_failures`, and not blocked, so that an attacker at
+    the same address cannot lock out the member (decision 171).
     """
 
     def __init__(self, max_pending: int, max_failures: int) -> None:
@@ -114,7 +116,7 @@ class Authenticator:
         self._max_pending = max_pending
         self._failed = FailedLogons(max_failures)
         self._waiting = 0
-        self._session_locks: dict[str, asyncio.Lock] = {}
+        self._session_queues: dict[str, FairQueue] = {}
         self._key = secrets.token_bytes(32)
         self._valid: dict[str, _ValidPassword] = {}
 
@@ -152,7 +154,7 @@ class Authenticator:
             if was_limited:
                 raise NotCheckedError(GatewayRejectReason.TOO_MANY_FAILED_LOGONS)
         else:
-            async with self._session_locks.setdefault(name, asyncio.Lock()):
+            async with self._session_queues.setdefault(name, FairQueue()).take_turn(str(site)):
                 if self._is_limited(address, name):
                     raise NotCheckedError(GatewayRejectReason.TOO_MANY_FAILED_LOGONS)
                 if self._waiting >= self._max_pending:
