@@ -8,7 +8,7 @@ import msgspec
 from ordinal.admin.plan import format_setting
 from ordinal.admin.risk_controls import find_loosened
 from ordinal.client.admin_messages import Keys
-from ordinal.config.entity_checks import VenueFacts, default_to_credit_check
+from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
 from ordinal.exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table
 from ordinal.exchange.records.trading.entities import Account, Asset, Calendar, Instrument, Participant, Session, Token
 from ordinal.exchange.reference.venue_state import VenueState
@@ -78,8 +78,9 @@ class UpdateReader:
 
     def _read(self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool) -> _Table:
         values = merge_patch(model, {} if old is None else msgspec.to_builtins(old), table) if merges else table
-        if model is Participant and self._facts.requires_credit_check:
-            values = default_to_credit_check(values)
+        if model is Participant:
+            facts = self._facts
+            values = add_participant_defaults(values, facts.requires_credit_check, facts.self_trade_prevention)
         new = read_table(model, values)
         if old is not None and old != new:
             stated = _omit_nulls(table) if merges else table

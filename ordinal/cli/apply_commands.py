@@ -51,7 +51,7 @@ _START_TABLES = {
 """The tables that only a start reads, with their attributes of Venue."""
 _START_KEYS = {
     **{f"venue.{key}": key for key in ("name", "comp_id", "http_hosts", "cors_origins", "public_host", "message_log")},
-    "venue.require_credit_check": "require_credit_check",
+    **{f"venue.{key}": key for key in ("require_credit_check", "self_trade_prevention")},
     **{f"durability.{key}": key for key in ("settle_level", "history")},
 }
 """Likewise for single keys. `host`, `port_base` and `plain_tcp` are absent, because options override them."""

@@ -7,7 +7,7 @@ import shlex
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal, NamedTuple
 
 import typer
 
@@ -22,7 +22,7 @@ from ordinal.files import make_directory, sync_directory
 from ordinal.gateway.http.tokens import generate_token, hash_token
 from ordinal.gateway.sessions.credentials import hashed_password
 
-_CONFIG = """\
+_SPOT_CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.
 # To apply a change to the running venue: ordinal apply
 
@@ -82,6 +82,35 @@ participant = "ACME"
 purpose = "market_data"
 """
 
+_PREDICTION_CONFIG = """\
+# An Ordinal prediction market. The Ordinal repository has its guide in docs/operators/prediction-market.md,
+# and describes the keys in docs/reference/config.md. To apply a change to the running venue: ordinal apply
+
+[venue]
+name = "venue"
+port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, ledger 9070, console 9080
+require_credit_check = true             # every member trades only with its cash
+self_trade_prevention = "cancel_newest" # no member trades with itself
+# layout = "single"                     # one process, for a laptop; or "low-latency"; the default is "standard"
+# time_zone = "America/New_York"        # Day orders expire at midnight in this zone
+
+[[asset]]
+name = "USD"
+scale = 2                               # decimal places
+
+[[instrument]]
+symbol = "RAIN"
+description = "Pays 1 USD if the airport's weather station reports rain on Saturday, and otherwise 0."
+cash_settled = true                     # a contract, which you settle at its final price
+max_price = "1"                         # the most that it pays, which a seller gives as collateral; cannot change
+tick = "0.01"
+lot = "1"
+largest_order = 1000
+max_position = 10000                    # of each member, long or short
+taker_fee = "1"                         # in percent of a trade's value
+# closes_at = 2030-06-01T00:00:00Z      # set this to a time before the result can be known
+"""
+
 _CREDENTIALS = """\
 # Hashes of the venue's passwords and tokens. `ordinal hash-password` generates the hash of a new password.
 # Keep this file out of version control, with mode 0600.
@@ -105,7 +134,7 @@ _PASSWORDS = """\
 console = "{token}"  # opens the console's private views, and can change nothing
 """
 
-_NEXT_STEPS = """\
+_SPOT_STEPS = """\
 wrote {config}: BTC/USD, the ledger, two funded participants and their FIX sessions
 wrote {credentials}: the password hashes
 wrote {passwords}: the passwords in plain text; hand them out, then delete the file
@@ -117,6 +146,31 @@ Start the venue:
 Trade from another terminal:
   ordinal client 127.0.0.1:9001 --session ACME-1"""
 
+_PREDICTION_STEPS = """\
+wrote {config}: the ledger and the collateralized contract RAIN
+wrote {credentials}: the hash of the console's token
+wrote {passwords}: that token in plain text; store it, then delete the file
+
+Start the venue:
+  cd {directory}
+  ordinal run
+
+Add a member from another terminal, and then trade in the console with its token:
+  ordinal admin participant add ada
+  ordinal ledger deposit ada 100 USD
+  ordinal admin token add ada --role trader --participant ada"""
+
+
+class _Template(NamedTuple):
+    config: str
+    next_steps: str
+
+
+_TEMPLATES = {
+    "spot": _Template(_SPOT_CONFIG, _SPOT_STEPS),
+    "prediction": _Template(_PREDICTION_CONFIG, _PREDICTION_STEPS),
+}
+
 _INSTALLED, _CHECKED_OUT = Path(__file__).parents[1] / "demo", Path(__file__).parents[2] / "config"
 """The directory of the demo's files in an installed wheel, and in a checkout."""
 _DEMO_CONFIG = Path("demo.toml")
@@ -126,26 +180,33 @@ _LOOPBACK_PORT = re.compile(r"(?<=127\.0\.0\.1:)[0-9]+")
 _VENUE_NAME = "demo"
 
 
-def init(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Created if it does not exist.")]) -> None:
+def init(
+    directory: Annotated[Path, typer.Argument(metavar="DIR", help="Created if it does not exist.")] = Path(),
+    template: Annotated[
+        Literal["spot", "prediction"],
+        typer.Option(help="spot has BTC/USD and two funded members, and prediction a collateralized contract."),
+    ] = "spot",
+) -> None:
     """Write the config of a new venue, with generated passwords. No file is ever overwritten.
 
     Example: ordinal init my-venue
     """
     config = directory / DEFAULT_CONFIG
     credentials, plain = default_credentials_file(config), directory / "passwords.toml"
+    text, next_steps = _TEMPLATES[template]
     # Hexadecimal text needs no quoting in a shell or in a FIX engine's settings.
-    passwords = {session["comp_id"]: secrets.token_hex(12) for session in tomllib.loads(_CONFIG)["session"]}
+    passwords = {session["comp_id"]: secrets.token_hex(12) for session in tomllib.loads(text).get("session", ())}
     hashes, token = {name: hashed_password(password) for name, password in passwords.items()}, generate_token()
     create_files(
         directory,
         {
-            config: (_CONFIG, 0o666),
+            config: (text, 0o666),
             credentials: (_CREDENTIALS.format(hashes=_format_keys(hashes), token_hash=hash_token(token)), 0o600),
             plain: (_PASSWORDS.format(passwords=_format_keys(passwords), token=token), 0o600),
         },
     )
     print(
-        _NEXT_STEPS.format(
+        next_steps.format(
             config=config, credentials=credentials, passwords=plain, directory=shlex.quote(str(directory))
         )
     )

@@ -289,7 +289,8 @@ class PastCommands(Struct, frozen=True):
 class Position(Struct, frozen=True):
     """A member's balance of one asset. `price` and `value` are in the valuation's currency, or null without a price.
 
-    `collateral` is the part of `quantity` that is locked for short positions. It counts towards equity.
+    `collateral` is the part of `quantity` that is locked for short positions. It counts towards equity. `available` is
+    the part that is free, as in the ledger's balance.
     """
 
     asset: str
@@ -298,6 +299,7 @@ class Position(Struct, frozen=True):
     price: str | None
     value: str | None
     collateral: str = "0"
+    available: str | None = None
 
 
 class Valuation(Struct, frozen=True, omit_defaults=True):

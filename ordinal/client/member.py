@@ -93,6 +93,7 @@ class Position(msgspec.Struct, frozen=True):
     price: Decimal | None
     value: Decimal | None
     collateral: Decimal = Decimal(0)
+    available: Decimal | None = None
 
 
 class Positions(msgspec.Struct, frozen=True):

@@ -162,17 +162,6 @@ class Fill(Response, frozen=True):
     time: datetime
 
 
-class Fills(Response, frozen=True):
-    """Fills, newest first. Pass `next` as `cursor` for older ones. It is null on the last page; others may be empty.
-
-    `history_removed` is set on a page that reached reports which retention has removed, so older fills may be missing.
-    """
-
-    fills: list[Fill]
-    next: str | None
-    history_removed: bool = False
-
-
 class Settlement(Response, frozen=True):
     """A position in a contract that the ledger has closed at the final `price`, and the `payment` that it has booked.
 
@@ -185,6 +174,19 @@ class Settlement(Response, frozen=True):
     price: Decimal
     payment: Decimal
     asset: str
+
+
+class Fills(Response, frozen=True):
+    """Fills, newest first. Pass `next` as `cursor` for older ones. It is null on the last page; others may be empty.
+
+    `history_removed` is set on a page that reached reports which retention has removed, so older fills may be missing.
+    `settlements` are those from the period that the page covers, newest first.
+    """
+
+    fills: list[Fill]
+    next: str | None
+    history_removed: bool = False
+    settlements: list[Settlement] = []
 
 
 # --- WebSocket

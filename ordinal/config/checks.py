@@ -240,6 +240,8 @@ def check_bots(venue: Venue, errors: ConfigErrors) -> None:
         errors.add("bots.instrument", "missing; allowed: at least one [[bots.instrument]]")
     instruments = {instrument.symbol: instrument for instrument in venue.instruments}
     ticks = {instrument.symbol: Decimal(instrument.tick) for instrument in venue.instruments}
+    members = {owners.get(name) for name in (*bots.makers, *bots.takers)}
+    unchecked = [it.name for it in venue.participants if it.name in members and not it.credit_check]
     seen = set()
     for table in venue.bot_instruments:
         key = f"bots.instrument[{table.symbol}]"
@@ -250,5 +252,10 @@ def check_bots(venue: Venue, errors: ConfigErrors) -> None:
             errors.extend(instruments[table.symbol].check_quantity(f"{key}.size", table.size, _MAX_SIZE_LOTS))
         if Decimal(table.price) < (lowest := _MIN_PRICE_TICKS * ticks.get(table.symbol, 0)):
             errors.add(f"{key}.price", f'"{table.price}" leaves no room for bids; allowed: {lowest} or more')
+        if table.symbol in instruments and (highest := instruments[table.symbol].max_price) is not None:
+            if Decimal(table.price) >= Decimal(highest):
+                errors.add(f"{key}.price", f'"{table.price}" leaves no room for offers; allowed: below {highest}')
+            for name in unchecked:
+                errors.add(key, f"has a max_price, so participant {name} needs credit_check = true to trade it")
         if Decimal(table.volatility) > Decimal(table.price) / 20:
             errors.add(f"{key}.volatility", f'"{table.volatility}" is not allowed; allowed: up to 5 % of the price')

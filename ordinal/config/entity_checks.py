@@ -88,6 +88,8 @@ class VenueFacts:
     monitors: tuple[str, ...]
     """The processes that serve the member API."""
     requires_credit_check: bool = False
+    self_trade_prevention: str | None = None
+    """The mode of the participants that state none."""
     booked_scales: Mapping[str, int] = field(default_factory=dict)
     """The scales of the assets that the ledger has, which include those that its submitters have defined."""
 
@@ -180,9 +182,14 @@ def _check_calendar(calendar: Calendar) -> Iterator[Problem]:
         yield not_allowed("venue.session_reset", calendar.session_reset, reason_of(error))
 
 
-def default_to_credit_check(participant: Mapping[str, object]) -> dict[str, object]:
-    """Return a participant's table as a venue with `require_credit_check` reads it."""
-    return {"credit_check": True, **participant}
+def add_participant_defaults(
+    participant: Mapping[str, object], requires_credit_check: bool, self_trade_prevention: object
+) -> dict[str, object]:
+    """Return a participant's table as a venue with these settings reads it."""
+    table = {"credit_check": True, **participant} if requires_credit_check else dict(participant)
+    if self_trade_prevention is not None and table.get("self_trade_prevention") is None:
+        table["self_trade_prevention"] = self_trade_prevention
+    return table
 
 
 def _check_participants(given: Entities, facts: VenueFacts) -> Iterator[Problem]:

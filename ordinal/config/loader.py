@@ -29,7 +29,7 @@ from ordinal.config.checks import (
     check_streams_tls,
 )
 from ordinal.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
-from ordinal.config.entity_checks import check_entities, default_to_credit_check
+from ordinal.config.entity_checks import add_participant_defaults, check_entities
 from ordinal.config.layouts import add_layout
 from ordinal.config.limits import check_limits, read_limits
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
@@ -242,6 +242,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         accounts=accounts,
         message_log=venue.message_log,
         require_credit_check=venue.require_credit_check,
+        self_trade_prevention=venue.self_trade_prevention,
         tls=tls,
         assets=assets,
         http_hosts=venue.http_hosts,
@@ -257,10 +258,11 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
 def apply_venue_defaults(text: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return a parsed config whose participants have the defaults that its `[venue]` sets. It is not validated yet."""
     settings, tables = text.get("venue"), text.get("participant")
-    is_required = isinstance(settings, dict) and settings.get("require_credit_check") is True
-    if not is_required or not isinstance(tables, list):
+    if not isinstance(settings, dict) or not isinstance(tables, list):
         return text
-    return {**text, "participant": [default_to_credit_check(it) if isinstance(it, dict) else it for it in tables]}
+    defaults = settings.get("require_credit_check") is True, settings.get("self_trade_prevention")
+    participants = [add_participant_defaults(it, *defaults) if isinstance(it, dict) else it for it in tables]
+    return {**text, "participant": participants}
 
 
 def _read_jetstream(text: object, errors: ConfigErrors) -> JetStreamTable | None:

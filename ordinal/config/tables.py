@@ -13,6 +13,7 @@ from ordinal.exchange.records.trading.entities import (
     Name,
     Quantity,
     ResetScheduleText,
+    SelfTradePrevention,
     Symbol,
     TimeOfDay,
     TimeZone,
@@ -45,6 +46,7 @@ class VenueTable(Table, frozen=True, kw_only=True):
     plain_tcp: bool = False
     message_log: bool = True
     require_credit_check: bool = False
+    self_trade_prevention: SelfTradePrevention | None = None
     http_hosts: Annotated[
         tuple[Annotated[str, matching(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")], ...],
         Meta(description='lower-case host names without a port, in brackets, such as ["venue.example.com"]'),

@@ -87,6 +87,7 @@ class Venue:
     public_host: str = ""
     message_log: bool = True
     require_credit_check: bool = False
+    self_trade_prevention: str | None = None
     bots: BotsTable | None = None
     bot_instruments: tuple[BotInstrumentTable, ...] = ()
     jetstream: JetStreamTable | None = None
@@ -117,6 +118,7 @@ class Venue:
             ledger_assets=self.limits.select(LedgerLimits).ledger_assets,
             monitors=tuple(process.name for process in self.processes_running("monitor")),
             requires_credit_check=self.require_credit_check,
+            self_trade_prevention=self.self_trade_prevention,
         )
 
     @property

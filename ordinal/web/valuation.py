@@ -166,8 +166,8 @@ def value_balances(participant: str, balances: Mapping[str, Balance], prices: Pr
         if quantity or Decimal(balance.net_deposits):
             value = None if price is None else prices.format_value(_EXACT.multiply(quantity, price))
             price_or_none = None if price is None else f"{price:f}"
-            amounts = balance.total, balance.net_deposits, price_or_none, value, balance.collateral
-            positions.append(Position(asset, *amounts))
+            parts = balance.collateral, balance.available
+            positions.append(Position(asset, balance.total, balance.net_deposits, price_or_none, value, *parts))
     totals = sum_balances(participant, balances, prices)
     return Valuation(participant, prices.currency, totals.equity, totals.net_deposits, totals.pnl, positions)
 
@@ -238,7 +238,7 @@ class Valuer:
 
     async def read_balances(self, participant: str) -> Balances:
         """Return a participant's balances. This needs no market data."""
-        return await self.ledger.read(lambda ledger: _read_balances(ledger, participant))
+        return await self.ledger.read(lambda ledger: read_member_balances(ledger, participant))
 
     async def rank_members(self) -> Standings:
         """Return the ranking of all participants. Requests share one result, or one failure, for a short time."""
@@ -261,7 +261,7 @@ class Valuer:
     async def _compute_ranking(self) -> Standings | ApiError:
         async def read(ledger: LedgerClient) -> Standings:
             prices, names = self._get_prices(), list(self._monitor.entities.participants)
-            members = [sum_balances(name, (await _read_balances(ledger, name)).balances, prices) for name in names]
+            members = [sum_balances(it, (await read_member_balances(ledger, it)).balances, prices) for it in names]
             return Standings(prices.currency, rank_by_pnl(members))
 
         started = time.monotonic()
@@ -291,7 +291,8 @@ class Valuer:
         self._prices = None
 
 
-async def _read_balances(ledger: LedgerClient, participant: str) -> Balances:
+async def read_member_balances(ledger: LedgerClient, participant: str) -> Balances:
+    """Return a participant's balances, which are empty if it has no account yet."""
     try:
         return await ledger.get_balances(participant)
     except ApiError as error:

@@ -46,7 +46,7 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
     start, set_up, leaderboard, end, export = find_blocks("sh")
     assert start == "ordinal run\n" and len(set_up.splitlines()) == 3
     (tmp_path / "venue.toml").write_text(config + "[limits]\nstall_timeout_ms = 120_000\n")
-    (tmp_path / "members.csv").write_text(members + "".join(f"{name},true,100000,cancel_newest\n" for name in OTHERS))
+    (tmp_path / "members.csv").write_text(members + "".join(f"{name},100000\n" for name in OTHERS))
     (tmp_path / "data").mkdir()
     with running_venue(tmp_path / "data" / "venue", tmp_path / "venue.toml") as venue:
         (tmp_path / "trade.py").write_text(program.replace("9080", str(venue.http_port)))
@@ -70,7 +70,7 @@ def test_game_is_set_up_played_and_settled(tmp_path: Path) -> None:
         assert [venue.http(f"/api/v1/operator/{name}")[0] for name in ("sessions", "ranking")] == [401, 401]
         assert "bob" not in venue.http("/metrics")[1]
 
-        (tmp_path / "members.csv").write_text(members.splitlines()[0] + "\nlate,true,100000,cancel_newest\n")
+        (tmp_path / "members.csv").write_text(members.splitlines()[0] + "\nlate,100000\n")
         run(set_up)
         assert list(read_tokens()) == ["late"]
 

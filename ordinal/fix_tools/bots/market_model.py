@@ -6,9 +6,11 @@ from random import Random
 from msgspec import Struct, structs
 
 from ordinal.exchange.record_text import price_text, quantity_text
+from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.entities import Units
 
 _POSITION_LIMIT_SIZES = 1000
+_MAX_POSITION_SIZES = 50
 _NOTIONAL_MARGIN = 1.1
 """The venue values a buy at the best offer if that is below its limit."""
 _MIN_DEPTH = 14
@@ -23,7 +25,8 @@ class BotInstrument(Struct, frozen=True):
     """An instrument that the bots trade. Prices are in ticks and quantities in lots.
 
     `price` is the mean of the fair value, and `volatility` the standard deviation of its change in one second. `size`
-    is the typical quantity of an order. `min_notional` is in the quote asset.
+    is the typical quantity of an order. `min_notional` is in the quote asset. `max_price` and `max_position` are the
+    instrument's, if it has them.
     """
 
     symbol: str
@@ -33,11 +36,22 @@ class BotInstrument(Struct, frozen=True):
     volatility: float
     size: int
     min_notional: float = 0
+    max_price: int | None = None
+    max_position: int | None = None
 
     @property
     def position_limit(self) -> int:
         """The largest net position of one bot, long or short, in lots."""
-        return _POSITION_LIMIT_SIZES * self.size
+        return min(_POSITION_LIMIT_SIZES * self.size, self.max_position or MAX_INT)
+
+    @property
+    def highest_price(self) -> int:
+        """The highest price that the venue accepts."""
+        return self.max_price or MAX_INT
+
+    def limit_position(self, lots: int) -> "BotInstrument":
+        """Return the instrument with this `max_position`, and a size with which all of a maker's quotes fit in it."""
+        return structs.replace(self, max_position=lots, size=max(1, min(self.size, lots // _MAX_POSITION_SIZES)))
 
     def find_smallest_order(self, price: int) -> int:
         """Return the fewest lots that an order at a positive price needs to reach `min_notional`."""
@@ -55,6 +69,8 @@ class BotInstrument(Struct, frozen=True):
             price=max(2, other.parse_price(self.format_price(self.price))),
             volatility=self.volatility * float(self.format_price(1)) / float(other.format_price(1)),
             size=max(1, other.parse_quantity(self.format_quantity(self.size))),
+            max_price=self.max_price and other.parse_price(self.format_price(self.max_price)),
+            max_position=self.max_position and other.parse_quantity(self.format_quantity(self.max_position)),
         )
 
     def format_price(self, ticks: int) -> str:
@@ -100,7 +116,7 @@ class MarketModel:
             return
         reversion = (self.instrument.price - self.fair_value) * elapsed_s / _REVERSION_S
         noise = self._random.gauss(0, self.instrument.volatility * math.sqrt(elapsed_s))
-        self.fair_value = max(2.0, self.fair_value + reversion + noise)
+        self.fair_value = min(max(2.0, self.fair_value + reversion + noise), self.instrument.highest_price - 2)
 
     def on_fill(self, price: int, lots: int) -> None:
         """Move toward the price of a fill, so that the bots yield to a large order instead of trading through it."""
@@ -124,6 +140,19 @@ class MarketModel:
         """Adopt the venue's new minimum, in the quote asset."""
         self.instrument = structs.replace(self.instrument, min_notional=value)
 
+    def on_max_position(self, lots: int) -> None:
+        """Adopt the venue's limit."""
+        self.instrument = self.instrument.limit_position(lots)
+
+    def on_lack_of_cash(self) -> None:
+        """Halve the size, and with it the position limit. The rejects of one round of orders count once."""
+        if not self.is_paused:
+            self.instrument = structs.replace(self.instrument, size=max(1, self.instrument.size // 2))
+
+    def stop(self) -> None:
+        """Stop trading until the process starts again."""
+        self._pause_s = math.inf
+
     def pause(self) -> None:
         """Stop trading briefly. The first orders after the pause show whether continuous trading has resumed."""
-        self._pause_s = _PAUSE_S
+        self._pause_s = max(self._pause_s, _PAUSE_S)

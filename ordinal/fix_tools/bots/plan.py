@@ -75,7 +75,7 @@ def _find_host(venue: Venue, gateway: Process, node: str | None) -> str:
 
 def _build_instrument(table: BotInstrumentTable, instrument: Instrument) -> BotInstrument:
     tick = Decimal(instrument.tick)
-    return BotInstrument(
+    found = BotInstrument(
         symbol=table.symbol,
         units=instrument.units,
         largest_order=instrument.max_order_qty,
@@ -83,7 +83,10 @@ def _build_instrument(table: BotInstrumentTable, instrument: Instrument) -> BotI
         volatility=float(Decimal(table.volatility) / tick) / 60**0.5,
         size=_DEFAULT_SIZE_LOTS if table.size is None else max(1, int(Decimal(table.size) / Decimal(instrument.lot))),
         min_notional=float(instrument.min_notional or 0),
+        max_price=instrument.max_price_ticks,
     )
+    limit = instrument.max_position_lots
+    return found if limit is None else found.limit_position(limit)
 
 
 def write_plan(plan: BotPlan) -> Path:

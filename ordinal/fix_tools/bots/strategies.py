@@ -54,7 +54,7 @@ def _add_quotes(trader: Trader, market: MarketModel, side: FixSide, random: Rand
     free = [distance for distance in range(market.depth) if distance not in quoted and distance not in added]
     added += random.sample(free, max(0, _QUOTES_PER_SIDE - len(quoted) - len(added)))
     # A maker that is long bids for less and offers more.
-    skew = 1 - 0.8 * side.sign * trader.positions[instrument.symbol] / instrument.position_limit
+    skew = 1 - 0.8 * max(-1, side.sign * trader.positions[instrument.symbol] / instrument.position_limit)
     for distance in added:
         lots = _draw_size(random, instrument.size * skew * (1 + 2 * distance / market.depth), 0.5)
         trader.enter(market, side, best - side.sign * distance, lots, FixTimeInForce.DAY)
@@ -70,6 +70,7 @@ def take_liquidity(trader: Trader, market: MarketModel, random: Random, elapsed_
     side = FixSide.BUY if random.random() < buy_probability else FixSide.SELL
     if len(trader.list_orders(market, side)) < _TAKER_OPEN_ORDERS:
         price = _best_price(market, side.opposite) + side.sign * (market.depth // 3)
+        price = min(max(price, 1), instrument.highest_price)
         trader.enter(market, side, price, _draw_size(random, instrument.size / 3, 1.1), FixTimeInForce.IOC)
 
 

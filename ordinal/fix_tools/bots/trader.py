@@ -21,6 +21,7 @@ from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTI
 
 _RANGE = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
 _LIMIT = re.compile(r", limit ([0-9.]+)")
+_REACH = re.compile(r"(?:long|short) ([0-9.]+) with all open \w+, limit ([0-9.]+)")
 _UNIT = re.compile(r"(tick|lot) size ([0-9]+)\.?([0-9]*)")
 
 
@@ -41,7 +42,7 @@ class Trader:
 
     def __init__(self, prefix: str) -> None:
         self.positions: Counter[str] = Counter()
-        """Net positions in lots since the process started, by symbol."""
+        """Net positions in lots, by symbol. They count from the start of the process, unless a reject corrects them."""
         self._instruments: dict[str, BotInstrument] = {}
         """By symbol: the instrument in whose units the orders and the net position are."""
         self._prefix = prefix
@@ -56,9 +57,9 @@ class Trader:
 
     def enter(self, market: MarketModel, side: FixSide, price: int, lots: int, time_in_force: FixTimeInForce) -> None:
         """Enter a limit order, raised to the minimum notional and reduced so that the position limit always holds."""
-        if price < 1:
-            return
         instrument = market.instrument
+        if not 1 <= price <= instrument.highest_price:
+            return
         open_lots = sum(order.leaves for order in self.list_orders(market, side))
         exposure = side.sign * self.positions[instrument.symbol] + open_lots
         smallest = instrument.find_smallest_order(price)
@@ -101,6 +102,8 @@ class Trader:
             order.leaves -= lots
             self.positions[instrument.symbol] += order.side.sign * lots
             market.on_fill(instrument.parse_price(read_text(fields, Tag.LAST_PX)), lots)
+        if reach := _REACH.search(read_text(fields, Tag.TEXT)):
+            self._learn_position(order, *map(instrument.parse_quantity, reach.groups()))
         # A business reject refers to a new order, and a cancel is rejected only if its order has ended.
         if fields[Tag.MSG_TYPE] != EXECUTION_REPORT or fields[Tag.ORD_STATUS] in TERMINAL_STATUSES:
             del self._orders[order.cl_ord_id]
@@ -110,6 +113,14 @@ class Trader:
         _learn_from_reject(market, code, read_text(fields, Tag.TEXT))
         market.pause()
         return code
+
+    def _learn_position(self, rejected: BotOrder, reach: int, limit: int) -> None:
+        """Adopt the net position and the limit that a reject implies. The position may be from an earlier run."""
+        market, side = rejected.market, rejected.side
+        orders = self.list_orders(market, side)
+        counted = orders[: orders.index(rejected) + 1]  # the venue had not seen the later ones
+        self.positions[market.instrument.symbol] = side.sign * (reach - sum(order.leaves for order in counted))
+        market.on_max_position(limit)
 
     def _convert_orders(self, market: MarketModel) -> None:
         """Convert the orders and the net position if a reject, to any bot, has changed the market's units."""
@@ -130,7 +141,7 @@ class Trader:
 
 
 def _learn_from_reject(market: MarketModel, code: str, text: str) -> None:
-    """Apply the price band, largest order, minimum notional, tick size or lot size that the text of a reject names."""
+    """Apply what a reject says about the instrument, such as its price band or tick size, or about the bots' cash."""
     instrument = market.instrument
     if code == "PRICE_OUTSIDE_BAND" and (allowed := _RANGE.search(text)):
         market.on_band(*map(instrument.parse_price, allowed.groups()))
@@ -138,6 +149,10 @@ def _learn_from_reject(market: MarketModel, code: str, text: str) -> None:
         market.on_largest_order(instrument.parse_quantity(allowed[2]))
     elif code == "NOTIONAL_TOO_SMALL" and (limit := _LIMIT.search(text)):
         market.on_min_notional(float(limit[1]))
+    elif code.startswith("INSUFFICIENT_CREDIT") and instrument.max_price:
+        market.on_lack_of_cash()
+    elif code == "CONTRACT_CLOSED" or (code == "INSTRUMENT_DELISTED" and instrument.max_price):
+        market.stop()
     elif code in ("PRICE_OFF_TICK", "QUANTITY_OFF_LOT") and (unit := _UNIT.search(text)):
         size, units = (int(unit[2] + unit[3]), len(unit[3])), instrument.units
         market.on_units((*size, *units[2:]) if unit[1] == "tick" else (*units[:2], *size))

@@ -45,13 +45,21 @@ class SessionList(Struct, frozen=True):
 
 
 class InstrumentRow(Struct, frozen=True):
-    """A listed instrument. `status` is its trading phase, or `unknown` while no matcher reports one."""
+    """A listed instrument. `status` is its trading phase, or `unknown` while no matcher reports one.
+
+    `announced_price` is a contract's result that will be paid at `settles_at`.
+    """
 
     symbol: str
     name: str | None
     partition: str
     cash_settled: bool
     status: str
+    quote: str
+    max_price: str | None
+    closes_at: str | None
+    announced_price: str | None
+    settles_at: str | None
 
 
 class InstrumentRows(Struct, frozen=True):
@@ -59,6 +67,14 @@ class InstrumentRows(Struct, frozen=True):
 
     instruments: list[InstrumentRow]
     total: int
+
+
+class Unready(Struct, frozen=True):
+    """The participants that cannot open a position in a collateralized contract. `members` counts all participants."""
+
+    members: int
+    unchecked: list[str]
+    without_cash: list[str]
 
 
 class KillSwitches(Struct, frozen=True):

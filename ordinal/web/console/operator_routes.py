@@ -1,5 +1,6 @@
 """The JSON endpoints of the console. Docstrings appear in the OpenAPI document."""
 
+from decimal import Decimal
 from typing import NamedTuple
 
 from ordinal.client.ledger import LedgerClient
@@ -25,8 +26,9 @@ from ordinal.web.console.operator_responses import (
     SessionList,
     SessionRow,
     Trace,
+    Unready,
 )
-from ordinal.web.valuation import MonitorLedger
+from ordinal.web.valuation import MonitorLedger, read_member_balances
 
 _ACCOUNTS_PER_PAGE = 25
 _ASSETS_PER_ACCOUNT = 12
@@ -44,6 +46,10 @@ class _AccountQuery(Search, frozen=True, kw_only=True):
 
 class _OverdrawnQuery(Request, frozen=True):
     cursor: str = ""
+
+
+class _UnreadyQuery(Request, frozen=True):
+    asset: SearchText
 
 
 class ConsoleContext(NamedTuple):
@@ -116,8 +122,27 @@ async def list_phases(context: ConsoleContext, parameters: Search) -> Instrument
     rows = []
     for it in page:
         phase = phases.get(it.partition, {}).get(it.symbol, "unknown")
-        rows.append(InstrumentRow(it.symbol, it.name, it.partition, it.cash_settled, phase.lower()))
+        closes_at = None if it.closing_time is None else time_text(it.closing_time)
+        found = context.monitor.entities.announced.get(it.symbol)
+        result = (None, None) if found is None else (found.price, time_text(found.settles_at))
+        terms = it.quote_asset, it.max_price, closes_at
+        rows.append(InstrumentRow(it.symbol, it.name, it.partition, it.cash_settled, phase.lower(), *terms, *result))
     return InstrumentRows(rows, total)
+
+
+async def list_unready(context: ConsoleContext, parameters: _UnreadyQuery) -> Unready:
+    """List the participants without a credit check, and those with neither a free balance nor a line in `asset`."""
+    members = {name: it.participant for name, it in sorted(context.monitor.entities.participants.items())}
+
+    async def has_cash(ledger: LedgerClient, name: str) -> bool:
+        cash = (await read_member_balances(ledger, name)).balances.get(parameters.asset)
+        return cash is not None and Decimal(cash.available) > -Decimal(cash.credit_line)
+
+    async def read(ledger: LedgerClient) -> list[str]:
+        return [name for name in members if not await has_cash(ledger, name)]
+
+    unchecked = [name for name, it in members.items() if not it.credit_check]
+    return Unready(len(members), unchecked, await context.ledger.read(read))
 
 
 async def list_kill_switches(context: ConsoleContext, parameters: Request) -> KillSwitches:
@@ -165,5 +190,6 @@ CONSOLE_ROUTES = (
     Route("GET", "/api/v1/operator/overdrawn", list_overdrawn, "viewer"),
     Route("GET", "/api/v1/operator/messages", list_messages, "viewer"),
     Route("GET", "/api/v1/operator/instruments", list_phases, "viewer"),
+    Route("GET", "/api/v1/operator/unready", list_unready, "viewer"),
     Route("GET", "/api/v1/operator/kill-switches", list_kill_switches, "viewer"),
 )

@@ -3,10 +3,11 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
-from ordinal.client.member_messages import Fill, Fills
+from ordinal.client.member_messages import Fill, Fills, Settlement
 from ordinal.exchange.records.trading import user_feed
+from ordinal.exchange.records.trading.trade_tape import PositionSettled
 from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.web.member_api.presenter import present_fill
+from ordinal.web.member_api.presenter import present_fill, present_settlement
 from ordinal.web.member_api.reports import BATCH_RECORDS, MemberReports, Positions, ReportStream, format_cursor
 
 MEMBER_FILL_SEARCH = 10_000
@@ -28,6 +29,7 @@ async def read_fills(
     positions = {name: min(end, reports.streams[name].end) for name, end in ends.items()}
     batches: dict[str, list[user_feed.UserFeedPayload]] = {name: [] for name in positions}
     fills: list[Fill] = []
+    settlements: list[Settlement] = []
     is_removed = False
     for _ in range(MEMBER_FILL_SEARCH):
         for name, position in positions.items():
@@ -44,7 +46,9 @@ async def read_fills(
         positions[latest] -= 1
         if isinstance(record, user_feed.Fill | user_feed.FillAmended) and symbol in (None, record.attributes.symbol):
             fills.append(present_fill(latest, record))
-    return Fills(fills, format_cursor(positions) if any(positions.values()) else None, is_removed)
+        elif type(record) is PositionSettled and symbol in (None, record.symbol):
+            settlements.append(present_settlement(record))
+    return Fills(fills, format_cursor(positions) if any(positions.values()) else None, is_removed, settlements)
 
 
 async def _read_before(

@@ -177,9 +177,14 @@ def explain_reject(record: tape.OrderRejected | tape.RequestRejected | tape.Mass
     return code, message
 
 
-def _present_settlement(partition: str, record: tape.PositionSettled, cursor: str) -> OrderEvent:
+def present_settlement(record: tape.PositionSettled) -> Settlement:
+    """Return a position that was paid out."""
     position, price, payment = map(_as_number, (record.position, record.price, record.payment))
-    settlement = Settlement(record.symbol, position, price, payment, record.quote)
+    return Settlement(record.symbol, position, price, payment, record.quote)
+
+
+def _present_settlement_event(partition: str, record: tape.PositionSettled, cursor: str) -> OrderEvent:
+    settlement = present_settlement(record)
     exec_id, time = format_exec_id(partition, record.cause, record.ordinal), _present_time(record.transact_time)
     return OrderEvent("settlement", cursor, exec_id, time, None, "", None, None, None, None, settlement)
 
@@ -187,7 +192,7 @@ def _present_settlement(partition: str, record: tape.PositionSettled, cursor: st
 def present_event(partition: str, record: user_feed.UserFeedPayload, cursor: str) -> OrderEvent | None:
     """Return the event of a record, or None if it is not one."""
     if type(record) is tape.PositionSettled:
-        return _present_settlement(partition, record, cursor)
+        return _present_settlement_event(partition, record, cursor)
     kind = _EVENTS.get(type(record))
     if kind is None:
         return None

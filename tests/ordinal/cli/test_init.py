@@ -163,3 +163,14 @@ def test_required_check_needs_the_ledger_and_rejects_an_unchecked_member(tmp_pat
         config.write_text(wrong)
         with pytest.raises(ConfigError, match=error):
             load_venue(config)
+
+
+def test_prediction_template_checks_every_member_and_prevents_its_self_trades(tmp_path: Path) -> None:
+    assert run_command(["init", str(tmp_path), "--template", "prediction"]) == 0
+    config = tmp_path / "venue.toml"
+    members = '[[participant]]\nname = "ada"\n[[participant]]\nname = "bob"\nself_trade_prevention = "decrement"\n'
+    config.write_text(config.read_text() + members)
+    venue = load_venue(config)
+    controls = [(it.credit_check, it.self_trade_prevention) for it in venue.participants]
+    assert controls == [(True, "cancel_newest"), (True, "decrement")]
+    assert [(it.symbol, it.max_price) for it in venue.instruments] == [("RAIN", "1")]

@@ -156,3 +156,15 @@ async def test_bots_find_a_distant_price_band_and_continue_there_after_a_restart
         await wait_for_trading(venue, "DLTA")
     assert count_events(venue, "bot order rejected") == rejects > 0
     assert all(8000 < trade.price <= 10_000 for trade in read_trades(venue, "DLTA"))
+
+
+def test_bots_in_a_collateralized_contract_need_a_lower_price_and_the_credit_check(tmp_path: Path) -> None:
+    listing = '[[instrument]]\nsymbol = "RAIN"\ntick = "0.01"\nlot = "1"\nlargest_order = 9\n'
+    listing += 'cash_settled = true\nmax_price = "1"\n'
+    table = '[[bots.instrument]]\nsymbol = "RAIN"\nprice = "1"\nvolatility = "0.01"\n'
+    with pytest.raises(ConfigError) as raised:
+        load_venue(write_demo(tmp_path, bots=True, clearing=True, append=listing + table))
+    assert [line.split(": ", 1)[1] for line in raised.value.lines[:2]] == [
+        'bots.instrument[RAIN].price: "1" leaves no room for offers; allowed: below 1',
+        "bots.instrument[RAIN]: has a max_price, so participant MAKER1 needs credit_check = true to trade it",
+    ]

@@ -158,3 +158,52 @@ def test_bots_reach_the_minimum_notional_or_send_nothing(min_notional: str, quan
     bot.trader.on_message(parse(f"35=8|150=8|39=8|11={bot.enter(1).cl_ord_id}|58={text}"))
     bot.trader.enter(bot.market, FixSide.BUY, 1000, 10, FixTimeInForce.DAY)
     assert [order.quantity for order in bot.trader.take_requests()] == quantities
+
+
+CONTRACT = BotInstrument("RAIN", (1, 2, 1, 0), 1000, price=95, volatility=3.0, size=100, max_price=100)
+
+
+def trade_contract(strategy: Strategy = make_market) -> Bot:
+    bot = Bot(strategy)
+    bot.market = MarketModel(CONTRACT.limit_position(500), 1, 95)
+    return bot
+
+
+@pytest.mark.parametrize("strategy", [make_market, take_liquidity])
+def test_orders_stay_within_a_contracts_prices_and_position_limit(strategy: Strategy) -> None:
+    bot, prices = trade_contract(strategy), set()
+    for _ in range(300):
+        for request in bot.step():
+            if isinstance(request, Cancel):
+                bot.confirm(request)
+            elif isinstance(request, NewOrderSingle):
+                prices.add(float(str(request.price)))
+                bot.fill(request)
+                assert abs(bot.trader.positions["RAIN"]) <= 500
+    assert min(prices) > 0 and max(prices) == 1
+
+
+def reject(bot: Bot, order: Request, text: str) -> None:
+    assert isinstance(order, NewOrderSingle)
+    bot.trader.on_message(parse(f"35=8|150=8|39=8|11={order.cl_ord_id}|58={text}"))
+
+
+def test_a_reject_reveals_the_position_of_an_earlier_run() -> None:
+    bot = trade_contract()
+    for _ in range(3):
+        bot.trader.enter(bot.market, FixSide.SELL, 96, 10, FixTimeInForce.DAY)
+    reject(
+        bot, bot.trader.take_requests()[1], "POSITION_LIMIT: beyond the limit: short 405 with all open sells, limit 400"
+    )
+    assert (bot.trader.positions["RAIN"], bot.market.instrument.position_limit) == (-385, 400)
+
+
+def test_a_lack_of_cash_halves_the_size_and_the_end_of_a_contract_stops_the_bots() -> None:
+    bot = trade_contract()
+    first, second, third, *_ = bot.step()
+    for order in (first, second):
+        reject(bot, order, "INSUFFICIENT_CREDIT: no funds")
+    assert bot.market.instrument.size == 5
+    reject(bot, third, "CONTRACT_CLOSED: trading has ended")
+    bot.market.advance(10**6)
+    assert bot.market.is_paused

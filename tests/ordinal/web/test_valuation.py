@@ -84,8 +84,9 @@ def test_deposits_are_not_pnl_and_an_asset_without_a_price_counts_as_zero() -> N
     assert value_balances("ACME", balances, prices) == Valuation(
         "ACME", "USD", "1010.45", "1000.50", "9.95",
         [
-            Position("ALFA", "90", "100", "10.005", "900.45"), Position("NEW", "5", "5", None, None),
-            Position("USD", "110.00", "0.00", "1", "110.00"),
+            Position("ALFA", "90", "100", "10.005", "900.45", "0", "90"),
+            Position("NEW", "5", "5", None, None, "0", "5"),
+            Position("USD", "110.00", "0.00", "1", "110.00", "0", "110.00"),
         ],
     )  # fmt: skip
     assert sum_balances("ACME", balances, prices).unpriced == 1

@@ -24,6 +24,10 @@ import {
 } from "./widgets.js";
 
 const SHOWN_ROWS = 100;
+const OLDER = {
+  fills: `Only the latest ${KEPT_FILLS} fills are shown`,
+  settlements: `Settlements before the latest ${KEPT_FILLS} fills may be missing`,
+};
 const SYMBOL_COLUMN = ["Symbol", ({ symbol }) => viewLink("market", { symbol }, el("b", symbol)), "title"];
 const TIME_COLUMN = ["Time", (row) => el("time", { title: row.time }, timeOfDay(row.time)), "aside.muted"];
 const ORDER_COLUMNS = [
@@ -46,6 +50,16 @@ const FILL_COLUMNS = [
   ["Trade ID", (fill) => fill.trade_id, "muted.minor"],
   TIME_COLUMN,
 ];
+const COLLATERAL_COLUMNS = [
+  ["Collateral", (row) => (Number(row.collateral) ? amount(row.collateral) : null), "number"],
+  ["Available", (row) => (Number(row.collateral) ? amount(row.available) : null), "number"],
+];
+const SETTLEMENT_COLUMNS = [
+  SYMBOL_COLUMN,
+  ["Position", (row) => profit(row.position), "number"],
+  ["Settlement price", (row) => grouped(row.price), "number"],
+  ["Payment", (row) => [profit(row.payment), ` ${row.asset}`], "aside.number"],
+];
 let tab = "orders"; // kept when the user leaves the view
 
 /** Return the panel. `report` shows the outcome of a request beside the ticket. */
@@ -59,6 +73,7 @@ export function showBlotter(member, report) {
       orders: `Orders${member.orders.size ? ` (${grouped(member.orders.size)})` : ""}`,
       fills: "Fills",
       positions: "Positions",
+      ...((member.settlements.length > 0 || tab === "settlements") && { settlements: "Settlements" }),
     };
     const tabButton = ([value, title]) =>
       el("button.tab", { "data-action": "tab", value, "aria-pressed": String(value === tab) }, title);
@@ -99,8 +114,14 @@ export function showBlotter(member, report) {
   });
   filter.addEventListener("input", render);
   member.addEventListener("change", render);
+  member.addEventListener("settlement", ({ detail }) => report(describeSettlement(detail)));
   render();
   return node;
+}
+
+function describeSettlement({ symbol, position, price, payment, asset }) {
+  const closed = [`${symbol} at ${grouped(price)}. Position `, profit(position)];
+  return [el("b", "Settled: "), closed, ", payment ", profit(payment), ` ${asset}.`];
 }
 
 function invite(member) {
@@ -113,7 +134,7 @@ function invite(member) {
   return node;
 }
 
-function listRows({ orders, fills, valuation, mayTrade }, filter) {
+function listRows({ orders, fills, settlements, valuation, mayTrade }, filter) {
   if (tab === "positions" && !valuation?.positions)
     return notice(valuation ? "No positions available" : "Loading…", valuation?.message);
   const buttons = ({ order_id }) =>
@@ -124,13 +145,12 @@ function listRows({ orders, fills, valuation, mayTrade }, filter) {
       [...orders.values()].reverse(),
     ],
     fills: () => [FILL_COLUMNS, applyAmendments(fills)],
-    positions: () => [positionColumns(valuation.currency), valuation.positions],
+    positions: () => [positionColumns(valuation), valuation.positions],
+    settlements: () => [SETTLEMENT_COLUMNS, settlements],
   }[tab]();
   const rows = all.filter((row) => (row.symbol ?? row.asset).toLowerCase().includes(filter));
   const older =
-    tab === "fills" &&
-    fills.length >= KEPT_FILLS &&
-    notice(`Only the latest ${KEPT_FILLS} fills are shown`, "The member API lists older ones.");
+    tab in OLDER && fills.length >= KEPT_FILLS && notice(OLDER[tab], "The member API lists older ones.");
   if (!rows.length) return [notice(all.length ? "No matches" : `No ${tab === "orders" ? "open orders" : tab}`), older];
   const rest =
     rows.length > SHOWN_ROWS && notice(`${grouped(rows.length - SHOWN_ROWS)} more`, "Filter by symbol to see them.");
@@ -138,12 +158,13 @@ function listRows({ orders, fills, valuation, mayTrade }, filter) {
   return [table(columns, rows.slice(0, SHOWN_ROWS), "cards", keyOf), rest, older];
 }
 
-function positionColumns(currency) {
+function positionColumns({ currency, positions }) {
   return [
     ["Asset", (row) => el("b", row.asset), "title"],
     ["Net traded", (row) => profit(subtract(row.quantity, row.net_deposits)), "number"],
     ["Balance", (row) => amount(row.quantity), "aside.number"],
-    ["Last price", (row) => grouped(row.price), "number"],
+    ...(positions.some((row) => Number(row.collateral)) ? COLLATERAL_COLUMNS : []),
+    ["Mark", (row) => grouped(row.price), "number"],
     [`Value (${currency})`, (row) => amount(row.value), "number"],
   ];
 }

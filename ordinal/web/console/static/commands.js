@@ -2,6 +2,7 @@
 
 import { ApiError, randomId } from "./api.js";
 import { el } from "./dom.js";
+import { grouped, localTime } from "./format.js";
 import { field, select, textInput } from "./widgets.js";
 
 const PHASES = {
@@ -14,6 +15,11 @@ const PHASES = {
 const ACCESS = { trade: "Trading token", read: "Read-only token", fix: "FIX session" };
 const OVERDRAFT = { "": "Stop, and name the members", allow: "Allow the overdraft (administrators only)" };
 const CREDIT_CHECK = { "": "Off, unless the venue requires it", yes: "On: limited to its balances" };
+const SETTLEMENTS = { "": "Delivery", yes: "In cash" };
+const DELAYS = { 0: "At once", 60: "In 1 minute", 600: "In 10 minutes", 3600: "In 1 hour", 86400: "In 1 day" };
+const DEFAULT_DELAY_S = 600;
+const SHOWN_NAMES = 10;
+const MAX_DESCRIPTION_LENGTH = 1000;
 const NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.\\-]*";
 const NAME_RULE = "Letters, digits, and _ . -";
 const MAX_NAME_LENGTH = 32;
@@ -61,14 +67,31 @@ export const setPhase = (symbol) => ({
   })),
 });
 
-export const settle = (symbol) => ({
-  title: `Settle ${symbol}`,
-  effect: "Its orders are canceled, every position is closed in cash at this price, and it is delisted. This is final.",
-  verb: "Settle",
-  isDangerous: true,
-  fields: [required("price", "Settlement price", { inputmode: "decimal" }), overdraftField()],
-  run: post(`instruments/${escape(symbol)}/settle`, (values) => ({ price: values.price, ...allowOverdraft(values) })),
-});
+/** A contract without collateral is paid at once by default, because a member could withdraw what it owes meanwhile. */
+export function settle({ symbol, max_price, announced_price, settles_at }) {
+  const delay = select("delay", DELAYS);
+  delay.value = max_price == null ? 0 : DEFAULT_DELAY_S;
+  const first =
+    announced_price == null
+      ? "Trading ends now, and its orders are canceled."
+      : `This replaces the result ${grouped(announced_price)}, which would be paid on ${localTime(settles_at)}.`;
+  return {
+    title: announced_price == null ? `Settle ${symbol}` : `Replace the result of ${symbol}`,
+    effect: `${first} Members see the price at once, and you can replace it until it is paid. The payment is final.`,
+    verb: "Settle",
+    isDangerous: true,
+    fields: [
+      required("price", "Settlement price", { inputmode: "decimal", placeholder: max_price && `0 to ${max_price}` }),
+      field("Pay", delay),
+      overdraftField(),
+    ],
+    run: post(`instruments/${escape(symbol)}/settle`, (values) => ({
+      price: values.price,
+      ...omitEmpty({ after_s: Number(values.delay) }),
+      ...allowOverdraft(values),
+    })),
+  };
+}
 
 /** `description` names the trade. Without `id`, the dialog asks for one. */
 export const bust = (id, description = "a trade") => ({
@@ -109,25 +132,66 @@ export const publishLeaderboard = (isPublic) => ({
   run: post("leaderboard", () => ({ public: isPublic })),
 });
 
-export const addInstrument = () => ({
-  title: "Add an instrument",
-  effect: "Members can trade it at once. Its symbol and assets cannot be changed later.",
-  verb: "Add instrument",
-  fields: [
-    required("symbol", "Symbol", { maxlength: MAX_NAME_LENGTH }),
-    input("name", "Name", { placeholder: "None" }),
-    required("tick", "Tick size", { value: "0.01" }),
-    required("lot", "Lot size", { value: "1" }),
-    required("largest_order", "Largest order", { value: "1000000" }),
-    input("quote", "Quote asset", { placeholder: "USD, or as in a pair" }),
-    input("partition", "Partition", { placeholder: "sym-1" }),
-    field("Settlement", select("cash_settled", { "": "Delivery", yes: "In cash" })),
-  ],
-  async run({ symbol, cash_settled, ...keys }, call) {
-    const body = omitEmpty({ ...keys, cash_settled: Boolean(cash_settled) });
-    return summarize(await call("PUT", `instruments/${escape(symbol)}`, body));
-  },
-});
+/** `listed` has some of the venue's instruments. `findUnready(asset)` asks which members cannot trade a contract. */
+export function addInstrument(listed, findUnready) {
+  const kind = select("cash_settled", SETTLEMENTS);
+  const contractAsset = (listed.find((it) => it.cash_settled) ?? listed[0])?.quote ?? "USD";
+  const quote = textInput({ name: "quote" });
+  const maxPrice = textInput({ name: "max_price", inputmode: "decimal", placeholder: "1 for yes or no" });
+  const maxPriceField = field("Most that one unit pays", maxPrice, "wide");
+  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  const showKind = () => {
+    [maxPrice.required, maxPrice.disabled, maxPriceField.hidden] = [Boolean(kind.value), !kind.value, !kind.value];
+    quote.placeholder = `${kind.value ? contractAsset : "USD"}, or as in a pair`;
+  };
+  kind.value = listed.length && listed.every((it) => it.cash_settled) ? "yes" : "";
+  kind.addEventListener("change", showKind);
+  showKind();
+  return {
+    title: "Add an instrument",
+    effect: "It opens at once. Its symbol, its assets and the most that a contract pays cannot be changed later.",
+    verb: "Add instrument",
+    fields: [
+      required("symbol", "Symbol", { maxlength: MAX_NAME_LENGTH }),
+      field("Settlement", kind),
+      maxPriceField,
+      field("Description", el("textarea", { name: "description", rows: 2, maxlength: MAX_DESCRIPTION_LENGTH }), "wide"),
+      field(`Trading ends (${zone})`, el("input", { name: "closes_at", type: "datetime-local" }), "wide"),
+      required("tick", "Tick size", { value: "0.01" }),
+      required("lot", "Lot size", { value: "1" }),
+      required("largest_order", "Largest order", { value: "1000000" }),
+      input("max_position", "Position limit", { inputmode: "decimal", placeholder: "None" }),
+      input("name", "Name", { placeholder: "None" }),
+      field("Quote asset", quote),
+      input("partition", "Partition", { placeholder: "sym-1" }),
+    ],
+    async run({ symbol, cash_settled, closes_at, why, ...keys }, call) {
+      const closing = closes_at && new Date(closes_at);
+      if (closing && !(closing > Date.now()))
+        throw new ApiError(400, "invalid_request", "Trading ends: choose a time in the future, or none.");
+      if (cash_settled && !symbol.includes("/")) keys.quote ||= contractAsset;
+      const body = omitEmpty({ ...keys, cash_settled: Boolean(cash_settled), closes_at: closing && closing.toJSON() });
+      const outcome = el("p", summarize(await call("PUT", `instruments/${escape(symbol)}`, body)));
+      if (!cash_settled) return outcome;
+      const asset = keys.quote || symbol.split("/").at(-1);
+      const unknown = (error) => el("p.down", `Whether every member can trade it is not known: ${error.message}`);
+      return [outcome, await findUnready(asset).then((found) => describeUnready(found, asset), unknown)];
+    },
+  };
+}
+
+function describeUnready({ members, unchecked, without_cash }, asset) {
+  const list = (names) =>
+    names.slice(0, SHOWN_NAMES).join(", ") + (names.length > SHOWN_NAMES ? ` and ${names.length - SHOWN_NAMES} more` : "");
+  const warn = (names, problem, remedy) =>
+    names.length > 0 && [el("p.down", `${problem}: ${list(names)}.`), el("p.hint", remedy)];
+  if (!members) return el("p", "The venue has no members yet.");
+  if (!unchecked.length && !without_cash.length) return el("p", "Every member is credit-checked and has cash.");
+  return [
+    warn(unchecked, "Cannot trade it without a credit check", "ordinal admin participant change NAME --set credit_check=true"),
+    warn(without_cash, `Cannot trade it without free ${asset}`, `ordinal ledger deposit NAME AMOUNT ${asset}`),
+  ];
+}
 
 export function addMember() {
   const grant = createGrant();

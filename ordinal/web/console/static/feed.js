@@ -1,6 +1,7 @@
 // One instrument's market data, kept current over the WebSocket (docs/members/http-api.md).
 
 const KEPT_TRADES = 50;
+const CONTRACT_KEYS = ["closes_at", "open_interest", "announced_price", "settles_at", "settlement_price"];
 const SILENCE_MS = 5000; // the server sends a heartbeat every second
 const FIRST_RETRY_MS = 250;
 const MAX_RETRY_MS = 5000;
@@ -80,4 +81,5 @@ function applyUpdate(book, update) {
   }
   const { position, time, status, statistics, close, previous_close, indication } = update;
   Object.assign(book, { book_sequence, position, time, status, statistics, close, previous_close, indication });
+  for (const key of CONTRACT_KEYS) book[key] = update[key];
 }

@@ -32,6 +32,16 @@ export function dateAndTime(time, digits = 0) {
   return `${time.slice(0, 10)} ${timeOfDay(time, digits)}`;
 }
 
+const LOCAL_TIME = new Intl.DateTimeFormat("en-GB", {
+  ...{ year: "numeric", month: "short", day: "numeric" },
+  ...{ hour: "2-digit", minute: "2-digit", second: "2-digit", timeZoneName: "short" },
+});
+
+/** Return an ISO 8601 time in the browser's time zone, which it names. */
+export function localTime(time) {
+  return LOCAL_TIME.format(new Date(time));
+}
+
 /** Turn `order_entry` into "Order entry". */
 export function toLabel(name) {
   return name[0].toUpperCase() + name.slice(1).replaceAll("_", " ");

@@ -9,7 +9,7 @@ const VALUATION_MS = 2000;
 const BOOKING_MS = 300; // the ledger books a trade shortly after its fill
 const REDRAW_MS = 50;
 
-/** Dispatches "change". It only reads, so a reconnect cannot send an order. */
+/** Dispatches "change", and "settlement" for a payout. It only reads, so a reconnect cannot send an order. */
 export class Member extends EventTarget {
   participant = null;
   mayTrade = true;
@@ -20,6 +20,8 @@ export class Member extends EventTarget {
   orders = new Map();
   /** Newest first. */
   fills = [];
+  /** The positions that were paid out, newest first. */
+  settlements = [];
   /** The positions and PnL, or the ApiError of the request for them. */
   valuation = null;
   #signal;
@@ -53,6 +55,7 @@ export class Member extends EventTarget {
       if (error.status !== 401 && error.status !== 403) return;
       this.problem = error.status === 401 ? "The venue does not know this token." : error.message;
       [this.participant, this.orders, this.fills, this.valuation] = [null, new Map(), [], null];
+      this.settlements = [];
       memberToken.clear();
       dispatchEvent(new Event("userchange"));
       rejected.abort();
@@ -76,7 +79,8 @@ export class Member extends EventTarget {
     const { participant, may_trade } = await get("member", {}, signal);
     [this.participant, this.mayTrade] = [participant, may_trade];
     const { orders, cursor } = await get("orders", {}, signal);
-    this.fills = (await get("fills", { cursor, limit: KEPT_FILLS }, signal)).fills;
+    const { fills, settlements } = await get("fills", { cursor, limit: KEPT_FILLS }, signal);
+    [this.fills, this.settlements] = [fills, settlements];
     this.orders = new Map(orders.map((order) => [order.order_id, order]));
     this.#changed();
     await readStream(cursor, (message) => this.#receive(message, signal), signal);
@@ -87,6 +91,10 @@ export class Member extends EventTarget {
     if (order && Number(order.open_quantity)) this.orders.set(order.order_id, order);
     else if (order) this.orders.delete(order.order_id);
     if (fill) this.fills = [fill, ...this.fills.slice(0, KEPT_FILLS - 1)];
+    if (settlement) {
+      this.settlements = [settlement, ...this.settlements.slice(0, KEPT_FILLS - 1)];
+      this.dispatchEvent(new CustomEvent("settlement", { detail: settlement }));
+    }
     if (fill || settlement) {
       clearTimeout(this.#booking);
       this.#booking = setTimeout(

@@ -2,6 +2,7 @@
 // Every order has a limit, and that is never worse than a price that the user has had time to read (decision 166).
 
 import { ApiError, memberToken, randomId, sendUntilAnswered, sleep } from "./api.js";
+import { describeNeed } from "./contract.js";
 import { el, patch } from "./dom.js";
 import { decimalsOf, formatLike, grouped, toLabel } from "./format.js";
 import { READ_MS, explainClick } from "./reading.js";
@@ -13,6 +14,7 @@ const TIMES_IN_FORCE = { day: "Day", gtc: "GTC", ioc: "IOC", fok: "FOK" };
 const CANCEL_REASONS = {
   IMMEDIATE_REMAINDER: "Nothing more was available at the price",
   FILL_OR_KILL: "The whole quantity was not available",
+  SELF_TRADE: "It would have traded with your own order",
 };
 const DEFAULT_LOTS = 10;
 const DOUBLE_CLICK_MS = 600; // the ticket stays locked for this long, even if the venue answers sooner
@@ -48,6 +50,7 @@ export class Ticket {
   #dismiss = actionButton("dismiss", "Dismiss");
   #report = el("p.report", { role: "status" });
   #moved = el("p.moved");
+  #need = el("p.need");
 
   constructor(member) {
     const inputs = this.#inputs;
@@ -64,7 +67,8 @@ export class Ticket {
       field("Type", inputs.type),
       field("Time in force", inputs.timeInForce),
     );
-    this.#form = form(() => this.#submit(), this.#fields, this.#button, this.#dismiss, this.#report, this.#moved);
+    const below = [this.#need, this.#button, this.#dismiss, this.#report, this.#moved];
+    this.#form = form(() => this.#submit(), this.#fields, below);
     this.node = panel("ticket", "Order ticket", this.#form, this.#owner);
     this.#form.addEventListener("input", ({ target }) => this.#onEdit(target));
     this.#form.addEventListener("focusout", () => setTimeout(() => this.#render()));
@@ -110,7 +114,8 @@ export class Ticket {
     const { symbol, quantity } = this.#inputs;
     if (instrument.symbol !== this.#instrument?.symbol) {
       symbol.value = instrument.symbol;
-      quantity.value = (DEFAULT_LOTS * instrument.lot).toFixed(decimalsOf(instrument.lot));
+      const size = Math.min(DEFAULT_LOTS * instrument.lot, instrument.max_position ?? Infinity);
+      quantity.value = size.toFixed(decimalsOf(instrument.lot));
       this.#clearPrice();
     }
     this.#instrument = instrument;
@@ -250,6 +255,9 @@ export class Ticket {
     if (!this.#isTimeInForceChosen && timeInForce.value !== this.#defaultTimeInForce) {
       timeInForce.value = this.#defaultTimeInForce;
     }
+    const need = this.#instrument && describeNeed(this.#read(), this.#instrument, this.#member);
+    patch(this.#need, need);
+    this.#need.hidden = !need;
     const isStuck = unanswered !== null && !this.#isSending;
     this.#fields.disabled = isStuck;
     this.#dismiss.hidden = !isStuck;

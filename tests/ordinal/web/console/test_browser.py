@@ -32,6 +32,7 @@ expect.set_options(timeout=DEADLINE_S * 1000)
 _FLAGS = ["--disable-gpu", "--disable-quic"]
 _OPERATOR_TABS = ("members", "trades", "ranking", "commands")
 _NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
+_SELECTS = ("Settlement", "Access", "Pay")
 _JARS = count()
 _WATCH_CANVAS_TEXT = """() => {
   const { fillText } = CanvasRenderingContext2D.prototype;
@@ -111,8 +112,8 @@ async def confirm(page: Page, button: str, **fields: str) -> str:
     await page.get_by_role("button", name=button, exact=True).click()
     dialog = page.locator("dialog")
     for label, value in {**fields, "Reason": "drill"}.items():
-        control = dialog.locator("label", has=page.get_by_text(label, exact=True)).locator("input, select")
-        await (control.select_option(label=value) if label in ("Settlement", "Access") else control.fill(value))
+        control = dialog.locator("label", has=page.get_by_text(label, exact=True)).locator("input, select, textarea")
+        await (control.select_option(label=value) if label in _SELECTS else control.fill(value))
     await dialog.locator("button.primary").dblclick()
     outcome = await dialog.get_by_role("status").inner_text()
     await dialog.get_by_role("button", name="Close").click()
@@ -571,9 +572,9 @@ async def test_cancel_button_that_has_just_moved_does_nothing(page: Page, traded
     await expect(page.locator(".report")).to_have_text(f"Canceled: Buy 1 {offers.symbol} at 1")
 
 
-async def test_operator_adds_a_member_and_a_contract(page: Page, traded: TradedVenue) -> None:
+async def test_operator_adds_a_member_and_an_instrument(page: Page, traded: TradedVenue) -> None:
     await sign_in(page, traded, "operator", "operator")
-    assert (await confirm(page, "Add instrument", Symbol="X/USD", Settlement="In cash")).startswith("X/USD added")
+    assert (await confirm(page, "Add instrument", Symbol="X/USD")).startswith("X/USD added")
     await page.get_by_role("link", name="Members").click()
     secret = re.search(r"ordinal_\S+", await confirm(page, "Add member", Name="DUNE"))[0]
     _, comp_id, _, password, *_ = (await confirm(page, "New access DUNE", Access="FIX session")).split()
@@ -594,15 +595,63 @@ async def test_operator_adds_a_member_and_a_contract(page: Page, traded: TradedV
     await enter_terms(page, "1", "2.00")
     await page.keyboard.press("Enter")
     await expect(page.locator(".report")).to_have_text("Accepted: Buy 1 X/USD at 2.00.")
+
+
+async def test_contract_is_listed_sold_short_and_settled(page: Page, traded: TradedVenue) -> None:
+    async with connect_admin(traded.url, "demo") as staff:
+        secrets = {}
+        for name, cash in (("LONG", {"USD": "100"}), ("SHORT", {"USD": "100"}), ("POOR", {})):
+            await staff.set_participant(Participant(name=name, credit_check=True, opening_balances=cash))
+            secrets[name] = (await staff.set_token(Token(name=name, role="trader", participant=name))).secret
+    devtools = await page.context.new_cdp_session(page)
+    await devtools.send("Emulation.setTimezoneOverride", {"timezoneId": "Asia/Tokyo"})
+    await sign_in(page, traded, "operator", "operator")
+    terms = {"Most that one unit pays": "1", "Trading ends (Asia/Tokyo)": "2099-06-01T09:30", "Position limit": "500"}
+    outcome = await confirm(page, "Add instrument", Symbol="RAIN", Settlement="In cash", Description=HOSTILE, **terms)
+    assert re.search(r"without a credit check: ACME, BOLT, .*without free USD: [^.]*POOR", outcome, re.DOTALL)
+    assert "LONG" not in outcome
+
     assert page.context.browser is not None
-    watching = await page.context.browser.new_page()
-    await watching.goto(page.url)
-    await expect(watching.locator(".quote")).to_contain_text("Bid")
+    phone = await page.context.browser.new_page(viewport={"width": 375, "height": 700}, timezone_id="UTC")
+    await phone.add_init_script(f"sessionStorage.setItem('ordinal-member-token', '{secrets['SHORT']}')")
+    await phone.goto(f"{traded.url}/#/market?symbol=RAIN")
+    need, facts = phone.locator(".need"), ".contract .facts div"
+    await expect(phone.locator(".description")).to_have_text(HOSTILE)
+    await phone.get_by_role("radio", name="Sell").check()
+    await enter_terms(phone, "100", "1.01")
+    await expect(need).to_have_text("The price can be at most 1.")
+    await enter_terms(phone, "100", "0.40")
+    await expect(need).to_have_text("A short sale. Needs 60.00 USD, plus any fee. You have 100.00 free.")
+    await phone.get_by_role("button", name="Sell 100 RAIN at 0.40").click()
+    await expect(phone.locator(".report")).to_contain_text("Accepted")
+    async with AsyncClient(traded.url, secrets["LONG"]) as buyer:
+        await buyer.buy("RAIN", 100, "0.40")
+    closing = "Trading ends 1 Jun 2099, 00:30:00 UTC"
+    await expect_rows(phone, facts, "Pays at most 1 USD", closing, "Open interest 100", "Position limit 500")
+    await phone.get_by_role("button", name="Positions").click()
+    await expect_rows(phone, ".blotter tr:has-text('USD') [data-label=Collateral]", "100.00")
+    await phone.get_by_role("radio", name="Buy").check()
+    await expect(need).to_have_text("Needs no free cash.")
+    await page.get_by_role("link", name="Ledger").click()
+    await expect(page.locator("tr", has_text="SHORT")).to_contain_text("100.00 USD of that is collateral")
+
     await page.get_by_role("link", name="Operator").click()
-    assert (await confirm(page, "Settle X/USD", **{"Settlement price": "3"})).startswith("X/USD settled at 3")
-    await expect(watching.locator(".quote")).to_contain_text(re.compile(r"Settlement price\s*3"))
-    assert await watching.locator(".quote dt").evaluate("(term) => term.scrollWidth <= term.clientWidth")
-    await watching.close()
+    await confirm(page, "Settle RAIN", **{"Settlement price": "0"})
+    await expect(phone.locator(".quote .status")).to_contain_text("Result announced")
+    await expect_rows(phone, ".outcome-facts dl div", "Announced result 0 USD", "Will be paid * UTC")
+    await expect(page.locator("tr", has_text="RAIN")).to_contain_text("Pays 0 on")
+    await confirm(page, "Replace result RAIN", **{"Settlement price": "1", "Pay": "At once"})
+    await expect(phone.locator(".quote .status")).to_contain_text("Settled")
+    await expect_rows(phone, ".outcome-facts dl div", "Settlement price 1 USD")
+    await expect(phone.locator(".outcome-facts dd")).to_be_visible()
+    minus = "\N{MINUS SIGN}"
+    paid = f"Settled: RAIN at 1. Position {minus}100, payment {minus}100.00 USD."
+    await expect(phone.locator(".report")).to_have_text(paid)
+    await phone.reload()
+    await phone.get_by_role("button", name="Settlements").click()
+    await expect_rows(phone, ".blotter tbody tr", f"RAIN {minus}100 1 {minus}100.00 USD")
+    assert await phone.evaluate("document.documentElement.scrollWidth") == 375
+    await phone.close()
 
 
 async def test_long_lists_are_paged(page: Page, traded: TradedVenue) -> None:

@@ -18,7 +18,7 @@ import {
 } from "../widgets.js";
 
 const EXPLANATION =
-  "Totals include held amounts. Every settled trade is booked, even if it overdraws an account. " +
+  "Totals include held amounts and collateral. Every settled trade is booked, even if it overdraws an account. " +
   "Accounts whose names start with @ belong to the venue.";
 const OVERDRAWN_EXPLANATION = "They can neither trade nor take funds out until these amounts are paid.";
 const REFRESH_MS = 2000;
@@ -113,6 +113,10 @@ function summarize({ account, balances, total }) {
   return el(
     "div.holdings",
     shown.map(([asset, balance]) => el("div", el("span.muted", asset), amount(balance.total))),
+    shown.map(
+      ([asset, { collateral }]) =>
+        Number(collateral) > 0 && el("div.locked", `${grouped(collateral)} ${asset} of that is collateral`),
+    ),
     total > shown.length && viewLink("ledger", { account }, `${grouped(total - shown.length)} more`),
   );
 }

@@ -3,6 +3,7 @@
 import { get, poll } from "../api.js";
 import { showBlotter } from "../blotter.js";
 import { Chart } from "../chart.js";
+import { describeTerms, instrumentStatus } from "../contract.js";
 import { el, patch } from "../dom.js";
 import { subscribe } from "../feed.js";
 import { dateAndTime, formatLike, grouped, timeOfDay, toLabel } from "../format.js";
@@ -16,7 +17,6 @@ import {
   moveWithArrows,
   notice,
   panel,
-  phaseStatus,
   scroller,
   select,
   status,
@@ -88,6 +88,7 @@ class MarketScreen {
     sort: select("sort", { symbol: "A–Z", trades: "Busiest" }),
     statistics: el("div"),
     quote: el("div.quote"),
+    terms: el("div.contract"),
     intervals: el("div.segments", { role: "group", "aria-label": "Interval" }),
     candle: el("div.candle"),
     plot: el("div.plot", { role: "img", "aria-label": "Price and volume chart" }),
@@ -121,6 +122,7 @@ class MarketScreen {
         "section.panel.chart",
         { "aria-label": "Chart" },
         parts.quote,
+        parts.terms,
         el("div.toolbar", parts.candle, parts.intervals),
         el("div.canvas", parts.plot, parts.overlay),
       ),
@@ -155,16 +157,9 @@ class MarketScreen {
     const { instruments, total } = await get("instruments", { ...page, sort: this.#parts.sort.value }, signal);
     this.#page = instruments;
     if (chosenSymbol === null) await this.#lookForActivity(signal);
-    if (this.#current.status === "delisted" && this.#instrument.settlement_price === null) await this.#reload(signal);
+    // The feed does not carry the settings, such as the description.
+    this.#instrument = instruments.find(({ symbol }) => symbol === this.#instrument.symbol) ?? this.#instrument;
     return { total, content: this.#listRows() };
-  }
-
-  /** The feed does not carry the settlement price. */
-  async #reload(signal) {
-    const found = await findInstrument(this.#instrument.symbol, signal);
-    if (found?.symbol !== this.#instrument.symbol) return;
-    this.#instrument = found;
-    this.#render();
   }
 
   /** In a venue that has just started, move to the first instrument that has orders. */
@@ -237,6 +232,7 @@ class MarketScreen {
     if (parts.list.querySelector("button") && this.#page.length) patch(parts.list, this.#listRows());
     this.#ticket.showInstrument(current);
     patch(parts.quote, quote(current));
+    patch(parts.terms, describeTerms(current));
     patch(parts.statistics, dayStatistics(current));
     patch(
       parts.intervals,
@@ -268,7 +264,7 @@ function feedStatus(feed) {
 }
 
 function tradingStatus(instrument) {
-  return instrument.stale ? status("warning", "Stale") : phaseStatus(instrument.status);
+  return instrument.stale ? status("warning", "Stale") : instrumentStatus(instrument);
 }
 
 /** The change since the previous close or, without one, since the day's first trade. */
@@ -291,6 +287,15 @@ function change(instrument, withAmount) {
   );
 }
 
+function hasResult({ settlement_price, announced_price }) {
+  return (settlement_price ?? announced_price) != null;
+}
+
+/** Once a contract has a result, its last trade no longer says what it is worth. */
+function headlinePrice({ settlement_price, announced_price, statistics }) {
+  return settlement_price ?? announced_price ?? statistics?.last;
+}
+
 function instrumentRow(instrument, isSelected, isTabStop) {
   return el(
     "button.instrument",
@@ -302,27 +307,24 @@ function instrumentRow(instrument, isSelected, isTabStop) {
       tabindex: isTabStop ? 0 : -1,
     },
     el("b", instrument.symbol),
-    el("span.last", grouped(instrument.statistics?.last) ?? "–"),
+    el("span.last", grouped(headlinePrice(instrument)) ?? "–"),
     tradingStatus(instrument),
-    change(instrument, false),
+    !hasResult(instrument) && change(instrument, false),
   );
 }
 
 function quote(instrument) {
   const level = (side) => side && [grouped(side.price), el("span.muted", ` × ${grouped(side.quantity)}`)];
-  const { bid, ask, settlement_price } = instrument;
+  const { bid, ask } = instrument;
+  const isTraded = !hasResult(instrument);
   const best = [
     ["Bid", level(bid)],
     ["Ask", level(ask)],
   ];
   return [
     el("div.name", el("h1", instrument.symbol), tradingStatus(instrument)),
-    el("div.price", el("span.last", grouped(instrument.statistics?.last) ?? "–"), change(instrument, true)),
-    instrument.indication
-      ? el("div.indication", indicationFacts(instrument.indication))
-      : settlement_price === null
-        ? facts(best)
-        : el("div.settlement", facts([["Settlement price", grouped(settlement_price)]])),
+    el("div.price", el("span.last", grouped(headlinePrice(instrument)) ?? "–"), isTraded && change(instrument, true)),
+    instrument.indication ? el("div.indication", indicationFacts(instrument.indication)) : isTraded && facts(best),
   ];
 }
 

@@ -2,6 +2,7 @@
 
 import { attempt, get, operatorToken, poll } from "../api.js";
 import * as commands from "../commands.js";
+import { instrumentStatus, moment } from "../contract.js";
 import { confirmCommand } from "../dialog.js";
 import { el, patch } from "../dom.js";
 import { dateAndTime, grouped, toLabel } from "../format.js";
@@ -16,7 +17,6 @@ import {
   notice,
   onAction,
   panel,
-  phaseStatus,
   profit,
   scroller,
   status,
@@ -79,29 +79,40 @@ function showKillSwitches(signal) {
 }
 
 function showInstruments(signal) {
-  const rowButtons = ({ symbol, status: phase, cash_settled }) =>
+  const rowButtons = ({ symbol, status: phase, cash_settled, announced_price }) =>
     buttons(
-      cash_settled && actionButton("settle", "Settle", symbol),
+      cash_settled && actionButton("settle", announced_price == null ? "Settle" : "Replace result", symbol),
       phase === "halted" ? actionButton("resume", "Resume", symbol) : actionButton("halt", "Halt", symbol),
       actionButton("phase", "Set phase", symbol),
     );
   const columns = [
     ["Symbol", ({ symbol }) => viewLink("market", { symbol }, el("b", symbol)), "title"],
-    ["Status", (row) => phaseStatus(row.status), "aside"],
+    ["Status", instrumentStatus, "aside"],
     ["Name", (row) => row.name, "wraps.wide"],
+    ["Next", describeNext, "wraps.wide"],
     ["Partition", (row) => row.partition, "minor"],
     ["Actions", rowButtons, "actions"],
   ];
 
+  let shown = [];
+
   async function load(page) {
     const { instruments, total } = await get("operator/instruments", page, signal);
+    shown = instruments;
     return { total, content: table(columns, instruments, "cards.even", (row) => row.symbol) };
   }
 
   const extras = [actionButton("phase", "Set phase of all"), actionButton("add", "Add instrument")];
   const options = { name: "listing", title: "Instruments", searchLabel: "Search instruments", intervalMs: 1000 };
-  const { halt, resume, settle, setPhase: phase, addInstrument: add } = commands;
+  const { halt, resume, setPhase: phase } = commands;
+  const settle = (symbol) => commands.settle(shown.find((row) => row.symbol === symbol));
+  const add = () => commands.addInstrument(shown, (asset) => get("operator/unready", { asset }, signal));
   return { ...pagedList({ ...options, extras, load }, signal), actions: { halt, resume, settle, phase, add } };
+}
+
+function describeNext({ announced_price, settles_at, closes_at }) {
+  if (announced_price != null) return [`Pays ${grouped(announced_price)} on `, moment(settles_at)];
+  return closes_at && [new Date(closes_at) > Date.now() ? "Closes on " : "Closed on ", moment(closes_at)];
 }
 
 function showMembers(signal) {

@@ -1,0 +1,70 @@
+// A contract's terms and result, and the cash that an order in it needs (docs/members/rules.md).
+
+import { el } from "./dom.js";
+import { dateAndTime, decimalsOf, grouped, localTime } from "./format.js";
+import { facts, phaseStatus, status } from "./widgets.js";
+
+/** An instrument's result or, while it has none, its trading phase. */
+export function instrumentStatus({ status: phase, announced_price, settlement_price }) {
+  if (settlement_price != null) return status("idle", "Settled");
+  return announced_price != null ? status("warning", "Result announced") : phaseStatus(phase);
+}
+
+/** A time in the user's time zone. */
+export function moment(time) {
+  return time && el("time", { datetime: time, title: `${dateAndTime(time)} UTC` }, localTime(time));
+}
+
+/** Return the description and the terms that an instrument has. Most that are not contracts have none. */
+export function describeTerms(instrument) {
+  const { description, quote, status: phase, closes_at, settlement_price } = instrument;
+  const inQuote = (price) => price != null && `${grouped(price)} ${quote}`;
+  const isOver = phase === "closed" && new Date(closes_at) <= Date.now();
+  const result = [
+    ["Settlement price", inQuote(settlement_price)],
+    ["Announced result", inQuote(instrument.announced_price)],
+    ["Will be paid", moment(instrument.settles_at)],
+  ].filter(([, value]) => value);
+  const terms = [
+    ["Pays at most", inQuote(instrument.max_price)],
+    [isOver ? "Trading ended" : "Trading ends", !result.length && moment(closes_at)],
+    ["Open interest", settlement_price == null && grouped(instrument.open_interest)],
+    ["Position limit", grouped(instrument.max_position)],
+  ].filter(([, value]) => value);
+  return [
+    description && el("p.description", { tabindex: 0 }, description),
+    result.length > 0 && el("div.outcome-facts", facts(result)),
+    terms.length > 0 && facts(terms),
+  ];
+}
+
+/** Say how much free cash an order in a collateralized contract needs. The venue decides; this is only a guide. */
+export function describeNeed(order, instrument, { orders, valuation }) {
+  const { symbol, quote, max_price, tick, lot, settlement_price, announced_price } = instrument;
+  if (max_price == null) return null;
+  if ((settlement_price ?? announced_price) != null) return "Trading has ended.";
+  if (!(order.quantity > 0 && order.price > 0)) return `Prices are above 0, and at most ${grouped(max_price)}.`;
+  if (order.price - max_price > 0) return `The price can be at most ${grouped(max_price)}.`;
+  const find = (asset) => valuation?.positions?.find((it) => it.asset === asset);
+  const position = Number(find(instrument.base)?.quantity ?? 0);
+  const open = [...orders.values()].filter((it) => it.symbol === symbol);
+  const all = [...open, { ...order, open_quantity: order.quantity }];
+  const need = findWorstCase(all, position, max_price) - findWorstCase(open, position, max_price);
+  const text = need.toFixed(decimalsOf(tick) + decimalsOf(lot));
+  const cash = valuation?.positions && (find(quote)?.available ?? "0");
+  return [
+    order.side === "sell" && order.quantity > position && "A short sale. ",
+    Number(text) ? `Needs ${grouped(text)} ${quote}, plus any fee.` : "Needs no free cash.",
+    Number(text) > 0 && cash && ` You have ${grouped(cash)} free.`,
+  ];
+}
+
+/** Return the cash that a position and open orders need, without fees. */
+function findWorstCase(orders, position, maxPrice) {
+  let [buys, sells] = [0, -maxPrice * position];
+  for (const { side, price, open_quantity } of orders) {
+    if (side === "buy") buys += (price ?? maxPrice) * open_quantity;
+    else sells += (maxPrice - (price ?? 0)) * open_quantity;
+  }
+  return Math.max(buys, sells);
+}
