@@ -15,6 +15,8 @@ from ordinal.exchange.records.ledger.operations import (
 )
 from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Status
+from ordinal.exchange.records.trading.credit import PositionConverted
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amounts, funded
 from tests.kit.records import instrument_set
@@ -57,6 +59,21 @@ def test_positions_become_cash(partition: ClearingPartition, price: int, decimal
     assert (totals(partition, "ALFA"), totals(partition, "USD")) == ([0, 0, 0, 0], cash)
     assert partition.submit(conversion.reversal()).status is Status.NOT_REVERSIBLE
     assert partition.transactor.ledger.state.accounts["ACME"].net_deposits == {"USD": 10_000}
+
+
+@pytest.mark.parametrize(
+    ("rules", "reported"),
+    [(Rules.RELEASE_1_0, []), (Rules.RELEASE_1_1, [("ACME", "3", "36.00"), ("BOLT", "-3", "-36.00")])],
+)
+def test_positions_from_before_an_upgrade_are_reported_after_it(rules: Rules, reported: list[tuple[str, ...]]) -> None:
+    partition = funded(Rules.RELEASE_1_0, ACME=10_000, BOLT=10_000)
+    for record in (DefineAsset("ALFA", 0), instrument_set("ALFA", cash_settled=True)):
+        partition.put("refdata", record)
+    partition.trade()
+    partition.set_limit(RULES, rules)
+    _, conversion = partition.put(TRADES, SettleContract("ALFA", 12, 0))
+    converted = [it for it in conversion.details.effects if isinstance(it, PositionConverted)]
+    assert [(it.account, it.position, it.payment) for it in converted] == reported
 
 
 def test_second_settlement_changes_nothing(partition: ClearingPartition) -> None:
