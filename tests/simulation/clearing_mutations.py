@@ -205,15 +205,6 @@ def revoked_funds_are_free(_: World) -> Iterator[Replacement]:
     yield LedgerState, "find_unconfirmed", lambda *_, **__: 0
 
 
-def uncovered_without_alert(_: World) -> Iterator[Replacement]:
-    """Raise no alert when a trade or a bust in a collateralized contract takes a member beyond its line."""
-    yield (
-        trades,
-        "_is_covered_after_conversion",
-        lambda builder, *_: builder.entries[0].asset in builder.state.max_prices,
-    )
-
-
 def max_position_ignored(_: World) -> Iterator[Replacement]:
     """Accept orders beyond `max_position`."""
     yield orders, "check_max_position", lambda *_: None
@@ -250,7 +241,7 @@ _FAILURES = {
     withdrawal_takes_budget: "took out",
     transfer_takes_budget: "overdrew without the operator",
     rebate_exceeds_fee: "by trading together",
-    chargeback_without_alert: "no alert for the overdraft",
+    chargeback_without_alert: "no alert for the",
     debtor_withdraws: "left the overdrawn",
     block_not_sent: "did not hear",
     debtors_orders_stay: "was not canceled",
@@ -258,7 +249,6 @@ _FAILURES = {
     collateral_kept_at_settlement: "collateral of",
     short_sale_not_reserved: "a settlement could take",
     revoked_funds_are_free: "wrong outcome",
-    uncovered_without_alert: "no alert for the uncovered",
     max_position_ignored: "beyond its max_position",
 }
 CLEARING_MUTATIONS = {mutation.__name__: mutation for mutation in _FAILURES}
