@@ -24,7 +24,13 @@ from ordinal.admin.context import (
 )
 from ordinal.admin.halts import lock_halts
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.overdrafts import check_settlement, find_checks_in_use, find_lines_in_use, guard_overdrafts
+from ordinal.admin.overdrafts import (
+    check_announcement,
+    check_settlement,
+    find_checks_in_use,
+    find_lines_in_use,
+    guard_overdrafts,
+)
 from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.replays import CountOrders
 from ordinal.admin.taken_names import (
@@ -430,6 +436,8 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
         plan = await _plan(context, peer, wanted, body.why)
         if plan.records and not body.allow_overdraft:
             await check_settlement(context, peer, symbol, body.price)
+            if body.after_s:
+                await check_announcement(context, symbol)
         outcome = f"{symbol} settled at {body.price}"
         if body.after_s:  # the preview must not shorten the delay
             settles_at = await estimate_venue_time(context.venue, context.data_dir) + body.after_s * SECOND_NS

@@ -85,6 +85,19 @@ async def check_settlement(context: Context, peer: OperatorPeer, symbol: str, pr
             await _check_booking(context, peer, instrument.partition, booking, checked)
 
 
+async def check_announcement(context: Context, symbol: str) -> None:
+    """Raise ApiError if a checked member could withdraw what it owes between an announcement and the payment."""
+    state = context.writer.log.state
+    if state.last_settings[symbol].max_price is not None:
+        return
+    with _convert_failures():
+        available = await read_available(context.queries, list_checked(context, state))
+    if debtors := [name for name, amounts in available.items() if Decimal(amounts.get(symbol, 0)) < 0]:
+        problem = f"{symbol} has no max_price, so its short sellers could withdraw what they owe before the payment"
+        names = ", ".join(debtors[:LISTED_OVERDRAFTS])
+        raise ApiError("overdraft_not_allowed", f"after_s: {problem} ({names}); omit it to pay at once\n{_REMEDY}")
+
+
 async def find_checks_in_use(
     context: Context, peer: OperatorPeer, participants: Iterable[Participant]
 ) -> list[Problem]:

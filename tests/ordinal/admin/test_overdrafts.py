@@ -412,3 +412,13 @@ async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor
     async with connect_admin(desk.url, "demo") as admin:
         code, message = await find_refusal(admin.settle(rain, "0", after_s=60))
     assert (code, message.partition(";")[0]) == ("conflict", f"instrument[{rain}]: was settled at 1, which is final")
+
+
+async def test_result_is_not_announced_to_a_short_seller_without_collateral(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True)
+    seller = await desk.add_member({"USD": "60"}, credit_lines={rain: "100"})
+    await trade(seller, await desk.add_member({"USD": "40"}), rain, 100, "0.40")
+    assert await refuse(desk.admin.settle(rain, "1", after_s=60)) == (
+        f"after_s: {rain} has no max_price, so its short sellers could withdraw what they owe before the payment "
+        f"({seller.name}); omit it to pay at once"
+    )
