@@ -74,11 +74,11 @@ class Collateral:
         exposure = self._find_exposure(participant, symbol)
         return exposure.reserved - exposure.find_reservation(self._find_payout(participant, symbol), order)
 
-    def count_affordable(self, order: Order, price: int) -> int:
-        """Return the lots of an incoming order that its participant's unused budget covers at `price`."""
-        if self._is_affordable(order, price, order.leaves):
-            return order.leaves
-        return bisect_left(range(1, order.leaves), True, key=lambda lots: not self._is_affordable(order, price, lots))
+    def count_affordable(self, order: Order, price: int, wanted: int) -> int:
+        """Return how many of `wanted` lots of an incoming order its participant's unused budget covers at `price`."""
+        if self._is_affordable(order, price, wanted):
+            return wanted
+        return bisect_left(range(1, wanted), True, key=lambda lots: not self._is_affordable(order, price, lots))
 
     def find_affordable_limit(self, order: Order, limit: int | None, lots: int) -> int:
         """Return the worst price, within `limit`, at which the budget covers `lots` of an incoming order.

@@ -264,9 +264,11 @@ class Executor:
         # Self-trade prevention can make the order reach further than the levels suggest.
         has_prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes) is not None
         cost = None if has_prevention else self.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
-        if cost is not None and cost <= funds.find_budget(taker.participant, taker.attributes).unused:
+        unused = funds.find_budget(taker.participant, taker.attributes).unused
+        if cost is not None and cost <= unused:
             return limit
-        return min(MAX_INT if limit is None else limit, funds.count_affordable(taker, 1) // lots)
+        cost_per_tick = funds.find_cost(taker.participant, taker.attributes, 1, lots)
+        return min(MAX_INT if limit is None else limit, max(0, unused) // cost_per_tick)
 
     def _must_search_briefly(self, participant: str) -> bool:
         return self._market.quotas.is_used_up(participant, Work.SEARCHES, self._tape.now)
@@ -306,7 +308,7 @@ class Executor:
                 break
             displayed = maker.displayed
             lots = min(taker.leaves, maker.leaves)
-            if is_limited and not (lots := min(lots, self._market.funds.count_affordable(taker, maker.price))):
+            if is_limited and not (lots := self._market.funds.count_affordable(taker, maker.price, lots)):
                 self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
                 return False
             if displayed < lots and self._admit_refill(maker):
@@ -335,7 +337,7 @@ class Executor:
         price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
         if limit is None and instrument.max_price is not None:  # it would reserve its worst case instead
             price, lots = instrument.max_price if taker.attributes.side is _BUY else 0, taker.leaves
-        if is_limited and self._market.funds.count_affordable(taker, price) < lots:
+        if is_limited and self._market.funds.count_affordable(taker, price, lots) < lots:
             self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
             return False
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)

@@ -40,12 +40,12 @@ class Funds:
             instrument, attributes.side, price, max(0, *self._fees.find(participant, instrument))
         )
 
-    def count_affordable(self, order: Order, price: int) -> int:
-        """Return the lots that a checked participant's unused budget covers at `price` ticks."""
+    def count_affordable(self, order: Order, price: int, wanted: int) -> int:
+        """Return how many of `wanted` lots a checked participant's unused budget covers at `price` ticks."""
         if self._instruments[order.attributes.symbol].max_price is not None:
-            return self.collateral.count_affordable(order, price)
+            return self.collateral.count_affordable(order, price, wanted)
         unused = self.find_budget(order.participant, order.attributes).unused
-        return max(0, unused) // self.find_cost(order.participant, order.attributes, price, 1)
+        return min(wanted, max(0, unused) // self.find_cost(order.participant, order.attributes, price, 1))
 
     def find_reservation(self, order: Order) -> int:
         """Return what a checked participant's live order reserves."""

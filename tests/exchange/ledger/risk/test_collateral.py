@@ -1,5 +1,7 @@
 """Collateralized contracts and position limits, with the real decoders of two symbol partitions. Cash is in cents."""
 
+import cProfile
+
 import pytest
 
 from ordinal.exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
@@ -362,3 +364,18 @@ def test_idle_ticks_change_no_snapshot_part_that_grows_with_the_contracts() -> N
         decoders = {role: stage.decoder for role, stage in venue.stages.items()}
         snapshots.append({(role, it.name, it.encode()) for role in decoders for it in decoders[role].snapshot()})
     assert {name for _, name, _ in snapshots[1] - snapshots[0]} == {"connections"}
+
+
+def test_the_size_of_a_market_order_does_not_multiply_the_work_of_its_fills() -> None:
+    def count_calls(lots: int) -> int:
+        venue = open_venue(4000, 0, max_order_qty=10**9)
+        for _ in range(100):
+            venue.send("FORD", SELL, 1, 40)
+        venue.run()
+        venue.send("DUNE", BUY, lots, None)
+        with cProfile.Profile() as profile:
+            venue.run()
+        assert len(venue.list_trades()) == 100
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert count_calls(10**9) < 1.1 * count_calls(100)
