@@ -197,8 +197,11 @@ class InstrumentPresenter:
         """Return the fields that change while a contract goes from its listing to its settlement."""
         terms, open_interest = self._instrument.terms, self._instrument.open_interest
         price = terms.settlement_price
-        if self._status == "delisted" and self._venue is not None and self._symbol in self._venue.delisted:
-            price = self._venue.delisted[self._symbol].settlement_price
+        venue, symbol = self._venue, self._symbol
+        if self._status == "delisted" and venue is not None and symbol in venue.delisted:
+            # If the contract has moved, it may still trade in a partition whose feed is behind.
+            is_last_partition = venue.last_settings[symbol].partition == self._instrument.partition
+            price = venue.delisted[symbol].settlement_price if is_last_partition else None
         is_pending = price is None and terms.settles_at is not None
         return {
             "closes_at": None if terms.closes_at is None else time_text(terms.closes_at),

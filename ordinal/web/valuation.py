@@ -84,10 +84,21 @@ def select_currency(instruments: Iterable[InstrumentState]) -> str:
     return max(sorted(counts), key=counts.__getitem__, default=DEFAULT_QUOTE_ASSET)
 
 
-def list_results(venue: VenueState) -> dict[str, str]:
-    """Return the final or announced price of each contract that has one, by symbol."""
+def list_results(venue: VenueState, markets: Mapping[str, MarketState]) -> dict[str, str]:
+    """Return the final or announced price of each contract that has one and can no longer trade, by symbol.
+
+    The plan log has a result before the matcher does. Until then, a member could trade on what its valuation shows.
+    """
     settled = {symbol: it.settlement_price for symbol, it in venue.delisted.items() if it.settlement_price is not None}
-    return settled | {symbol: it.price for symbol, it in venue.announced.items()}
+    results = settled | {symbol: it.price for symbol, it in venue.announced.items()}
+    return {symbol: price for symbol, price in results.items() if _has_ended(venue, markets, symbol)}
+
+
+def _has_ended(venue: VenueState, markets: Mapping[str, MarketState], symbol: str) -> bool:
+    market = markets.get(venue.last_settings[symbol].partition)  # a move also delists it, but in another partition
+    if market is None or (instrument := market.instruments.get(symbol)) is None:
+        return False
+    return instrument.phase is TradingPhase.DELISTED or instrument.terms.announced_price is not None
 
 
 def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules: int) -> list[Mark]:
@@ -266,17 +277,20 @@ class Valuer:
 
         started = time.monotonic()
         try:
-            results, ranking = list_results(self._monitor.entities), await self.ledger.read(read)
+            results, ranking = self._list_results(), await self.ledger.read(read)
             # After a settlement meanwhile, some members would count at the mark, and others at what they were paid.
-            return ranking if results == list_results(self._monitor.entities) else await self.ledger.read(read)
+            return ranking if results == self._list_results() else await self.ledger.read(read)
         except ApiError as error:
             return error
         finally:
             now = time.monotonic()
             self._ranking_expires = now + max(RANKING_CACHE_S, _CACHE_FACTOR * (now - started))
 
+    def _list_results(self) -> dict[str, str]:
+        return list_results(self._monitor.entities, self._source.get_market().partitions)
+
     def _get_prices(self) -> Prices:
-        results = list_results(self._monitor.entities)
+        results = self._list_results()
         if self._prices is None or results != self._results or time.monotonic() >= self._prices_expire:
             started, market = time.thread_time(), self._source.get_market()
             marks = list_marks(market.partitions.values(), results, self._monitor.entities.rules)

@@ -4,6 +4,7 @@ import asyncio
 import json
 from typing import get_args
 
+import pytest
 from msgspec.structs import astuple
 
 from ordinal.exchange.market_data.state import DisplayedLevel, MarketState
@@ -21,12 +22,15 @@ from ordinal.exchange.records.trading.market_data import (
 )
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.exchange.records.trading.terms import Terms
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.public_api.messages import Status, Subscribe
 from ordinal.gateway.public_api.presenter import MarketPresenter, present_phase
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_updates
 from ordinal.gateway.public_api.whole_books import WholeBooks
 from ordinal.gateway.transport.turns import Share, get_turns
+from tests.kit.records import instrument_set
 
 UNITS = (1, 0, 1, 0)
 
@@ -144,6 +148,16 @@ def test_update_follows_each_step_in_the_life_of_a_contract() -> None:
         [3, None, "7", "0", "1970-01-01T00:00:02.000000Z", None],
         [4, None, "0", None, None, "1"],
     ]
+
+
+@pytest.mark.parametrize(("partition", "price"), [("sym-1", "1"), ("sym-2", None)])
+def test_the_partition_that_a_contract_has_left_does_not_reveal_its_result(partition: str, price: str | None) -> None:
+    venue = VenueState()
+    venue.apply(instrument_set("ALFA", cash_settled=True, partition=partition))
+    venue.apply(InstrumentDelisted("ALFA", settlement_price="1"))
+    market = build_market()._replace(venue=venue)
+    market.instruments["ALFA"].enter_phase(TradingPhase.DELISTED)
+    assert market.get_presenter("ALFA").present_instrument().settlement_price == price
 
 
 def test_costly_subscribers_miss_an_update_and_all_others_get_it() -> None:

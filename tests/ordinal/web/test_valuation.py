@@ -12,12 +12,16 @@ from ordinal.client.admin_messages import Position, Standing, Valuation
 from ordinal.exchange.market_data.state import InstrumentState, MarketState
 from ordinal.exchange.records.trading.market_data import InstrumentDefined, MarkChanged, PublicTrade
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, ResultAnnounced
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
+from ordinal.exchange.records.trading.terms import Terms
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.ledger_api.responses import Balance
 from ordinal.web.valuation import (
     Prices,
     find_prices,
     list_marks,
+    list_results,
     rank_by_pnl,
     select_currency,
     sum_balances,
@@ -25,6 +29,7 @@ from ordinal.web.valuation import (
 )
 from tests.kit.configs import write_demo
 from tests.kit.operations import admin, administer
+from tests.kit.records import instrument_set
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 
@@ -66,6 +71,20 @@ def test_a_moved_instrument_keeps_its_mark_until_it_has_traded_as_much_again() -
 def test_a_contract_with_a_result_is_worth_that_whatever_its_trades() -> None:
     prices = price_all(traded("JAR/USD", "700"), traded("RAIN/USD", None), JAR="0", RAIN="1")
     assert prices == {"USD": 1, "JAR": 0, "RAIN": 1}
+
+
+@pytest.mark.parametrize("result", [ResultAnnounced("RAIN", "1", 1), InstrumentDelisted("RAIN", settlement_price="1")])
+def test_a_result_is_secret_while_the_contract_can_trade(result: ResultAnnounced | InstrumentDelisted) -> None:
+    venue = VenueState()
+    venue.apply(instrument_set("RAIN", cash_settled=True, partition="sym-2"))
+    venue.apply(result)
+    markets = {"sym-1": MarketState("sym-1", {"RAIN": traded("RAIN/USD", "0.4", phase=TradingPhase.DELISTED)})}
+    assert list_results(venue, markets) == {}  # it has moved, and the feed of its new partition is behind
+    markets["sym-2"] = MarketState("sym-2", {"RAIN": traded("RAIN/USD", "0.4")})
+    assert list_results(venue, markets) == {}
+    for end in ({"terms": Terms(announced_price="1")}, {"phase": TradingPhase.DELISTED}):
+        markets["sym-2"].instruments["RAIN"] = traded("RAIN/USD", "0.4", "1", "1", **end)
+        assert list_results(venue, markets) == {"RAIN": "1"}
 
 
 def test_the_last_trade_counts_during_an_upgrade() -> None:
