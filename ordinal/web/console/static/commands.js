@@ -161,6 +161,8 @@ export function addInstrument(listed, findUnready) {
       required("lot", "Lot size", { value: "1" }),
       required("largest_order", "Largest order", { value: "1000000" }),
       input("max_position", "Position limit", { inputmode: "decimal", placeholder: "None" }),
+      input("maker_fee", "Maker fee, %", { placeholder: "None" }),
+      input("taker_fee", "Taker fee, %", { placeholder: "None" }),
       input("name", "Name", { placeholder: "None" }),
       field("Quote asset", quote),
       input("partition", "Partition", { placeholder: "sym-1" }),

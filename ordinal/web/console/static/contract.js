@@ -15,11 +15,14 @@ export function moment(time) {
   return time && el("time", { datetime: time, title: `${dateAndTime(time)} UTC` }, localTime(time));
 }
 
+function isPastClosingTime({ status: phase, closes_at }) {
+  return phase === "closed" && closes_at != null && new Date(closes_at) <= Date.now();
+}
+
 /** Return the description and the terms that an instrument has. Most that are not contracts have none. */
 export function describeTerms(instrument) {
-  const { description, quote, status: phase, closes_at, settlement_price } = instrument;
+  const { description, quote, closes_at, settlement_price } = instrument;
   const inQuote = (price) => price != null && `${grouped(price)} ${quote}`;
-  const isOver = phase === "closed" && new Date(closes_at) <= Date.now();
   const result = [
     ["Settlement price", inQuote(settlement_price)],
     ["Announced result", inQuote(instrument.announced_price)],
@@ -27,7 +30,7 @@ export function describeTerms(instrument) {
   ].filter(([, value]) => value);
   const terms = [
     ["Pays at most", inQuote(instrument.max_price)],
-    [isOver ? "Trading ended" : "Trading ends", !result.length && moment(closes_at)],
+    [isPastClosingTime(instrument) ? "Trading ended" : "Trading ends", !result.length && moment(closes_at)],
     ["Open interest", settlement_price == null && grouped(instrument.open_interest)],
     ["Position limit", grouped(instrument.max_position)],
   ].filter(([, value]) => value);
@@ -42,7 +45,7 @@ export function describeTerms(instrument) {
 export function describeNeed(order, instrument, { orders, valuation }) {
   const { symbol, quote, max_price, tick, lot, settlement_price, announced_price } = instrument;
   if (max_price == null) return null;
-  if ((settlement_price ?? announced_price) != null) return "Trading has ended.";
+  if ((settlement_price ?? announced_price) != null || isPastClosingTime(instrument)) return "Trading has ended.";
   if (!(order.quantity > 0 && order.price > 0)) return `Prices are above 0, and at most ${grouped(max_price)}.`;
   if (order.price - max_price > 0) return `The price can be at most ${grouped(max_price)}.`;
   const find = (asset) => valuation?.positions?.find((it) => it.asset === asset);

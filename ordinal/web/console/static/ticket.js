@@ -22,7 +22,10 @@ const UNANSWERED_KEY = "ordinal-unanswered-order"; // in sessionStorage, so that
 
 export function decimalInput(name, value) {
   const title = "A number such as 10 or 9.95";
-  return textInput({ name, value, title, required: "", inputmode: "decimal", pattern: "[0-9]+(\\.[0-9]+)?" });
+  const input = textInput({ name, value, title, required: "", inputmode: "decimal", pattern: "[0-9]+(\\.[0-9]+)?" });
+  // Some phones' keypads have only a comma. After any other digit, it could also separate thousands.
+  input.addEventListener("change", () => (input.value = input.value.replace(/^(0,|\.)(?=[0-9]+$)/, "0.")));
+  return input;
 }
 
 export class Ticket {
@@ -71,6 +74,10 @@ export class Ticket {
     this.#form = form(() => this.#submit(), this.#fields, below);
     this.node = panel("ticket", "Order ticket", this.#form, this.#owner);
     this.#form.addEventListener("input", ({ target }) => this.#onEdit(target));
+    // The browser's own hint soon disappears, and the previous order's report would then pass for this one's.
+    for (const input of [inputs.quantity, inputs.price]) {
+      input.addEventListener("invalid", () => this.report("Nothing was sent: write numbers like 1000 or 9.95."));
+    }
     this.#form.addEventListener("focusout", () => setTimeout(() => this.#render()));
     for (const type of ["pointerenter", "pointerleave"]) {
       this.node.addEventListener(type, () => {

@@ -607,6 +607,7 @@ async def test_contract_is_listed_sold_short_and_settled(page: Page, traded: Tra
     await devtools.send("Emulation.setTimezoneOverride", {"timezoneId": "Asia/Tokyo"})
     await sign_in(page, traded, "operator", "operator")
     terms = {"Most that one unit pays": "1", "Trading ends (Asia/Tokyo)": "2099-06-01T09:30", "Position limit": "500"}
+    terms["Taker fee, %"] = "1"
     outcome = await confirm(page, "Add instrument", Symbol="RAIN", Settlement="In cash", Description=HOSTILE, **terms)
     assert re.search(r"without a credit check: ACME, BOLT, .*without free USD: [^.]*POOR", outcome, re.DOTALL)
     assert "LONG" not in outcome
@@ -620,12 +621,19 @@ async def test_contract_is_listed_sold_short_and_settled(page: Page, traded: Tra
     await phone.get_by_role("radio", name="Sell").check()
     await enter_terms(phone, "100", "1.01")
     await expect(need).to_have_text("The price can be at most 1.")
-    await enter_terms(phone, "100", "0.40")
+    await enter_terms(phone, "1,000", "0.40")
+    await phone.keyboard.press("Enter")
+    await expect(phone.get_by_text("Nothing was sent: write numbers like 1000 or 9.95.")).to_be_visible()
+    for typed in (".40", "0,40"):
+        await enter_terms(phone, "100", typed)
+        await phone.keyboard.press("Tab")
+        await expect(phone.get_by_role("button", name="Sell 100 RAIN at 0.40")).to_be_visible()
     await expect(need).to_have_text("A short sale. Needs 60.00 USD, plus any fee. You have 100.00 free.")
     await phone.get_by_role("button", name="Sell 100 RAIN at 0.40").click()
     await expect(phone.locator(".report")).to_contain_text("Accepted")
     async with AsyncClient(traded.url, secrets["LONG"]) as buyer:
         await buyer.buy("RAIN", 100, "0.40")
+        assert [str(fill.fee) for fill in await buyer.list_fills("RAIN")] == ["0.40"]
     closing = "Trading ends 1 Jun 2099, 00:30:00 UTC"
     await expect_rows(phone, facts, "Pays at most 1 USD", closing, "Open interest 100", "Position limit 500")
     await phone.get_by_role("button", name="Positions").click()
@@ -634,6 +642,10 @@ async def test_contract_is_listed_sold_short_and_settled(page: Page, traded: Tra
     await expect(need).to_have_text("Needs no free cash.")
     await page.get_by_role("link", name="Ledger").click()
     await expect(page.locator("tr", has_text="SHORT")).to_contain_text("100.00 USD of that is collateral")
+
+    async with connect_admin(traded.url, "demo") as staff:
+        await staff.change_instrument("RAIN", {"closes_at": "2020-01-01T00:00:00Z"})
+    await expect(need).to_have_text("Trading has ended.")
 
     await page.get_by_role("link", name="Operator").click()
     await confirm(page, "Settle RAIN", **{"Settlement price": "0"})
