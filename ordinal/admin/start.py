@@ -65,7 +65,8 @@ async def publish_reference_data(venue: Venue, data_dir: Path, warns: bool = Tru
     if warns and (differences := _list_differences(venue, writer.log.state)):
         more = len(differences) - _LISTED_DIFFERENCES
         shown = "; ".join(differences[:_LISTED_DIFFERENCES]) + (f"; and {more} more" if more > 0 else "")
-        remedy = f"`ordinal apply {venue.file}` changes the venue, and `ordinal config dump` prints its entities"
+        remedy = f"`ordinal apply {venue.file}` gives the venue the file's values; to complete the file, "
+        remedy += "copy from `ordinal config dump`"
         log.warning("the config differs from the venue", differences=shown, remedy=remedy)
     return is_new
 

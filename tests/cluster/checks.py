@@ -17,10 +17,14 @@ _RESEND_TAGS = (b"9", b"10", b"43", b"52", b"122")
 
 
 def list_sequenced_orders(records: Iterable[Record]) -> dict[str, list[str]]:
-    """Return the ClOrdIDs in the order streams, by session. They include the orders that were rejected."""
+    """Return the ClOrdIDs in the order streams, by session. They include the orders that were rejected.
+
+    The sessions of member tokens are left out.
+    """
     orders: dict[str, list[str]] = {}
     for record in records:
-        if record.stream.startswith("orders/") and is_request(request := unwrap(decode_order_stream(record.payload))):
+        is_fix_session = record.stream.startswith("orders/") and "@" not in record.stream
+        if is_fix_session and is_request(request := unwrap(decode_order_stream(record.payload))):
             orders.setdefault(record.stream.rpartition("/")[2], []).append(request.cl_ord_id)
     return orders
 

@@ -348,6 +348,8 @@ def test_every_reject_reason_is_tested() -> None:
         "LATE_ORDER",  # tests/processes/test_stalls.py
         "CLOCK_NOT_ACCEPTED",  # tests/processes/test_wrong_clock.py
         "CREDIT_UNAVAILABLE", "INSUFFICIENT_CREDIT",  # tests/exchange/ledger/risk/test_policy.py
+        "PRICE_ABOVE_MAXIMUM", "POSITION_LIMIT", "CREDIT_CHECK_REQUIRED",  # test_collateral.py in the same directory
+        "CONTRACT_CLOSED",  # tests/exchange/matching/test_closing.py
         *(code for *_, code in ORDER_TYPE_REJECTS),
     }  # fmt: skip
     shown = {reject_reason.name for reject_reason, *_ in LOGONS} | {

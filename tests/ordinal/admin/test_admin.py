@@ -54,11 +54,11 @@ async def test_a_list_that_reaches_its_limit_says_so(
         out, err = capsys.readouterr()
         return sorted(out.splitlines()), err
 
-    client = await venue.logged_on("BOLT-1")
+    client = await venue.logged_on("CRUX-2")
     for number in range(3):
         await client.order(f"L{number}", f"buy 1 BETA 9.9{number}")
     await client.frames(3)
-    orders = ("orders", "--participant", "BOLT", "--symbol", "BETA")
+    orders = ("orders", "--participant", "CRUX", "--symbol", "BETA")
     complete, notice = await run(*orders)
     assert (len(complete), notice) == (3, "")
     assert (await run(*orders, "--limit", "2", "--json"))[1] == "only 2 of 3 open orders are shown; pass --all\n"

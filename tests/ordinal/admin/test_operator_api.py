@@ -119,7 +119,12 @@ async def test_every_route_against_every_role(venue: RunningVenue) -> None:
 
     async def find_allowed(token: str, denied: int) -> set[str]:
         # The unknown parameter makes an allowed request fail before it changes anything.
-        statuses = {request: (await send(venue, f"{request}?unknown=1", token=token))[0] for request in requests}
+        # They are sent together, because a wrong token is answered late.
+        statuses, remaining = {}, list(requests)
+        while batch := remaining[:24]:
+            replies = await asyncio.gather(*(send(venue, f"{it}?unknown=1", token=token) for it in batch))
+            statuses |= {request: status for request, (status, _) in zip(batch, replies, strict=True)}
+            del remaining[:24]
         assert set(statuses.values()) <= {400, denied}
         return {request for request, status in statuses.items() if status == 400}
 

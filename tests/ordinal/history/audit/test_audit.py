@@ -221,7 +221,8 @@ async def test_tail_last_shows_what_retention_has_left(tmp_path: Path, stream: s
     selection = ("--stream", stream) if stream else ()
     done = ordinal("tail", str(DEMO), "sym-1", "--data", str(tmp_path), "--json", "--last", "100000", *selection)
     shown = [json.loads(line)["position"] for line in done.stdout.splitlines()]
-    assert (done.returncode, done.stderr) == (0, "")
+    notice = f"only {len(shown)} records are left after retention; pass a backup to --data for older ones\n"
+    assert (done.returncode, done.stderr) == (0, "" if stream == "tape" else notice)
     assert shown == written[-len(shown) :]
     assert (shown == written) == (stream == "tape")  # which retention keeps
 
