@@ -1,13 +1,14 @@
 """Kill switches, halts and status need neither a valid config nor the streams that other commands hold."""
 
 import json
+import os
 import shutil
 import signal
 import stat
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -96,7 +97,13 @@ async def test_commands_work_while_another_one_hangs(venue: RunningVenue, monkey
 
 
 def test_commands_work_while_the_monitors_hang(venue: RunningVenue) -> None:
-    with venue.paused(*(name for name in venue.pids() if name.startswith("monitor"))):
+    processes = json.loads(ordinal("status", "--json", "--data", str(venue.data)).stdout)["processes"]
+    monitors = [each["pid"] for each in processes if "monitor" in each["roles"]]
+    assert monitors
+    with ExitStack() as stack:
+        for pid in monitors:
+            os.kill(pid, signal.SIGSTOP)
+            stack.callback(os.kill, pid, signal.SIGCONT)
         assert admin(venue, "kill", "participant", "BOLT")[0] == 0
         assert admin(venue, "session", "disable", "BOLT-1")[0] == 0
     assert admin(venue, "unkill", "participant", "BOLT")[0] == 0
