@@ -2,6 +2,7 @@
 
 import os
 import signal
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -116,4 +117,5 @@ async def test_checkpoint_child_keeps_no_socket_and_no_lock(scratch: Path) -> No
             (await venue.logged_on("BOLT-1")).close()
             assert venue.children()[name].deaths == 1
         finally:
-            os.kill(int(child.readlink().name), signal.SIGKILL)
+            with suppress(ProcessLookupError):  # the supervisor kills the children of a process that has died
+                os.kill(int(child.readlink().name), signal.SIGKILL)
