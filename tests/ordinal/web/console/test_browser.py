@@ -385,15 +385,15 @@ async def test_order_and_cancel_without_an_outcome_are_repeated_and_reads_leave_
         else:
             await route.continue_()
 
-    await sign_in(page, traded, "ACME", "market?symbol=GAMA")
+    await sign_in(page, traded, "ACME", "market?symbol=DLTA")
     await expect(page.locator(".ticket header")).to_contain_text("ACME")
     await page.route(re.compile(r"/api/v1/orders(/[^?]*)?$"), fail_at_first)
-    await enter_terms(page, "7", "0.70")
+    await enter_terms(page, "7", "4.61")
     await page.keyboard.press("Enter")
-    await expect(page.locator(".report")).to_have_text("Accepted: Buy 7 GAMA at 0.70.")
+    await expect(page.locator(".report")).to_have_text("Accepted: Buy 7 DLTA at 4.61.")
     assert attempts == [attempts[0]] * 3
-    await page.locator(".blotter tr:has-text('0.70')").get_by_role("button", name="Cancel").click()
-    await expect(page.locator(".report")).to_have_text("Canceled: Buy 7 GAMA at 0.70")
+    await page.locator(".blotter tr:has-text('4.61')").get_by_role("button", name="Cancel").click()
+    await expect(page.locator(".report")).to_have_text("Canceled: Buy 7 DLTA at 4.61")
 
     most_reads = """async () => {
       const { get } = await import("./static/api.js");
