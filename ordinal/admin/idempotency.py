@@ -44,7 +44,7 @@ class RequestJournal:
         """Return the response of `run`, or that of the first request with the same key. Raises ApiError.
 
         An urgent command only stops trading, so running it twice is safer than not running it. It runs unless the
-        journal promptly shows a definite outcome.
+        journal promptly shows a definite outcome, or has shown one before.
         """
         who, key = context.who, call.idempotency_key
         if not _KEY.fullmatch(key):
@@ -57,6 +57,8 @@ class RequestJournal:
             is_bypassed = is_urgent and (not starting.done() or isinstance(starting.exception(), CommandError))
             if not is_bypassed and (first_response := starting.result()) is not None:
                 return first_response
+            if is_bypassed and (known := self._requests.get((who, key))) is not None and _is_definite(known[1]):
+                return _replay(await _digest(context, call), *known)
 
             async def store(code: str, text: str | None) -> None:
                 if starting.done() and starting.exception() is None and starting.result() is None:
@@ -74,6 +76,18 @@ class RequestJournal:
             starting.cancel()
             await asyncio.gather(starting, return_exceptions=True)
 
+    async def read_ahead(self, peer: OperatorPeer) -> None:
+        """Read what other nodes of a cluster have stored, without a claim. Raises CommandError.
+
+        A client retries on another node when its own has failed, and the journal may then have no leader for a while.
+        """
+        known_end, end = self._end, (await peer.stream_ends(COMMAND)).get(REQUESTS, 0)
+        if end > known_end:
+            first = max(known_end, end - 2 * _REMEMBERED_REQUESTS)
+            _, payloads = await peer.read_from(COMMAND, REQUESTS, first)
+            if self._end == known_end:  # otherwise a request has read them meanwhile
+                self._apply(payloads, first + len(payloads))
+
     async def _start(self, context: Context, call: AdminCall, is_urgent: bool) -> bytes | None:
         """Return the response of an earlier request with the key, or store the key. Raises ApiError or CommandError."""
         who, key = context.who, call.idempotency_key
@@ -87,8 +101,7 @@ class RequestJournal:
                 first_digest, outcome = self._requests[who, key]
         except CommandError as error:
             raise UnreachableError(f"{KEY_HEADER}: cannot be stored, so the request has not run: {error}") from error
-        is_unknown = outcome is None or outcome.code not in ("", "rejected")
-        if is_urgent and is_unknown and digest == first_digest:
+        if is_urgent and not _is_definite(outcome) and digest == first_digest:
             return None
         return _replay(digest, first_digest, outcome)
 
@@ -97,6 +110,9 @@ class RequestJournal:
         await peer.claim(COMMAND, REQUESTS)
         end = peer.end(COMMAND, REQUESTS)
         _, payloads = await peer.read_from(COMMAND, REQUESTS, min(end, max(self._end, end - 2 * _REMEMBERED_REQUESTS)))
+        self._apply(payloads, end)
+
+    def _apply(self, payloads: list[bytes], end: int) -> None:
         self._end = end
         for record in map(decode_request, payloads):
             name = record.who, record.key
@@ -123,6 +139,10 @@ class RequestJournal:
             async with asyncio.timeout(timeout_s), self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
                 await peer.claim(COMMAND, REQUESTS)
                 await peer.publish(COMMAND, REQUESTS, [encode(outcome)])
+
+
+def _is_definite(outcome: RequestEnded | None) -> bool:
+    return outcome is not None and outcome.code in ("", "rejected")
 
 
 async def _digest(context: Context, call: AdminCall) -> str:

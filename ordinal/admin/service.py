@@ -1,10 +1,11 @@
 """The operator service: runs the operator API's requests, and completes plans whose writer has died (decision 124)."""
 
 import asyncio
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import TypeVar
 
 from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
@@ -38,6 +39,9 @@ _ROUTES = {(route.method, route.path): route for route in ADMIN_ROUTES}
 _PATIENCE_S = 0.5
 """How long a plan is left to its own writer."""
 _RULES_INTERVAL_S = 1.0
+_REQUESTS_INTERVAL_S = 0.5
+
+_Result = TypeVar("_Result")
 _RESULTS_INTERVAL_S = 0.25
 
 
@@ -83,6 +87,17 @@ class OperatorService:
         if not self._keeps_reader:
             async with self._context.connect(COMMAND) as peer:
                 return await self._writer.log.update(peer)
+        return await self._read(self._writer.log.update)
+
+    async def follow_requests(self) -> None:
+        """Keep up with the idempotency keys that the other nodes of a cluster store. Never returns."""
+        while True:
+            await asyncio.sleep(_REQUESTS_INTERVAL_S)
+            with suppress(CommandError, LogError, ConnectionError):  # health reports it, and the next round tries again
+                await self._read(self._journal.read_ahead)
+
+    async def _read(self, read: Callable[[OperatorPeer], Awaitable[_Result]]) -> _Result:
+        """Read the `command` partition through the connection that this service keeps."""
         if self._reader is not None and self._reader.client(COMMAND).failed.done():
             await self.close()
         if self._reader is None:  # consoles poll the lists, so they share one connection
@@ -91,7 +106,7 @@ class OperatorService:
         peer = self._reader
         with peer.convert_errors(name_venue(peer.venue, self.data_dir)):
             await peer.wait_connected()
-            return await self._writer.log.update(peer)
+            return await read(peer)
 
     async def close(self) -> None:
         """Close the connection that a service with a `config_path` keeps."""

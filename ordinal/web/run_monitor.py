@@ -119,6 +119,8 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
             work.append(members.gateways.run())
         work += (operator.complete_plans(monitor.plan_committed), operator.adopt_rules(monitor))
         work.append(operator.pay_results(monitor))
+        if deployment.venue.nodes:
+            work.append(operator.follow_requests())
         tasks: list[asyncio.Future[None]] = [*map(asyncio.create_task, work)]
         stack.push_async_callback(asyncio.wait, tasks)
         for task in tasks:

@@ -381,7 +381,11 @@ def test_every_reject_reason_is_tested() -> None:
         "NOT_IN_SCOPE",
     }
     elsewhere |= {reason.name for reason in SESSION_CODES if reason.msg_type == MARKET_DATA_REQUEST_REJECT}
-    literal = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py") if path != Path(__file__))
+    paths = [
+        *Path(__file__).parent.rglob("test_*.py"),
+        Path(__file__).parents[1] / "ordinal/web/member_api/test_gateways.py",
+    ]
+    literal = "".join(path.read_text() for path in paths if path != Path(__file__))
     assert [code for code in elsewhere if f"{code}: " not in literal] == []
     assert shown | elsewhere == {reject_reason.name for reject_reason in SESSION_CODES}
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.admin import idempotency
 from ordinal.admin import operator_peer as peers
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.clock import accept_clock
@@ -84,6 +85,24 @@ async def test_retry_with_the_same_key_completes_a_kill_switch(
             await client.set_kill_switch("venue", "", True)
     assert (await client.set_kill_switch("venue", "", True)).message.startswith("kill switch of the venue active")
     assert admin(venue, "unkill", "venue")[0] == 0
+
+
+async def test_a_key_that_was_read_ahead_is_known_without_the_journal(
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployment = resolve_deployment(load_venue(venue.config), venue.data)
+    first = await AdminClient(partial(OperatorService(deployment).call, USER), "once").set_kill_switch(
+        "venue", "", True
+    )
+    assert admin(venue, "unkill", "venue")[0] == 0
+    journal = idempotency.RequestJournal()
+    async with peers.operator_peer(deployment.venue, venue.data) as peer:
+        await journal.read_ahead(peer)
+    monkeypatch.setattr("ordinal.admin.service.RequestJournal", lambda: journal)
+    monkeypatch.setattr(idempotency, "_URGENT_S", 0)  # as if the journal had no leader
+    other_node = AdminClient(partial(OperatorService(deployment).call, USER), "once")
+    assert await other_node.set_kill_switch("venue", "", True) == first
+    assert admin(venue, "unkill", "venue")[0] == 1  # it is not active
 
 
 def test_mistakes_are_reported(venue: RunningVenue) -> None:

@@ -107,7 +107,7 @@ async def test_the_public_port_accepts_a_monitor_of_release_1_0_until_the_rules_
         await old_monitor.log_off()
         await running.publish(LimitSet(RULES, Rules.RELEASE_1_1.value, "config", "upgrade"))
         assert await (await running.logging_on(SESSION, body=logon)).until_closed() == []
-        assert running.gateway.status().rejections == {"TOKEN_SESSION": 1}
+        assert rejected_logons(running) == [(SESSION, "TOKEN_SESSION: the session belongs to a member token")]
 
 
 async def test_a_full_public_port_leaves_room_for_tokens() -> None:
