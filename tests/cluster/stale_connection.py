@@ -24,11 +24,16 @@ class StaleConnection:
         """Log on at the node that is about to fail. `label` makes the ClOrdIDs unique."""
         return cls(await log_on(node, SESSION, 1, f"{LOGON}141=Y|"), label)
 
-    async def take_over(self, node: Node) -> None:
-        """Log on at a healthy node, and enter an order whose report the old owner will also read."""
-        await self._old.order(f"{STALE_ORDER}-{self._label}-before", "buy 1 BETA 1.00")
-        new = self._new = await log_on(node, SESSION, self._old.number, LOGON)
-        frames = await new.until("35=2|")  # the old owner never sequenced the order
+    async def take_over(self, node: Node, is_isolated: bool) -> None:
+        """Log on at a healthy node, and enter an order whose report the old owner will also read.
+
+        An old owner that `is_isolated` gets an order first. One that still reaches the others could sequence it.
+        """
+        number = self._old.number + 1
+        if is_isolated:
+            await self._old.order(f"{STALE_ORDER}-{self._label}-before", "buy 1 BETA 1.00")
+        new = self._new = await log_on(node, SESSION, number, LOGON)
+        frames = await new.until("35=2|")  # the venue lacks the message before the Logon
         self._first_new_seq_num = numbers(frames)[0]
         next_number, new.number = new.number, int(values(frames, 7)[0])
         await new.send(new.frame("4", f"43=Y|122={utc_now()}|123=Y|36={next_number}|"))

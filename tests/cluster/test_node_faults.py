@@ -174,7 +174,8 @@ class FaultInjector:
             node.host.partition(fault)
             await node.wait_for_health("failed")
         if stale is not None:
-            await stale.take_over(next(other for other in others if "order_entry" in other.ports))
+            successor = next(other for other in others if "order_entry" in other.ports)
+            await stale.take_over(successor, is_isolated=fault in ("pause", "all"))
         await self._flow.wait_until_trading(clients)
         for other in others:
             await other.wait_for_health("degraded")
