@@ -1,14 +1,15 @@
 """The second half of part `fairness`: how long a halt, a cancel and a FIX order take while the HTTP port is flooded.
 
 This is the worst case: the flood has the same address and port as the operator and the member, and each of their
-requests opens a new connection.
+requests opens a new connection. If the flood evicts such a connection, the table says so, and has a further row for
+requests from another address.
 """
 
 import asyncio
 import ssl
 import time
 from collections.abc import Awaitable, Iterable
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, suppress
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -71,7 +72,19 @@ async def _measure(config: Path, has_tls: bool, forms: Iterable[str], probes: in
             while not (await http.head("/health/ready")).ok:  # noqa: ASYNC110
                 await asyncio.sleep(_PAUSE_S)
         await _probe(http, fix)
-        return [await _measure_form(venue, http, fix, form, probes) for form in forms]
+        connector = aiohttp.TCPConnector(force_close=True, ssl=tls, local_addr=("127.0.0.2", 0))
+        elsewhere = await stack.enter_async_context(aiohttp.ClientSession(url, connector=connector))
+        rows: list[list[Cell]] = []
+        for form in forms:
+            try:
+                rows.append(await _measure_form(venue, http, fix, form, probes))
+            except aiohttp.ClientConnectionError:
+                rows.append([f"{form}: a request from the same address failed", *[None] * (len(_COLUMNS) - 1)])
+                with suppress(VenueError):  # the failed probe may have left it halted
+                    await _call(elsewhere, "POST", "/api/v1/admin/instruments/BETA/resume", "demo", {})
+                _, *figures = await _measure_form(venue, elsewhere, fix, form, probes)
+                rows.append([f"{form}, with requests from another address", *figures])
+        return rows
 
 
 async def _measure_form(
