@@ -14,13 +14,14 @@ from itertools import takewhile
 from typing import Protocol
 
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.partitions import COMMAND, PartitionKind
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.positions import End, StreamPosition
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectReason, level_name
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender, SealedBlock, epoch_payloads
+from ordinal.exchange.streams.local.early_delivery import EarlyDeliveries
 from ordinal.exchange.streams.local.ownership import PendingClaim, ReconnectTracker
 from ordinal.exchange.streams.local.protocol.block import Run
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
@@ -116,6 +117,8 @@ class Sequencer:
         self.appenders: dict[str, Appender] = {}
         self.by_number: dict[int, Appender] = {}
         self.subscriptions = SubscriptionTable()
+        self.early_deliveries = EarlyDeliveries()
+        self._user_partitions = frozenset(PartitionKind.USER.select(partitions))
         self._progress_updates = 0
         for name in partitions:
             appender = self._add_appender(name)
@@ -262,6 +265,8 @@ class Sequencer:
         if self.failed is not None:
             return
         queued: list[SubscriberConnection] = []
+        if self._acknowledging and self.early_deliveries.due:
+            self._loop.call_soon(self.early_deliveries.serve)  # a gateway in this process sends its reports first
         while self._acknowledging:
             acknowledged, _ = self._acknowledging.popitem()
             acknowledged.queue_appended()
@@ -369,6 +374,8 @@ class Sequencer:
         while self._unsettled and self._unsettled[0][2].end <= self._unsettled[0][1].committed[index]:
             self._settled, appender, sealed = self._unsettled.popleft()
             appender.settle(sealed)
+            if self.early_deliveries.quiet and appender.name in self._user_partitions:
+                self.early_deliveries.on_settled(appender, sealed.streams)
 
     @property
     def _unsettled_bytes(self) -> int:

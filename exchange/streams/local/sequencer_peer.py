@@ -85,7 +85,9 @@ class Peer(asyncio.Protocol):
     def _unsubscribe(self) -> None:
         ended, self._subscriptions = self._subscriptions.values(), {}
         for subscription in ended:
-            if not subscription.interval_ms:
+            if subscription.interval_ms:
+                self._sequencer.early_deliveries.remove(subscription)
+            else:
                 self._sequencer.subscriptions.remove(subscription)
         if any(subscription.replica_group for subscription in ended):  # a standby may have become the lead
             asyncio.get_running_loop().call_soon(self._sequencer.subscriptions.serve_replicas)
@@ -188,12 +190,13 @@ class Peer(asyncio.Protocol):
             self._deliver(subscription)
 
     def _deliver_batch(self, subscription: ServedSubscription) -> None:
-        """Serve a subscription with a delivery interval. Only this timer does, so appends and commits never see it."""
+        """Serve a subscription with a delivery interval. On a busy market, only this timer does."""
         if self._subscriptions.get(subscription.number) is not subscription:
             return
         # Subscriptions are served at multiples of the interval, so a process with several wakes and publishes once.
         loop, interval_s = asyncio.get_running_loop(), subscription.interval_ms / 1000
         loop.call_at((round(loop.time() / interval_s) + 1) * interval_s, self._deliver_batch, subscription)
+        self._sequencer.early_deliveries.start_interval(subscription)
         self.queue_blocks(subscription)
         # A failed delivery ends all subscriptions and closes the connection.
         if self._subscriptions and not self._paused:
