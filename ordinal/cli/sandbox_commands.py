@@ -22,6 +22,7 @@ from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 _FOLLOW_S = 0.2
 _LOOPBACK = "127.0.0.1"
@@ -35,6 +36,7 @@ _PortBase = Annotated[
 _Url = Annotated[str | None, typer.Option(help="The HTTP address of a sandbox on another host.")]
 _Order = Annotated[str, typer.Argument(metavar="ORDER", help="The order's ClOrdID(11), OrderID(37) or id.")]
 _Reason = Annotated[int | None, typer.Option(help="The value of the FIX reason field, such as OrdRejReason(103).")]
+_Fill = Annotated[int | None, typer.Option(min=1, help="The number of the fill, from 1. Default: the last.")]
 _Text = Annotated[str | None, typer.Option(help="Text(58).")]
 
 
@@ -47,6 +49,12 @@ def sandbox(
     host: Annotated[
         str | None, typer.Option(help="Listen on this address. Anyone who reaches it controls the sandbox.")
     ] = None,
+    dialect: Annotated[
+        Dialect | None, typer.Option(help="The sessions' dialect. QuickFIX/J needs quickfixj. Default: strict.")
+    ] = None,
+    tls: Annotated[
+        bool, typer.Option("--tls", help="Require TLS on the FIX ports, with a generated certificate.")
+    ] = False,
 ) -> None:
     """Run a FIX counterparty for tests. It accepts any client and symbol, and answers as its rules dictate.
 
@@ -55,18 +63,22 @@ def sandbox(
     Example: ordinal sandbox --rules rules.toml
     """
     if context.invoked_subcommand is None:
-        _run(DEFAULT_PORT_BASE if port_base is None else port_base, rules, data, host or _LOOPBACK)
-    elif (port_base, rules, data, host) != (None,) * 4:
+        port_base = DEFAULT_PORT_BASE if port_base is None else port_base
+        _run(port_base, rules, data, host or _LOOPBACK, dialect or Dialect.STRICT, tls)
+    elif tls or (port_base, rules, data, host, dialect) != (None,) * 5:
         raise UsageError(f"sandbox {context.invoked_subcommand}: put its options after it; see its --help")
 
 
-def _run(port_base: int, rules_file: Path | None, data: Path | None, host: str) -> None:
+def _run(
+    port_base: int, rules_file: Path | None, data: Path | None, host: str, dialect: Dialect, has_tls: bool
+) -> None:
     # Imported here, so that the other commands do not load the whole venue.
     from ordinal.cli.venue_command import print_banner
     from ordinal.exchange.hosting.termination import exit_with_supervisor
     from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
     from ordinal.sandbox.rules import InvalidRulesError, Rules, load_example
     from ordinal.sandbox.server import Sandbox
+    from ordinal.sandbox.tls import AUTHORITY_NAME
     from ordinal.supervisor.host import raise_descriptor_limit
 
     exit_with_supervisor()  # such as a test's process
@@ -81,10 +93,15 @@ def _run(port_base: int, rules_file: Path | None, data: Path | None, host: str) 
         directory = (data or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ordinal-")))).absolute()
 
         def announce(ports: Mapping[str, int]) -> None:
-            print_banner("the sandbox", _describe(host, ports, rules_file, directory, is_temporary=data is None))
+            tls = (
+                [f"  TLS              required on the FIX ports; trust {directory / AUTHORITY_NAME}"] if has_tls else []
+            )
+            print_banner(
+                "the sandbox", [*_describe(host, ports, rules_file, directory, is_temporary=data is None), *tls]
+            )
 
         async def run() -> None:
-            await Sandbox(directory, host, port_base, rules).run(announce)
+            await Sandbox(directory, host, port_base, rules, dialect.value, has_tls).run(announce)
 
         uvloop.run(run())
 
@@ -194,6 +211,31 @@ def cancel(order: _Order, text: _Text = None, port_base: _PortBase = None, url: 
     Example: ordinal sandbox cancel A1
     """
     _run_step(url, port_base, order, "cancel", text=text)
+
+
+@sandbox_app.command()
+def bust(order: _Order, fill: _Fill = None, port_base: _PortBase = None, url: _Url = None) -> None:
+    """Bust a fill of an order.
+
+    Example: ordinal sandbox bust A1
+    """
+    _run_step(url, port_base, order, "bust", fill=fill)
+
+
+@sandbox_app.command()
+def correct(
+    order: _Order,
+    fill: _Fill = None,
+    quantity: Annotated[str | None, typer.Option(help="A lower quantity.")] = None,
+    price: Annotated[str | None, typer.Option(help="Another price.")] = None,
+    port_base: _PortBase = None,
+    url: _Url = None,
+) -> None:
+    """Correct the price or the quantity of a fill of an order.
+
+    Example: ordinal sandbox correct A1 --price 10.4
+    """
+    _run_step(url, port_base, order, "correct", fill=fill, quantity=quantity, price=price)
 
 
 @sandbox_app.command()

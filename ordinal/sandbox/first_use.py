@@ -6,7 +6,7 @@ import itertools
 import re
 from collections.abc import Iterable
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from argon2 import PasswordHasher
@@ -46,7 +46,8 @@ class Identity(NamedTuple):
 class FirstUse:
     """Knows the venue's name for each client and symbol. `file` keeps the clients' names across restarts."""
 
-    def __init__(self, operator: OperatorService, file: Path) -> None:
+    def __init__(self, operator: OperatorService, file: Path, dialect: str) -> None:
+        self.dialect = dialect
         self.originals: dict[Field, bytes] = {}
         """For each Symbol(55) field with an alias, the symbol that the client sent."""
         self._operator = operator
@@ -73,7 +74,7 @@ class FirstUse:
                 write_private_file(
                     self._file, msgspec.json.encode({it: key for key, it in self._names.items()}).decode()
                 )
-            session = _describe_session(state, identity, name)
+            session = _describe_session(state, identity, name, self.dialect)
             wanted = [session, *self._widen_drop_copies(state, session)]
             changed = [it for it in wanted if not _is_current(state, it)]
             if changed:
@@ -126,14 +127,15 @@ class FirstUse:
         await self._operator.call(AUTHOR, AdminCall("POST", f"{PREFIX}/apply", {}, msgspec.json.encode(body)))
 
 
-def _describe_session(state: VenueState, identity: Identity, name: str) -> Session:
+def _describe_session(state: VenueState, identity: Identity, name: str, dialect: Any) -> Session:
     """Return a client's session. One that was declared for its SenderCompID gives the settings."""
-    if name in state.sessions:
-        return state.sessions[name].session
+    if record := state.sessions.get(name):
+        is_own = record.why == "first use" and record.session.participant == name
+        return replace(record.session, dialect=dialect) if is_own else record.session  # a restart may change it
     declared = state.sessions.get(identity.sender_comp_id)
     if declared and declared.session.purpose == identity.purpose and declared.why != "first use":
         return replace(declared.session, comp_id=name)
-    return Session(comp_id=name, participant=name, purpose=identity.purpose)
+    return Session(comp_id=name, participant=name, purpose=identity.purpose, dialect=dialect)
 
 
 def _is_current(state: VenueState, session: Session) -> bool:

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import time
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
@@ -15,10 +16,10 @@ from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, EXECUTION_REPOR
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.sandbox.engines import find_remedy, refuse_version
 from ordinal.sandbox.faults import Fault, FaultScript
 from ordinal.sandbox.first_use import MAX_SESSIONS, FirstUse, Identity
 from ordinal.sandbox.rules import Step
@@ -48,6 +49,8 @@ _QUEUED_MESSAGES = 1_000
 _RECENT_REPORTS = 256
 _REPORT_WAIT_S = 2.0
 """How long a fault waits for the report that precedes it, which a client that does not read can hold up."""
+_LOGOUT_WAIT_S = 2.0
+"""How long a sandbox that stops waits for its clients to answer their Logouts."""
 log = logger()
 
 
@@ -62,6 +65,8 @@ class Proxy:
         """By session, the connection that is logged on."""
         self.recent_reports: dict[str, deque[Field]] = defaultdict(lambda: deque(maxlen=_RECENT_REPORTS))
         """By session, a field of each of the latest reports, on whichever connection they have come from the venue."""
+        self.is_stopping = asyncio.Event()
+        """Ends all delays, so that no Logout waits behind one."""
         self._faults: dict[str, FaultScript] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -75,6 +80,16 @@ class Proxy:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(lambda _: client.close())
+
+    async def log_out(self) -> None:
+        """Send every client a Logout, and wait a moment for them to disconnect."""
+        self.is_stopping.set()
+        reason = Reason(GatewayRejectReason.VENUE_STOPS, "VENUE_STOPS: the sandbox is stopping")
+        for port in self.find_gateway().ports.values():
+            for session in port.registry.sessions.values():
+                session.log_out(reason, ConnectionEnd.STOP)
+        if self.relays:
+            await asyncio.wait(self._tasks, timeout=_LOGOUT_WAIT_S)
 
     async def close(self) -> None:
         """Close all connections."""
@@ -139,13 +154,14 @@ class _Relay:
         self._queue: asyncio.Queue[tuple[float, bytes] | None] = asyncio.Queue(_QUEUED_MESSAGES)
         self._has_report = asyncio.Event()
         self._is_disconnected = False
+        self._remedies: set[str] = set()
 
     async def run(self) -> None:
         """Relay until either side closes."""
         with self._venue, suppress(OSError):  # which includes a timeout
             for side in (self._client, self._venue):
                 side.setblocking(False)
-                side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self._venue.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             inbound = self._read_frames(self._client)
             first = await asyncio.wait_for(anext(inbound, None), LOGON_TIMEOUT_S)
             if first is not None and await self._identify(first):
@@ -154,8 +170,14 @@ class _Relay:
     async def _identify(self, data: bytes) -> bool:
         """Find or create the session that a Logon names. Return False if that fails."""
         logon = parse_frame(data)
-        if logon is None or logon.msg_type != LOGON or logon.begin_string not in VENUE_DICTIONARIES:
+        if logon is None or logon.msg_type != LOGON:
             return True  # the gateway rejects it, and logs why
+        if logout := refuse_version(logon, time.time_ns()):
+            self._proxy.log.add(self._session, ChunkKind.IN, data)
+            self._proxy.log.add(self._session, ChunkKind.OUT, logout.encode())
+            log.warning("logon refused", reason=logout.find(Tag.TEXT).decode("latin-1"))
+            await self._loop.sock_sendall(self._client, logout.encode())
+            return False
         sender, target = logon.find(Tag.SENDER_COMP_ID), logon.find(Tag.TARGET_COMP_ID)
         if not (0 < len(sender) <= _COMP_ID_BYTES and 0 < len(target) <= _COMP_ID_BYTES):
             return True
@@ -218,6 +240,9 @@ class _Relay:
             return
         frame = parse_frame(data)
         self._proxy.log.add(self._session, ChunkKind.IN, data, is_garbled=frame is None)
+        if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
+            self._remedies.add(remedy)
+            self._warn("wrong option", remedy)
         if frame is not None and self._to_venue:
             self.last_seq_num = parse_unsigned(frame.find(Tag.MSG_SEQ_NUM), SEQ_NUM_DIGITS)
             data = adapt_inbound(frame, self._to_venue | await self._list_instruments(frame)).encode()
@@ -230,7 +255,7 @@ class _Relay:
             self._warn("instrument not created", error)  # the venue then rejects the symbol as unknown
             return {}
 
-    def _warn(self, event: str, error: ApiError | CommandError) -> None:
+    def _warn(self, event: str, error: ApiError | CommandError | str) -> None:
         log.warning(event, session=self._session, reason=str(error))
         self._proxy.add_event(self._session, f"{event}: {error}")
 
@@ -272,7 +297,8 @@ class _Relay:
             while delivery := await self._queue.get():
                 due, data = delivery
                 if (wait_s := due - self._loop.time()) > 0:
-                    await asyncio.sleep(wait_s)
+                    with suppress(TimeoutError):
+                        await asyncio.wait_for(self._proxy.is_stopping.wait(), wait_s)
                 self._proxy.log.add(self._session, ChunkKind.OUT, data, is_garbled=parse_frame(data) is None)
                 await self._loop.sock_sendall(self._client, data)
 

@@ -23,6 +23,7 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
+from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.http.errors import ApiError
@@ -49,17 +50,25 @@ _Limit = Annotated[int, Meta(ge=1, le=1_000)]
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """The running venue, the ports by purpose, and the function that replaces the venue with a new one."""
+    """The running venue, the ports by purpose, and the function that replaces the venue with a new one.
+
+    `authority` is as in Ports.
+    """
 
     venue: SandboxVenue
     ports: Mapping[str, int]
     reset: Callable[[Entities, Rules | None], Awaitable[SandboxVenue]]
+    authority: str | None
 
 
 class Ports(Struct, frozen=True):
-    """The sandbox's ports, by purpose: `order_entry`, `drop_copy`, `market_data` and `http`."""
+    """The sandbox's ports, by purpose: `order_entry`, `drop_copy`, `market_data` and `http`.
+
+    If the FIX ports require TLS, `authority` is the certificate that a client must trust, in PEM.
+    """
 
     ports: Mapping[str, int]
+    authority: str | None
 
 
 class Done(Struct, frozen=True):
@@ -97,6 +106,26 @@ class SandboxOrders(Struct, frozen=True):
     """Open orders, oldest first. `total` counts all that are open."""
 
     orders: list[SandboxOrder]
+    total: int
+
+
+class SandboxFill(Struct, frozen=True):
+    """A fill as it stands now. `id` identifies its order, and `fill` is its number in `bust` and `correct`."""
+
+    id: str
+    fill: int
+    cl_ord_id: str
+    session: str
+    symbol: str
+    side: str
+    quantity: str
+    price: str
+
+
+class SandboxFills(Struct, frozen=True):
+    """Fills that are not busted, those of the newest order first. `total` counts all of them."""
+
+    fills: list[SandboxFill]
     total: int
 
 
@@ -156,7 +185,7 @@ class _BySession(Request, frozen=True):
 
 async def get_sandbox(context: Context, parameters: Request) -> Ports:
     """Return the sandbox's ports."""
-    return Ports(context.ports)
+    return Ports(context.ports, context.authority)
 
 
 async def get_rules(context: Context, parameters: Request) -> RulesText:
@@ -176,6 +205,20 @@ async def list_open_orders(context: Context, parameters: _OrderQuery) -> Sandbox
     orders = context.venue.driver.orders.orders.values()
     selected = [order for order in orders if order.is_open and parameters.session in ("", order.entry.session)]
     return SandboxOrders([*map(_present_order, selected[: parameters.limit])], len(selected))
+
+
+async def list_fills(context: Context, parameters: _OrderQuery) -> SandboxFills:
+    """List the fills of the clients' orders that can be busted or corrected."""
+    await context.venue.wait_until_idle()
+    orders = reversed(context.venue.driver.orders.orders.values())
+    fills = [
+        (order, number, fill)
+        for order in orders
+        if parameters.session in ("", order.entry.session)
+        for number, fill in reversed([*enumerate(order.fills, 1)])
+        if isinstance(fill, Fill) or fill.quantity
+    ]
+    return SandboxFills([_present_fill(*fill) for fill in fills[: parameters.limit]], len(fills))
 
 
 async def run_step(context: Context, parameters: _StepOfOrder, body: bytes) -> SandboxOrder:
@@ -229,9 +272,10 @@ async def enter_orders(context: Context, parameters: Request, body: BookOrders) 
 
 async def reset(context: Context, parameters: Request, body: Reset) -> Done:
     """Disconnect all clients, delete the log, and start again. Sequence numbers and ClOrdIDs are forgotten."""
+    sessions = [{"dialect": context.venue.proxy.first_use.dialect, **it} for it in body.session]
     entities = Entities(
         instruments=tuple(_read_table(Instrument, it, f"instrument[{it.get('symbol')}].") for it in body.instrument),
-        sessions=tuple(_read_table(Session, it, f"session[{it.get('comp_id')}].") for it in body.session),
+        sessions=tuple(_read_table(Session, it, f"session[{it.get('comp_id')}].") for it in sessions),
     )
     venue = await context.reset(entities, None if body.rules is None else _read_rules(body.rules))
     await _enter_orders(venue, body.orders)
@@ -304,6 +348,15 @@ def _present_order(order: ClientOrder) -> SandboxOrder:
     )
 
 
+def _present_fill(order: ClientOrder, number: int, fill: Fill | FillAmended) -> SandboxFill:
+    it, texts = _present_order(order), UNIT_TEXTS[order.units]
+    quantity, price = (
+        texts.quantities[fill.last_qty],
+        texts.prices[fill.last_px if isinstance(fill, Fill) else fill.price],
+    )
+    return SandboxFill(it.id, number, it.cl_ord_id, it.session, it.symbol, it.side, quantity, price)
+
+
 async def _enter_orders(venue: SandboxVenue, orders: list[str]) -> None:
     """Enter all orders that are valid, and raise ApiError if any is not."""
     terms = [_split_order(text) for text in orders]
@@ -343,6 +396,7 @@ ROUTES = (
     Route("PUT", f"{PREFIX}/rules", put_rules, ANYONE),
     Route("GET", f"{PREFIX}/orders", list_open_orders, ANYONE),
     Route("POST", f"{PREFIX}/orders/{{id}}/{{do}}", run_step, ANYONE),
+    Route("GET", f"{PREFIX}/fills", list_fills, ANYONE),
     Route("GET", f"{PREFIX}/messages", list_messages, ANYONE),
     Route("GET", f"{PREFIX}/sessions/{{session}}/faults", list_faults, ANYONE),
     Route("POST", f"{PREFIX}/sessions/{{session}}/faults", add_fault, ANYONE, table=Fault),

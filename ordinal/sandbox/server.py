@@ -4,7 +4,7 @@ import asyncio
 import shutil
 import socket
 from collections.abc import Callable, Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from ordinal.config.process_plan import default_data_dir, join_address
 from ordinal.errors import CheckFailedError, ConfigError, UsageError
 from ordinal.exchange.hosting.termination import handle_stop_signals
 from ordinal.exchange.records.trading.entities import Purpose
+from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.errors import ApiError
@@ -26,8 +27,10 @@ from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.sites import check_fetch_site
+from ordinal.gateway.message_log.files import UNIDENTIFIED
 from ordinal.sandbox.routes import ROUTES, Context
 from ordinal.sandbox.rules import Rules
+from ordinal.sandbox.tls import TlsPorts
 from ordinal.sandbox.venue import SandboxVenue, declare_entities, write_config
 from ordinal.supervisor.node import lock_data_dir
 
@@ -35,14 +38,21 @@ _FIX_PORTS: tuple[Purpose, ...] = ("order_entry", "drop_copy", "market_data")
 _ACCEPT_RETRY_S = 0.1
 _UNREAD_TIMEOUT_MS = 600_000
 """How long a FIX client may leave a full socket unread, such as while a debugger has paused it."""
+log = logger()
 
 
 class Sandbox:
-    """Keeps its config and data in `directory`. With a `port_base` of 0, the system chooses free ports."""
+    """Keeps its config and data in `directory`. With a `port_base` of 0, the system chooses free ports.
+
+    `dialect` is that of each session that is not declared with its own. With `has_tls`, the FIX ports require TLS.
+    """
 
     _venue: SandboxVenue
 
-    def __init__(self, directory: Path, host: str, port_base: int, rules: Rules) -> None:
+    def __init__(self, directory: Path, host: str, port_base: int, rules: Rules, dialect: str, has_tls: bool) -> None:
+        self._dialect = dialect
+        self._has_tls = has_tls
+        self._tls: TlsPorts | None = None
         self._directory = directory
         self._host = host
         self._port_base = port_base
@@ -66,6 +76,9 @@ class Sandbox:
             self._config = write_config(self._directory, is_exposed=not is_loopback(self._host))
             for name in (*_FIX_PORTS, "http"):
                 self._sockets[name] = stack.enter_context(self._bind(name))
+            if self._has_tls:
+                self._tls = TlsPorts(self._directory, self._host, self._on_tls_failure)
+                stack.push_async_callback(self._tls.close)
             stack.push_async_callback(self._stop)
             await self._start(Entities(), Rules(self._first_rules))
             for purpose in _FIX_PORTS:
@@ -73,6 +86,9 @@ class Sandbox:
             announce(self._ports)
             if reason := await self._ended:
                 raise CheckFailedError(f"the sandbox has failed: {reason}")
+            async with self._changing:
+                self._is_open.clear()
+                await self._venue.proxy.log_out()
 
     @property
     def _ports(self) -> dict[str, int]:
@@ -81,6 +97,11 @@ class Sandbox:
     def _end(self, reason: str) -> None:
         if not self._ended.done():
             self._ended.set_result(reason)
+
+    def _on_tls_failure(self, reason: str) -> None:
+        log.warning("connection refused", reason=reason)
+        if self._is_open.is_set():
+            self._venue.proxy.add_event(UNIDENTIFIED, f"disconnected: {reason}")
 
     def _bind(self, name: str) -> socket.socket:
         port = self._port_base and self._port_base + PORT_OFFSETS[name]
@@ -96,7 +117,7 @@ class Sandbox:
 
     async def _start(self, entities: Entities, rules: Rules) -> None:
         venue = self._venue = SandboxVenue(declare_entities(self._config, entities), rules, ROUTES, self._serve_http)
-        await venue.open()
+        await venue.open(self._dialect)
         venue.failed.add_done_callback(lambda failed: self._on_failure(venue, failed.result()))
         self._is_open.set()
 
@@ -144,7 +165,12 @@ class Sandbox:
                 continue
             while not self._is_open.is_set():
                 await self._is_open.wait()
-            self._venue.proxy.admit(client, purpose)
+            with suppress(OSError):  # the client has gone, which the proxy will notice
+                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            try:
+                self._venue.proxy.admit(client if self._tls is None else self._tls.decrypt(client), purpose)
+            except OSError:  # there are no descriptors left
+                client.close()
 
     def _serve_http(self, venue: SandboxVenue, application: web.Application, limits: ListenerLimits) -> None:
         """Serve a venue's application in place of the previous one, which may still answer the request to reset."""
@@ -165,7 +191,7 @@ class Sandbox:
             body = body or (b"" if route.body in (None, bytes) else b"{}")
             async with self._serving:
                 await self._is_open.wait()  # a reset outlasts a request that was cancelled
-                context = Context(self._venue, self._ports, self._reset)
+                context = Context(self._venue, self._ports, self._reset, self._tls.authority if self._tls else None)
                 result = await route.call(context, list_parameters(request), body)
             return await send_result(request, result, limits.timeout_ms)
 

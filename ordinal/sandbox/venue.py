@@ -115,8 +115,8 @@ class SandboxVenue:
         }
         self._host = Host(self._config, bodies, held=self._config.services)
 
-    async def open(self) -> None:
-        """Start the services in order. Raises CommandError."""
+    async def open(self, dialect: str) -> None:
+        """Start the services in order. A session that is created on first use gets `dialect`. Raises CommandError."""
         write_deployment(self._venue, self._data_dir)
         write_process_config(self._config)
         running = self._watch(asyncio.create_task(self._host.run()))
@@ -129,7 +129,7 @@ class SandboxVenue:
         )
         await self._start(DECODER_SERVICE, "gateway")
         await self._start("monitor")  # last, so that its first health check finds the others ready
-        self.proxy = Proxy(lambda: self._gateway, FirstUse(self.operator, self._data_dir / "clients.json"))
+        self.proxy = Proxy(lambda: self._gateway, FirstUse(self.operator, self._data_dir / "clients.json", dialect))
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
         self.driver = RuleDriver(client, self._rules, self.proxy)
         client.start()

@@ -45,8 +45,8 @@ _LISTED_MESSAGES = 20
 class TemporaryVenue:
     """A context manager that runs a sandbox on free loopback ports. See `reset` for the arguments.
 
-    The files are kept in `directory` if it is given, and are otherwise deleted. Entering raises what `reset` raises,
-    and CheckFailedError if the sandbox does not start.
+    The files are kept in `directory` if it is given, and are otherwise deleted. `dialect` and `tls` are the options of
+    `ordinal sandbox`. Entering raises what `reset` raises, and CheckFailedError if the sandbox does not start.
     """
 
     host = "127.0.0.1"
@@ -59,6 +59,7 @@ class TemporaryVenue:
     url: str
     """The address of the console and the HTTP APIs."""
     directory: Path
+    """With `tls`, it has the certificate that a client must trust, in `authority.pem`."""
 
     def __init__(
         self,
@@ -68,7 +69,10 @@ class TemporaryVenue:
         book: Sequence[str] | None = None,
         rules: RuleSource = (),
         directory: Path | None = None,
+        dialect: str = "strict",
+        tls: bool = False,
     ) -> None:
+        self._options = ["--dialect", dialect, *(["--tls"] if tls else [])]
         self._start: dict[str, Any] = {"instruments": instruments, "sessions": sessions, "book": book, "rules": rules}
         self._directory = directory
         self._awaited: set[int] = set()
@@ -80,7 +84,7 @@ class TemporaryVenue:
             self.directory.mkdir(parents=True, exist_ok=True)
             if (self.directory / _CONFIG).exists():
                 raise FileExistsError(f"{self.directory / _CONFIG} exists; choose a new directory")
-            self.url = stack.enter_context(_run_sandbox(self.directory))
+            self.url = stack.enter_context(_run_sandbox(self.directory, self._options))
             for purpose, port in self._call("GET", "")["ports"].items():
                 setattr(self, f"{purpose}_port", port)
             self.reset(**self._start)
@@ -224,10 +228,10 @@ def _format_rules(rules: RuleSource) -> str:
 
 
 @contextmanager
-def _run_sandbox(directory: Path) -> Iterator[str]:
+def _run_sandbox(directory: Path, options: Sequence[str]) -> Iterator[str]:
     """Run `ordinal sandbox`, and yield its URL once it is open. On Linux, it dies if the test process is killed."""
     log = directory / "venue.log"
-    command = [*_ORDINAL, "sandbox", "--port-base", "0", "--data", str(directory)]
+    command = [*_ORDINAL, "sandbox", "--port-base", "0", "--data", str(directory), *options]
     environment = os.environ | {SUPERVISOR_PID: str(os.getpid())}
     with log.open("ab") as output:
         process = subprocess.Popen(

@@ -193,6 +193,7 @@ class Tag:
     SECONDARY_EXEC_ID: Final = b"527"
     MASS_CANCEL_REQUEST_TYPE: Final = b"530"
     MASS_CANCEL_RESPONSE: Final = b"531"
+    MASS_CANCEL_REJECT_REASON: Final = b"532"
     TOTAL_AFFECTED_ORDERS: Final = b"533"
     MATURITY_DATE: Final = b"541"
     SCOPE: Final = b"546"

@@ -1,10 +1,17 @@
 """A running sandbox, and a FIX client that shows its reports like a row of an order state matrix."""
 
+import re
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from ordinal.client.sandbox import call_sandbox
 from ordinal.testing import TemporaryVenue
 from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.program import ORDINAL
 
 MATRIX_TAGS = (11, 41, 150, 39, 38, 14, 151, 32)
 """ClOrdID, OrigClOrdID, ExecType, OrdStatus, OrderQty, CumQty, LeavesQty and LastQty."""
@@ -80,6 +87,21 @@ class RunningSandbox:
 
     def audit(self) -> None:
         assert "no difference" in self.venue.run_command("audit", "--jobs", "1")
+
+
+@contextmanager
+def run_sandbox(
+    *options: str, program: Sequence[str | Path] = (ORDINAL,)
+) -> Iterator[tuple[RunningSandbox, subprocess.Popen[str]]]:
+    command = [*program, "sandbox", "--port-base", "0", *options]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as process:
+        try:
+            assert process.stdout is not None
+            url = next(filter(None, (re.search(r"(http://\S+)/health/ready", line) for line in process.stdout)))[1]
+            ports = {f"{name}_port": port for name, port in call_sandbox(url, "GET", "")["ports"].items()}
+            yield RunningSandbox(SimpleNamespace(url=url, **ports)), process  # type: ignore[arg-type]
+        finally:
+            process.kill()
 
 
 def rule(steps: str, message: str = "order", more: str = "") -> str:

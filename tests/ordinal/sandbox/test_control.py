@@ -2,23 +2,17 @@
 
 import asyncio
 import json
-import re
-import subprocess
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
-from ordinal.client.sandbox import call_sandbox
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table
 from ordinal.gateway.http.errors import ApiError
 from tests.kit.configs import CLEARING_DEMO
-from tests.kit.program import ORDINAL, ordinal
-from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule
+from tests.kit.program import ordinal
+from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox
 
 
 def control(sandbox: RunningSandbox, *arguments: str) -> tuple[int, str]:
@@ -50,6 +44,17 @@ async def test_commands_list_fill_reject_and_cancel_orders(sandbox: RunningSandb
         f"\n{omitted} older entries are left out; pass --all\n"
     )
     assert control(sandbox, "messages", "OMS", "--last", "1", "--all") == (0, shown)
+
+
+async def test_commands_bust_and_correct_the_listed_fills(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('{ do = "fill", quantity = 4000 }, "fill"'))
+    await client.order()
+    await client.read(3)
+    assert control(sandbox, "correct", "X", "--fill", "1", "--price", "49")[0] == 0
+    assert control(sandbox, "bust", "X") == (0, "X: partly_filled, 4000 of 10000 filled\n")
+    assert [(it["fill"], it["quantity"], it["price"]) for it in sandbox.call("GET", "/fills")["fills"]] == [
+        (1, "4000", "49")
+    ]
 
 
 async def test_halt_prevents_a_fill_and_the_kill_switch_cancels(sandbox: RunningSandbox) -> None:
@@ -114,21 +119,6 @@ async def test_reset_forgets_everything_and_leaks_nothing(sandbox: RunningSandbo
         usage.append(sum(len([*Path(f"/proc/{pid}/{kind}").iterdir()]) for kind in ("fd", "task")))
     assert runs == [["2 0 0", "3 F 5000"]] * 12
     assert min(usage[-4:]) <= max(usage[:4]) + 2
-
-
-@contextmanager
-def run_sandbox(
-    *options: str, program: Sequence[str | Path] = (ORDINAL,)
-) -> Iterator[tuple[RunningSandbox, subprocess.Popen[str]]]:
-    command = [*program, "sandbox", "--port-base", "0", *options]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as process:
-        try:
-            assert process.stdout is not None
-            url = next(filter(None, (re.search(r"(http://\S+)/health/ready", line) for line in process.stdout)))[1]
-            ports = {f"{name}_port": port for name, port in call_sandbox(url, "GET", "")["ports"].items()}
-            yield RunningSandbox(SimpleNamespace(url=url, **ports)), process  # type: ignore[arg-type]
-        finally:
-            process.kill()
 
 
 async def test_killed_sandbox_continues_from_its_data(tmp_path: Path) -> None:

@@ -207,6 +207,12 @@ async def test_sandbox_view_fills_an_order_and_replaces_the_rules(page: Page) ->
         await page.get_by_role("button", name="Fill X").click()
         assert await client.read(2, 150, 32) == ["0 -", "F 30"]
         await expect(page.locator(".fix-messages tbody tr").first).to_contain_text("LastQty(32)=30")
+        await page.get_by_label("Corrected price").fill("49.5")
+        await page.get_by_role("button", name="Correct fill 1 of X").click()
+        await expect_rows(page, ".sandbox-fills tbody tr", f"X Fill 1 OMS {HOSTILE} Buy 30 49.5 Bust Correct")
+        await page.get_by_role("button", name="Bust fill 1 of X").click()
+        assert await client.read(2, 150, 14, 6) == ["G 30 49.5", "H 0 0"]
+        await expect(page.locator(".sandbox-fills")).to_contain_text("No fills")
         await expect(page.locator("main img")).to_have_count(0)
         await page.get_by_label("Rules in TOML").fill('[[rule]]\nsteps = ["reject"]')
         await page.get_by_role("button", name="Apply rules").click()

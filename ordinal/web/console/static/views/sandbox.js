@@ -1,4 +1,4 @@
-// Sandbox: the clients' open orders with steps to run by hand, the FIX messages, and the rules.
+// Sandbox: the clients' open orders and fills with steps to run by hand, the FIX messages, and the rules.
 
 import { attempt, get, poll, send } from "../api.js";
 import { el, patch } from "../dom.js";
@@ -6,6 +6,8 @@ import { timeOfDay, toLabel } from "../format.js";
 import { errorNotice, field, form, notice, panel, scroller, table } from "../widgets.js";
 
 const ACTIONS = ["accept", "fill", "reject", "cancel"];
+const FILL_ACTIONS = ["bust", "correct"];
+const SHOWN_FILLS = 100;
 const HIDDEN_TAGS = ["8", "9", "10", "35", "49", "52", "56"];
 const DIRECTIONS = { in: "From client", out: "To client", event: "Event" };
 
@@ -20,6 +22,12 @@ const ORDER_COLUMNS = [
   ["Filled", (order) => order.filled_quantity, "number"],
   ["Step", (order) => el("div.steps", ACTIONS.map((action) => stepButton(order, action))), "text"],
 ];
+const FILL_COLUMNS = [
+  ["ClOrdID", (fill) => el("b", fill.cl_ord_id), "title"],
+  ["Fill", (fill) => `Fill ${fill.fill}`, "aside"],
+  ...ORDER_COLUMNS.slice(2, 7),
+  ["Step", (fill) => el("div.steps", FILL_ACTIONS.map((action) => stepButton(fill, action))), "text"],
+];
 const MESSAGE_COLUMNS = [
   ["Message", (entry) => el("b", entry.name || (entry.kind === "event" ? "–" : "Garbled")), "title"],
   ["Time (UTC)", (entry) => timeOfDay(entry.time, 3), "aside.muted"],
@@ -32,9 +40,10 @@ function describeStatus(order) {
   return toLabel(order.status) + (order.requests.length ? `, awaits an answer to ${order.requests.join(", ")}` : "");
 }
 
-function stepButton(order, action) {
-  const label = `${toLabel(action)} ${order.cl_ord_id}`;
-  return el("button.secondary", { "data-id": order.id, "data-action": action, "aria-label": label }, toLabel(action));
+function stepButton({ id, cl_ord_id, fill = "" }, action) {
+  const label = `${toLabel(action)} ${fill && `fill ${fill} of `}${cl_ord_id}`;
+  const attributes = { "data-id": id, "data-fill": String(fill), "data-action": action, "aria-label": label };
+  return el("button.secondary", attributes, toLabel(action));
 }
 
 function describeFields(entry) {
@@ -45,10 +54,11 @@ function describeFields(entry) {
 }
 
 export function showSandbox(root, _query, signal) {
-  const [orders, messages] = [scroller(notice("Loading…")), scroller(notice("Loading…"))];
+  const [orders, fills, messages] = [0, 1, 2].map(() => scroller(notice("Loading…")));
   const [quantity, price, text] = ["the rest", "the limit", "none"].map((placeholder) => el("input", { placeholder }));
+  const [newQuantity, newPrice] = [0, 1].map(() => el("input", { placeholder: "unchanged" }));
   const rules = el("textarea", { rows: 16, spellcheck: "false", "aria-label": "Rules in TOML" });
-  const [stepResult, rulesResult] = [0, 1].map(() => el("p.result", { role: "status" }));
+  const [stepResult, fillResult, rulesResult] = [0, 1, 2].map(() => el("p.result", { role: "status" }));
   const resetButton = el("button.secondary", "Reset everything");
 
   const run = (result, task) =>
@@ -64,8 +74,9 @@ export function showSandbox(root, _query, signal) {
   const saveRules = () => run(rulesResult, async () => toLabel((await send("PUT", "sandbox/rules", rules.value)).message));
 
   async function refresh() {
-    const [{ orders: open, total }, { messages: entries, omitted }] = await Promise.all([
+    const [{ orders: open, total }, standing, { messages: entries, omitted }] = await Promise.all([
       get("sandbox/orders", {}, signal),
+      get("sandbox/fills", { limit: SHOWN_FILLS }, signal),
       get("sandbox/messages", {}, signal),
     ]);
     const noOrders = notice("No open orders", "An order stays open if its rule does not fill it, as for the symbol PARTIAL.");
@@ -73,30 +84,39 @@ export function showSandbox(root, _query, signal) {
     const moreOrders = total > open.length && notice(`${total - open.length} more`, "ordinal sandbox orders --all lists them.");
     const older = omitted > 0 && notice(`${omitted} older`, "ordinal sandbox messages --all prints them.");
     patch(orders, open.length ? table(ORDER_COLUMNS, open, "cards", (order) => order.id) : noOrders, moreOrders);
+    const olderFills = standing.total - standing.fills.length;
+    const moreFills = olderFills > 0 && notice(`${olderFills} older`, "ordinal sandbox bust and correct reach them.");
+    const fillRows = table(FILL_COLUMNS, standing.fills, "cards", (fill) => `${fill.id}/${fill.fill}`);
+    patch(fills, standing.total ? fillRows : notice("No fills", "A fill can be busted or corrected here."), moreFills);
     patch(messages, entries.length ? table(MESSAGE_COLUMNS, entries.toReversed(), "cards") : noMessages, older);
   }
 
-  orders.addEventListener("click", ({ target }) => {
-    const { id, action } = target.dataset;
+  const inputsOf = { fill: { quantity, price, text }, bust: {}, correct: { quantity: newQuantity, price: newPrice } };
+  function runStep({ target }) {
+    const { id, action, fill } = target.dataset;
     if (!action) return;
-    const inputs = Object.entries(action === "fill" ? { quantity, price, text } : { text });
+    const inputs = Object.entries(inputsOf[action] ?? { text });
     const keys = Object.fromEntries(inputs.map(([key, input]) => [key, input.value.trim()]).filter(([, value]) => value));
-    run(stepResult, async () => {
+    if (fill) keys.fill = Number(fill);
+    run(fill ? fillResult : stepResult, async () => {
       const order = await send("POST", `sandbox/orders/${id}/${action}`, JSON.stringify(keys));
       return `${order.cl_ord_id}: ${toLabel(order.status)}, ${order.filled_quantity} of ${order.quantity} filled`;
     });
-  });
+  }
+  [orders, fills].forEach((part) => part.addEventListener("click", runStep));
   resetButton.addEventListener("click", () => {
     if (!confirm("Disconnect all clients, and forget all sessions, orders and changed rules?")) return;
     run(stepResult, () => send("POST", "sandbox/reset").then(loadRules).then(() => "The sandbox is reset."));
   });
 
   const terms = el("div.terms", field("Fill quantity", quantity), field("Fill price", price), field("Text", text));
+  const corrections = el("div.terms", field("Corrected quantity", newQuantity), field("Corrected price", newPrice));
   root.append(
     panel("open-orders", "Open orders", [terms, stepResult, orders], resetButton),
+    panel("sandbox-fills", "Fills", [corrections, fillResult, fills]),
     panel("fix-messages", "FIX messages, newest first", messages),
     panel("rules", "Rules", form(saveRules, rules, el("button.primary", "Apply rules"), rulesResult)),
   );
   attempt(loadRules, () => {}, signal);
-  poll(refresh, (error) => [orders, messages].forEach((part) => patch(part, errorNotice(error))), 1000, signal);
+  poll(refresh, (error) => [orders, fills, messages].forEach((part) => patch(part, errorNotice(error))), 1000, signal);
 }

@@ -1,0 +1,50 @@
+"""Tells the user of a FIX engine what to change if its defaults do not suit the sandbox. Sans-I/O."""
+
+from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, REJECT, Tag
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.sandbox.wire import Frame
+from ordinal.times import UtcNs
+
+_SUPPORTED = b"use FIX.4.2, FIX.4.4, or FIXT.1.1 with FIX 5.0, 5.0 SP1 or 5.0 SP2"
+_FIX_5_0_VERSIONS = (b"7", b"8", b"9")
+_REPLY_TAGS = {
+    Tag.TARGET_COMP_ID: Tag.SENDER_COMP_ID,
+    Tag.SENDER_COMP_ID: Tag.TARGET_COMP_ID,
+    Tag.TARGET_SUB_ID: Tag.SENDER_SUB_ID,
+    Tag.SENDER_SUB_ID: Tag.TARGET_SUB_ID,
+}
+"""The CompIDs and SubIDs, each with the tag that it has in a reply."""
+_REQUIRED_TAG_MISSING = b"1"
+_TLS_HANDSHAKE = b"\x16\x03"
+
+
+def refuse_version(logon: Frame, now_ns: UtcNs) -> Frame | None:
+    """Return the Logout for a Logon in a version that the sandbox lacks, or else None.
+
+    It is in the client's own version, because an engine discards a message in any other.
+    """
+    if logon.msg_type != LOGON:
+        return None
+    if logon.begin_string not in VENUE_DICTIONARIES:
+        version = b"BeginString(8)=%b" % logon.begin_string[:32]
+    elif logon.begin_string == b"FIXT.1.1" and logon.find(Tag.DEFAULT_APPL_VER_ID) not in _FIX_5_0_VERSIONS:
+        version = b"DefaultApplVerID(1137)=%b" % (logon.find(Tag.DEFAULT_APPL_VER_ID)[:32] or b"none")
+    else:
+        return None
+    names = [(reply, value) for tag, reply in _REPLY_TAGS.items() if (value := logon.find(tag))]
+    time = timestamp_text(now_ns).partition(b".")[0]  # FIX 4.0 and 4.1 have no fractions of a second
+    header = (Tag.MSG_TYPE, LOGOUT), *names, (Tag.MSG_SEQ_NUM, b"1"), (Tag.SENDING_TIME, time)
+    return Frame(logon.begin_string, [*header, (Tag.TEXT, b"%b is not supported; %b" % (version, _SUPPORTED))])
+
+
+def find_remedy(data: bytes, frame: Frame | None) -> str:
+    """Return the option that a client's input shows it to need, or an empty string. `frame` is None if garbled."""
+    if frame is None:
+        return "the client uses TLS; start the sandbox with --tls" if data.startswith(_TLS_HANDSHAKE) else ""
+    tag = frame.find(Tag.REF_TAG_ID) if frame.msg_type == REJECT else b""
+    if tag == Tag.LAST_UPDATE_TIME and frame.find(Tag.SESSION_REJECT_REASON) == _REQUIRED_TAG_MISSING:
+        return "the client requires tag 779, as QuickFIX does; start the sandbox without --dialect quickfixj"
+    if tag in (Tag.LAST_UPDATE_TIME, Tag.MASS_CANCEL_REJECT_REASON):
+        return f"the client rejects tag {tag.decode()}, as QuickFIX/J does; start the sandbox with --dialect quickfixj"
+    return ""
