@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from ordinal.config.process_plan import OBSERVER
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.streams.api import ReadRun
 from tests.simulation import venue as simulated
@@ -50,6 +51,7 @@ def send_orders(layout: str, count: int, spacing_ms: int, gateway_pause_ms: int 
         for client in (*venue.clients, *venue.ledger_users):
             client.quiet = True
         venue.open()
+        venue.processes[OBSERVER].die()  # it reads everything once settled, and so has every block synced at once
         world.run(3 * SECOND + 5 * MILLISECOND)
         (member,) = (each for each in venue.members if each.name == "ACME-1")
         on_records = DecoderDriver.on_records

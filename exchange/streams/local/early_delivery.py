@@ -9,7 +9,7 @@ class EarlyDeliveries:
     """Serves the first event after a quiet interval as soon as its reports are on their way to the members.
 
     A partition is quiet while it causes no reports, so clock ticks, heartbeats and market data do not count. Its
-    readers become due when the next reports are settled. They are served after the next journal append is
+    readers become due when the next reports are sequenced. They are served after the next journal append is
     acknowledged, because a gateway sends reports at that moment.
     """
 
@@ -28,8 +28,8 @@ class EarlyDeliveries:
         self.quiet.pop(subscription, None)
         self.due.pop(subscription, None)
 
-    def on_settled(self, user_partition: Appender, streams: frozenset[int]) -> None:
-        """Note that a block of a user partition, with these streams, is settled."""
+    def on_sequenced(self, user_partition: Appender, streams: frozenset[int]) -> None:
+        """Note that a block of a user partition, with these streams, is sequenced."""
         reported = {find_reported_partition(user_partition.streams[number].name) for number in streams}
         for subscription in [each for each in self.quiet if each.appender.name in reported]:
             if self.quiet.pop(subscription):

@@ -257,6 +257,9 @@ class Sequencer:
         self._flush_due = False
         if self.failed is not None:
             return
+        # Before sealing, since the journal of new reports comes in a later flush than they do.
+        if self._acknowledging and self.early_deliveries.due:
+            self._loop.call_soon(self.early_deliveries.serve)  # a gateway in this process sends its reports first
         for appender in self.appenders.values():
             if appender.open_size:
                 self._seal(appender)
@@ -265,8 +268,6 @@ class Sequencer:
         if self.failed is not None:
             return
         queued: list[SubscriberConnection] = []
-        if self._acknowledging and self.early_deliveries.due:
-            self._loop.call_soon(self.early_deliveries.serve)  # a gateway in this process sends its reports first
         while self._acknowledging:
             acknowledged, _ = self._acknowledging.popitem()
             acknowledged.queue_appended()
@@ -303,6 +304,8 @@ class Sequencer:
         self.log.append(sealed.block, sealed.header, sealed.runs)
         self._unsynced.append((self.log.end, appender, sealed))
         self._sealed[appender] = None
+        if self.early_deliveries.quiet and appender.name in self._user_partitions:
+            self.early_deliveries.on_sequenced(appender, sealed.streams)
         self._awaited = self._awaited or self.subscriptions.awaits_commit(appender, sealed.streams)
 
     def mark_reconnected(self, process: str) -> None:
@@ -374,8 +377,6 @@ class Sequencer:
         while self._unsettled and self._unsettled[0][2].end <= self._unsettled[0][1].committed[index]:
             self._settled, appender, sealed = self._unsettled.popleft()
             appender.settle(sealed)
-            if self.early_deliveries.quiet and appender.name in self._user_partitions:
-                self.early_deliveries.on_settled(appender, sealed.streams)
 
     @property
     def _unsettled_bytes(self) -> int:
