@@ -160,6 +160,8 @@ class Market:
         """The schedule, with the period that was last applied."""
         self.connections = ConnectionTracker()
         self.quotas = Quotas()
+        self.latest_released = NO_ORDER
+        """The position that `scripts.LATEST_ORDER` stands for."""
         self.max_open_orders = MAX_INT
         """For a participant whose `limits` have none."""
         self.remembered_orders = REMEMBERED_ORDERS

@@ -22,7 +22,7 @@ from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route, SelfTradeMode
+from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, Route, SelfTradeMode
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import ResultAnnounced
 from ordinal.exchange.records.trading.rules import Rules
@@ -124,6 +124,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     positions: PositionsSnapshot | None = None
     self_trade_modes: dict[str, SelfTradeMode] = {}
     announced: dict[str, ResultAnnounced] = {}
+    latest_released: int = NO_ORDER
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -153,6 +154,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
     market.schedule, market.rules, market.announced = state.schedule, state.rules, state.announced
+    market.latest_released = state.latest_released
     market.limits, market.fees.overrides = state.limits, state.fees.overrides
     market.fees.carried = state.fees.carried
     market.self_trade_modes.update(state.self_trade_modes)
@@ -192,6 +194,7 @@ def _encode_state(market: Market) -> bytes:
         rules=market.rules,
         positions=market.positions.state(),
         announced=market.announced,
+        latest_released=market.latest_released,
         limits=market.limits,
         self_trade_modes=market.self_trade_modes,
         fees=market.fees,

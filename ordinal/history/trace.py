@@ -213,6 +213,8 @@ class _Search:
     def run(self, ends: Mapping[str, End], progress: Progress, notify: Notify) -> list[TraceEntry]:
         self._on_request(self._order, decode_record(self._order.payload))
         self._scan(self._partition, self._order.position, ends[self._partition], progress)
+        if self._order.stream == scripts.STREAM:
+            self._add_steps()
         for partition, end in ends.items():
             first = _find_by_cause(self._log, partition, self._user_stream, self._order.position)
             report = next(self._log.stream_records(partition, self._user_stream, StreamPosition(first)), None)
@@ -227,6 +229,17 @@ class _Search:
             self._found.values(),
             key=lambda it: (-timelines[it.partition].count_later_steps(it.record.position), it.record.sequencing_time),
         )
+
+    def _add_steps(self) -> None:
+        """Add the steps of a sandbox that have caused reports, but were published before the order had a position."""
+        causes = {entry.subject.cause for entry in self._found.values() if isinstance(entry.subject, TapeRecord)}
+        for cause in sorted(causes - self._causes):
+            for record in self._log.records(self._partition, Position(cause), End(cause + 1)):
+                step = try_decode(decode_record, record.payload)
+                if isinstance(step, scripts.OrderStep) and (
+                    step.order_position == scripts.LATEST_ORDER or isinstance(unwrap_request(step), CancelOrder)
+                ):
+                    self._on_request(record, step)
 
     def _find_earliest_time(self) -> UtcNs:
         """Return a time before all the order's records, whichever partition's clock has stamped them."""

@@ -1,8 +1,9 @@
 """Runs the rules of a sandbox: reads its clients' requests, and publishes each step as a record (decision 132)."""
 
 import asyncio
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from ordinal.exchange.matching.order_types import ACCEPTED
@@ -15,11 +16,13 @@ from ordinal.exchange.records.trading.ids import format_exec_id
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     HeldRequest,
+    MassCancel,
     NewOrder,
     ReplaceOrder,
     StatusRequest,
     decode_order_stream,
 )
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.scripts import FillOrder, ReleaseRequest, ScriptStep, decode_script_step
 from ordinal.exchange.records.trading.trade_tape import (
     CommandRejected,
@@ -42,6 +45,13 @@ from ordinal.sandbox.wire import MAX_REQUEST_BYTES, Field, parse_request
 
 MAX_WAITING_SCRIPTS = 10_000
 """Maximum requests whose rules wait for a later step. A further order is rejected."""
+MAX_UNANSWERED_REQUESTS = 100_000
+"""Maximum requests that have no answer, such as after a `silent` step. A further order is rejected."""
+MAX_QUEUED_REQUESTS = 1_000
+"""With this many requests of a session that the rules have yet to see, the proxy stops reading from its client."""
+_REQUESTS_PER_TURN = 100
+_FOLLOW_AT_ONCE = ("accept", "fill", "cancel", "expire", "silent")
+"""The steps that need not wait for the order's acceptance, because they have no effect without it."""
 _PARTITION = DEFAULT_SYMBOL_PARTITION
 _INJECTED_REJECT = Step(do="reject", reason=11)
 _CANCEL_ON_DISCONNECT = Step(
@@ -63,10 +73,41 @@ class Sessions(Protocol):
         """Add an event to the message log."""
 
 
-class RuleDriver:
-    """Runs one step at a time, so that the same requests get the same answers.
+@dataclass(slots=True)
+class _Lane:
+    """The work of one session. Whoever runs its steps has the `turn`."""
 
-    The steps of a request that have no delay all precede those of the next request.
+    received: deque[Request | ClientOrder] = field(default_factory=deque)
+    """Requests, and the orders that a cancel on disconnect has missed."""
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    is_running: bool = False
+    waits_for_client: bool = False
+
+
+@dataclass(slots=True)
+class _Run:
+    """A script that runs for a session. `error` is set if the matcher has rejected a step that nobody waited for."""
+
+    script: Script
+    session: str
+    is_manual: bool = False
+    error: StepError | None = None
+
+
+@dataclass(slots=True)
+class _Published:
+    """A record of the script stream. `answer` is the last tape record that it has caused."""
+
+    position: int = -1
+    answer: TapePayload | None = None
+    unawaited: tuple[_Run, Step] | None = None
+
+
+class RuleDriver:
+    """Runs the steps of each session in order, so that the same requests get the same answers (decision 196).
+
+    The steps of a request that have no delay all precede those of the session's next request. The driver waits for the
+    outcome of a step only if the next one depends on it, so that the steps of a burst reach the matcher in batches.
     """
 
     def __init__(self, client: StreamClient, rules: Rules, sessions: Sessions) -> None:
@@ -76,16 +117,16 @@ class RuleDriver:
         self._sessions = sessions
         self._writer = client.publication(_PARTITION, scripts.STREAM, None, from_end=True)
         self._subscription = client.subscribe(_PARTITION, self, SEQUENCED, Position(0))
-        self._received: deque[Request | ClientOrder] = deque()
-        """Requests, and the orders that a cancel on disconnect has missed."""
+        self._lanes: defaultdict[str, _Lane] = defaultdict(_Lane)
+        self._tasks: asyncio.TaskGroup | None = None
         self._waiting: set[asyncio.Task[None]] = set()
-        self._turn = asyncio.Lock()
         self._progress = asyncio.Event()
-        self._steps_read = 0
+        self._unread: deque[_Published] = deque()
+        self._unfinished: deque[_Published] = deque()
+        """The published records that have been read, but whose tape records may not all have been."""
+        self._published = self._finished = 0
         self._last_step = self._last_cause = -1
         """The position of the last step read, and the cause of the last tape record."""
-        self._answer: TapePayload | None = None
-        """The last tape record that the last step has caused."""
         self._last_reports: dict[str, Field] = {}
         """By session, a field that identifies its latest report."""
 
@@ -104,25 +145,42 @@ class RuleDriver:
             if run.stream == trade_tape.STREAM:
                 self._on_tape_record(decode_tape(payload))
             elif run.stream == scripts.STREAM:
-                self._steps_read, self._last_step = self._steps_read + 1, position
+                self._last_step = position
+                if self._unread:  # otherwise an earlier run has published it
+                    self._unread[0].position = position
+                    self._unfinished.append(self._unread.popleft())
                 if isinstance(step := decode_script_step(payload), ReleaseRequest):
                     self.orders.on_release(position, step)
             elif run.stream.startswith("orders/"):
                 held = try_decode(decode_order_stream, payload)
                 if isinstance(held, HeldRequest):
-                    self._received.append(self.orders.on_held(position, run.stream, held))
+                    request = self.orders.on_held(position, run.stream, held)
+                    self._enqueue(request.session, request)
 
     def on_level(self, end: End) -> None:
         """See SubscriptionHandler."""
+        self._finish_through(self._last_cause)
         self._progress.set()
+
+    def _finish_through(self, cause: int) -> None:
+        while self._unfinished and self._unfinished[0].position <= cause:
+            published = self._unfinished.popleft()
+            self._finished += 1
+            if published.unawaited is not None and isinstance(published.answer, CommandRejected):
+                run, step = published.unawaited
+                if run.error is None:
+                    run.error = _explain_reject(published.answer)
+                    self._report_end(run, step, run.error)
 
     def _on_tape_record(self, record: TapePayload) -> None:
         self._last_cause = record.cause
-        if record.cause == self._last_step:
-            self._answer = record
+        self._finish_through(record.cause - 1)
+        if self._unfinished and self._unfinished[0].position == record.cause:
+            self._unfinished[0].answer = record
         self.orders.on_tape_record(record)
         if isinstance(record, ConnectionStateReported):
-            self._received += self.orders.on_connection_state(record)
+            for order in self.orders.on_connection_state(record):
+                self._enqueue(record.session, order)
         for report in split_tape_record(record):
             if isinstance(report, RequestRejected):
                 self._last_reports[report.session] = Tag.CL_ORD_ID, report.cl_ord_id.encode("latin-1", "replace")
@@ -135,15 +193,27 @@ class RuleDriver:
             self._progress.clear()
             await self._progress.wait()
 
-    def _has_outcomes(self) -> bool:
-        return self._steps_read == self._writer.next and self._last_cause >= self._last_step
+    def _publish(self, record: ScriptStep, order: ClientOrder | None) -> _Published:
+        published = _Published()
+        self._unread.append(published)
+        self._published += 1
+        self._writer.stage([encode(record)])
+        if order is not None:
+            order.last_step = self._published
+        if isinstance(record, ReleaseRequest):
+            self.orders.on_answered(record)
+        return published
 
-    async def publish(self, step: ScriptStep) -> TapePayload | None:
-        """Publish a record, and return the last tape record that it has caused. The caller must have the turn."""
-        self._answer = None
-        self._writer.stage([encode(step)])
-        await self._wait_until(self._has_outcomes)
-        return self._answer
+    async def _wait_for_outcomes(self) -> None:
+        """Wait until the orders show the results of the steps that have been published so far."""
+        published = self._published
+        await self._wait_until(lambda: self._finished >= published)
+
+    async def publish(self, record: ScriptStep, order: ClientOrder | None = None) -> TapePayload | None:
+        """Publish a record, which may be about an order, and return the last tape record that it has caused."""
+        published = self._publish(record, order)
+        await self._wait_for_outcomes()
+        return published.answer
 
     # --- requests
 
@@ -154,41 +224,75 @@ class RuleDriver:
         self._last_reports.clear()  # no fault must wait for a report that the earlier run has sent
 
     async def wait_until_idle(self) -> None:
-        """Wait until the requests that are sequenced now have had their steps without a delay."""
+        """Wait until the requests that are sequenced now have had their steps without a delay.
+
+        That excludes a session whose fault step waits for its client to read.
+        """
         await self._read_to_end()
-        await self._wait_until(lambda: not self._received)
-        async with self._turn:
-            pass
+        await self._wait_until(lambda: all(it.waits_for_client or not it.is_running for it in self._lanes.values()))
+        await self._wait_for_outcomes()
+
+    async def wait_for_room(self, session: str) -> None:
+        """Wait until a session has fewer than MAX_QUEUED_REQUESTS."""
+        await self._wait_until(lambda: len(self._lanes[session].received) < MAX_QUEUED_REQUESTS)
 
     async def _read_to_end(self) -> None:
         end = (await self._client.state(_PARTITION, ())).end
-        await self._wait_until(lambda: self._subscription.end >= end and self._has_outcomes())
+        await self._wait_until(lambda: self._subscription.end >= end)
+        last_step = self._last_step
+        await self._wait_until(lambda: self._last_cause >= last_step)
 
     async def run(self) -> None:
         """Apply the rules to each request until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            while True:
-                await self._wait_until(lambda: self._received)
-                request = self._received.popleft()
-                if isinstance(request, ClientOrder):
-                    await self._cancel_on_disconnect(request)
-                    continue
-                script = Script(request, request.order, self.rules.settings)
-                async with self._turn:
-                    for held in self.orders.list_held_for_mass_cancel(request):
-                        await self.publish(script.release(held))
-                    steps = () if request.is_answered else self._select_steps(request)
-                    steps = await self._run_until_delay(script, request.session, steps)
-                if steps:
-                    task = tasks.create_task(self._run_later(script, request.session, steps))
-                    self._waiting.add(task)
-                    task.add_done_callback(self._waiting.discard)
+            self._tasks = tasks
+            try:
+                for lane in self._lanes.values():
+                    self._start(lane)
+                await asyncio.Event().wait()
+            finally:
+                self._tasks = None
+
+    def _enqueue(self, session: str, work: Request | ClientOrder) -> None:
+        lane = self._lanes[session]
+        lane.received.append(work)
+        self._start(lane)
+
+    def _start(self, lane: _Lane) -> None:
+        if self._tasks is not None and not lane.is_running:
+            lane.is_running = True
+            self._tasks.create_task(self._run_lane(lane))
+
+    async def _run_lane(self, lane: _Lane) -> None:
+        while lane.received:
+            async with lane.turn:
+                for _ in range(min(len(lane.received), _REQUESTS_PER_TURN)):
+                    work = lane.received.popleft()
+                    await (self._answer(work) if isinstance(work, Request) else self._cancel_on_disconnect(work))
+            if lane.received:
+                await self._wait_for_outcomes()  # other sessions' steps would otherwise queue behind a whole burst
+        lane.is_running = False
+        self._progress.set()
+
+    async def _answer(self, request: Request) -> None:
+        if request.is_answered:
+            return
+        run = _Run(Script(request, request.order, self.rules.settings), request.session)
+        for held in self.orders.list_held_for_mass_cancel(request):
+            self._publish(run.script.release(held), held.order)
+        if steps := await self._run_until_delay(run, self._select_steps(request)):
+            assert self._tasks is not None
+            task = self._tasks.create_task(self._run_later(run, steps))
+            self._waiting.add(task)
+            task.add_done_callback(self._waiting.discard)
+        if isinstance(request.subject, MassCancel):
+            await self._wait_for_outcomes()  # it changes orders that it does not name
 
     async def _cancel_on_disconnect(self, order: ClientOrder) -> None:
-        async with self._turn:
-            if order.is_open:
-                script = Script(None, order, self.rules.settings)
-                await self._run_until_delay(script, order.entry.session, (_CANCEL_ON_DISCONNECT,))
+        await self._wait_for_outcomes()
+        if order.is_open:
+            run = _Run(Script(None, order, self.rules.settings), order.entry.session)
+            await self._run_until_delay(run, (_CANCEL_ON_DISCONNECT,))
 
     def _select_steps(self, request: Request) -> Sequence[Step]:
         subject = request.subject
@@ -202,6 +306,8 @@ class RuleDriver:
             problem = f"the message is longer than {MAX_REQUEST_BYTES} bytes"
         elif len(self._waiting) >= MAX_WAITING_SCRIPTS:
             problem = f"{MAX_WAITING_SCRIPTS} requests wait for a later step; send fewer, or shorten the delays"
+        elif len(self.orders.unanswered) > MAX_UNANSWERED_REQUESTS:
+            problem = f"{MAX_UNANSWERED_REQUESTS} requests have no answer; answer them, or reset the sandbox"
         if problem:
             return (Step(do="reject", text=problem) if isinstance(subject, NewOrder | ReplaceOrder) else ACCEPT,)
         fields = parse_request(request.message)
@@ -209,55 +315,121 @@ class RuleDriver:
             fields = parse_request(request.order.entry.message) | fields
         return self.rules.select_steps(fields)
 
-    async def _run_later(self, script: Script, session: str, steps: Sequence[Step]) -> None:
+    # --- steps
+
+    async def _run_later(self, run: _Run, steps: Sequence[Step]) -> None:
         while steps:
             await asyncio.sleep(float(steps[0].after))
-            async with self._turn:
-                steps = await self._run_until_delay(script, session, steps, has_waited=True)
+            async with self._lanes[run.session].turn:
+                steps = await self._run_until_delay(run, steps, has_waited=True)
 
-    async def _run_until_delay(
-        self, script: Script, session: str, steps: Sequence[Step], has_waited: bool = False
-    ) -> Sequence[Step]:
+    async def _run_until_delay(self, run: _Run, steps: Sequence[Step], has_waited: bool = False) -> Sequence[Step]:
         """Run the steps that are due, and return the rest. A step that fails ends its script."""
-        for index, step in enumerate(steps):
-            if float(step.after) and not (has_waited and index == 0):
-                return steps[index:]
-            try:
-                await self._run_step(script, session, step)
-            except StepError as error:
-                self._sessions.add_event(session, f"the rule ends at its step {step.do}: {error}")
-                if not isinstance(error, OrderEndedError):
-                    log.warning("step failed", session=session, step=step.do, reason=str(error))
-                if script.request is not None and not script.request.is_answered:
-                    await self._run_step(script, session, ACCEPT)  # the venue answers, such as that it is too late
-                break
+        script, step = run.script, ACCEPT
+        try:
+            for index, step in enumerate(steps):
+                if float(step.after) and not (has_waited and index == 0):
+                    return steps[index:]
+                await self._run_step(run, step, is_last=index == len(steps) - 1)
+        except StepError as error:
+            if run.error is None:
+                self._report_end(run, step, error)
+            if script.request is not None and not script.request.is_answered:
+                # The venue answers, such as that it is too late.
+                await self._run_step(_Run(script, run.session), ACCEPT, is_last=True)
+        finally:
+            if script.order is not None:
+                script.order.drop_assumption()
         return ()
 
-    async def _run_step(self, script: Script, session: str, step: Step) -> None:
+    def _report_end(self, run: _Run, step: Step, error: StepError) -> None:
+        self._sessions.add_event(run.session, f"the rule ends at its step {step.do}: {error}")
+        if not isinstance(error, OrderEndedError):
+            log.warning("step failed", session=run.session, step=step.do, reason=str(error))
+
+    async def _run_step(self, run: _Run, step: Step, is_last: bool = False) -> None:
+        """Publish the records of a step. Unless it `is_last`, the order then shows its result. Raises StepError."""
+        script, order = run.script, run.script.order
+        if step.do in FAULT_ACTIONS or (order is not None and self._needs_outcomes(script, order, step, is_last)):
+            await self._wait_for_order(order)
+        if run.error is not None:
+            raise run.error
         if step.do in FAULT_ACTIONS:
-            await self._sessions.inject(session, step, self._last_reports.pop(session, None))
+            await self._inject(run.session, step)
             return
+        is_entry = order is not None and order.entry is script.request and not run.is_manual
         for record in script.plan(step):
             if isinstance(record, FillOrder):
-                assert script.order is not None
-                if (phase := self.orders.get_phase(script.order)) not in ACCEPTED:
+                assert order is not None
+                if (phase := self.orders.get_phase(order)) not in ACCEPTED:
                     raise StepError(f"the instrument is {phase.name.lower()}; it can be filled only while it trades")
-            if isinstance(answer := await self.publish(record), CommandRejected):
-                raise StepError(format_request_reject(answer.reject_reason, answer.detail))
+            published = self._publish(record, order)
+            is_assumed = is_entry and order is not None and order.assume_success(record)
+            if is_assumed or (is_last and _ends_step(script, step, record)):
+                published.unawaited = run, step
+                continue
+            await self._wait_for_order(order)
+            if isinstance(published.answer, CommandRejected):
+                raise _explain_reject(published.answer)
+
+    def _needs_outcomes(self, script: Script, order: ClientOrder, step: Step, is_last: bool) -> bool:
+        """Return whether the records of a step depend on the results of the steps that are under way."""
+        if order.assumed_leaves is not None:
+            return step.do not in _FOLLOW_AT_ONCE
+        if not order.entry.is_answered:
+            return False
+        request, options = script.request, order.attributes.options
+        if is_last and step == ACCEPT and request is not None and not request.is_answered:
+            # The matcher alone decides on the answer.
+            if isinstance(request.subject, CancelOrder) and order.find_status() is None:
+                return False
+        elif options is None or not options.is_scripted:
+            return True  # any order in the book may trade with this one
+        return order.last_step > self._finished
+
+    async def _wait_for_order(self, order: ClientOrder | None) -> None:
+        """Wait for the outcomes so far, and for those of steps that another session runs for the order meanwhile."""
+        if order is not None:
+            order.drop_assumption()
+        await self._wait_for_outcomes()
+        await self._wait_until(lambda: order is None or order.last_step <= self._finished)
+
+    async def _inject(self, session: str, step: Step) -> None:
+        lane = self._lanes[session]
+        lane.waits_for_client = True
+        self._progress.set()
+        try:
+            await self._sessions.inject(session, step, self._last_reports.pop(session, None))
+        finally:
+            lane.waits_for_client = False
 
     # --- manual control
 
     async def run_manual_step(self, order: ClientOrder, step: Step) -> None:
         """Run a step for an order, or for its oldest unanswered request. Raises StepError."""
-        async with self._turn:
+        async with self._lanes[order.entry.session].turn:
+            await self._wait_for_order(order)
             requests = (order.entry, *order.changes) if order.is_acknowledged else ()
             script = Script(next((it for it in requests if not it.is_answered), None), order, self.rules.settings)
             check_fill_quantity(order, step)
-            await self._run_step(script, order.entry.session, step)
+            await self._run_step(_Run(script, order.entry.session, is_manual=True), step)
 
     async def enter_order(self, order: NewOrder) -> str:
         """Enter an order of the counterparty in the real book. Return the text of its reject, or an empty string."""
         name = scripts.COUNTERPARTY
-        async with self._turn:
-            answer = await self.publish(ReleaseRequest(name, None, b"", None, name, None, order))
+        answer = await self.publish(ReleaseRequest(name, None, b"", None, name, None, order))
         return format_request_reject(answer.reject_reason, answer.detail) if isinstance(answer, OrderRejected) else ""
+
+
+def _ends_step(script: Script, step: Step, record: ScriptStep) -> bool:
+    """Return whether the rest of a step is independent of a record's outcome. It may depend on an order's entry."""
+    if not isinstance(record, ReleaseRequest):
+        return True
+    is_own = script.request is not None and record.held == script.request.position
+    return is_own and step.do in ("accept", "match", "reject")
+
+
+def _explain_reject(reject: CommandRejected) -> StepError:
+    if reject.reject_reason in (RejectReason.UNKNOWN_ORDER, RejectReason.ORDER_ENDED):
+        return OrderEndedError("the order is not open")
+    return StepError(format_request_reject(reject.reject_reason, reject.detail))

@@ -67,7 +67,7 @@ class FaultScript:
     def apply(self, frame: Frame) -> Outcome:
         """Count a message from the venue, and apply the faults that are due. A resent one is not counted."""
         data = frame.encode()
-        if frame.msg_type in ADMIN_MSG_TYPES:
+        if frame.msg_type in ADMIN_MSG_TYPES or not (self._pending or self._delay_s):
             return Outcome([data], 0, [])
         due = [] if frame.find(Tag.POSS_DUP_FLAG) == b"Y" else self._count(is_order=False)
         names, frames = [fault.fault for fault in due], [data]

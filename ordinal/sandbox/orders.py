@@ -20,7 +20,7 @@ from ordinal.exchange.records.trading.order_entry import (
     unwrap,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.scripts import ReleaseRequest
+from ordinal.exchange.records.trading.scripts import LATEST_ORDER, FillOrder, ReleaseRequest, ScriptStep
 from ordinal.exchange.records.trading.trade_tape import (
     ConnectionStateReported,
     InstrumentStateChanged,
@@ -71,16 +71,42 @@ class ClientOrder:
     is_acknowledged: bool = True
     """False while the matcher has the order, but its last report has a pending status."""
     is_done_for_day: bool = False
+    last_step: int = 0
+    """The number of steps that the driver had published after its last one about this order."""
+    assumed_leaves: int | None = None
+    """The open lots once the steps under way have succeeded. It is set only while the first steps are planned."""
 
     @property
     def is_open(self) -> bool:
         """Whether the order awaits its first answer, or is live."""
+        if self.assumed_leaves is not None:
+            return self.assumed_leaves > 0
         return not self.entry.is_answered if self.report is None else self.report.leaves_qty > 0
 
     @property
     def cum_qty(self) -> int:
         """The filled lots."""
+        if self.assumed_leaves is not None:
+            return self.attributes.quantity - self.assumed_leaves
         return 0 if self.report is None else self.report.cum_qty
+
+    def assume_success(self, step: ScriptStep) -> bool:
+        """Continue as if a step had succeeded. Return False, and assume nothing, if only the matcher knows the result.
+
+        If the matcher rejects the order after all, it also rejects the steps that follow, and they have no effect.
+        """
+        if isinstance(step, FillOrder) and self.assumed_leaves is not None:
+            self.assumed_leaves -= step.quantity
+        elif isinstance(step, ReleaseRequest) and step.held == self.entry.position and _enters_script(step):
+            self.position, self.assumed_leaves = LATEST_ORDER, self.attributes.quantity
+        else:
+            self.drop_assumption()
+        return self.assumed_leaves is not None
+
+    def drop_assumption(self) -> None:
+        """Return to what the log has shown."""
+        if self.assumed_leaves is not None:
+            self.position = self.assumed_leaves = None
 
     def find_status(self, without: Request | None = None) -> OrdStatus | None:
         """Return any status that takes precedence over the quantities, once the request `without` is answered."""
@@ -125,17 +151,21 @@ class ClientOrders:
             self._forget_ended()
         return request
 
+    def on_answered(self, step: ReleaseRequest) -> None:
+        """Note that a request has its answer. The driver calls this as soon as it has published the step."""
+        request = None if step.held is None else self.unanswered.get(step.held)
+        if request is not None and not request.is_answered:
+            request.is_answered = True
+            if request.order is not None and request in request.order.changes:
+                request.order.changes.remove(request)
+
     def on_release(self, position: int, step: ReleaseRequest) -> None:
-        """Note that a request has its answer. A new order gets the step's position."""
+        """Note that a request's answer is in the log. A new order gets the step's position."""
+        self.on_answered(step)
         request = None if step.held is None else self.unanswered.pop(step.held, None)
-        if request is None:
-            return
-        request.is_answered = True
-        if (order := request.order) is not None and request is order.entry:
+        if request is not None and (order := request.order) is not None and request is order.entry:
             order.position = position
             self._by_position[position] = order
-        elif order is not None and request in order.changes:
-            order.changes.remove(request)
 
     def on_tape_record(self, record: TapeRecord) -> None:
         """Update the orders that a record reports, or the phase of their instrument."""
@@ -165,6 +195,7 @@ class ClientOrders:
             held
             for held in self.unanswered.values()
             if isinstance(order := held.subject, NewOrder)
+            and not held.is_answered
             and held.position < request.position
             and held.participant == request.participant
             and (cancel.whole_participant or held.session == request.session)
@@ -204,6 +235,11 @@ class ClientOrders:
             if request.order is not None and isinstance(subject := request.subject, CancelOrder | ReplaceOrder):
                 self._by_cl_ord_id.setdefault((request.participant, subject.cl_ord_id), request.order)
         self._capacity = max(2 * _ENDED_ORDERS, len(self._by_cl_ord_id) + len(self.orders))
+
+
+def _enters_script(step: ReleaseRequest) -> bool:
+    options = step.request.attributes.options if isinstance(step.request, NewOrder) else None
+    return options is not None and options.is_scripted
 
 
 def identify_trade(fill: Fill | FillAmended) -> tuple[int, int]:

@@ -3,9 +3,10 @@
 import asyncio
 import socket
 import time
-from collections import defaultdict, deque
-from collections.abc import AsyncIterator, Callable
+from collections import OrderedDict, defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
+from typing import NamedTuple
 
 from ordinal.errors import CommandError
 from ordinal.exchange.records.tables import read_table
@@ -44,8 +45,8 @@ MAX_CONNECTIONS = 1_000
 _BEGIN = b"8=FIX"
 _COMP_ID_BYTES = 256
 _READ_BYTES = 65_536
-_QUEUED_MESSAGES = 1_000
-"""Messages that may wait for a client. The proxy then stops reading from the venue."""
+_QUEUED_BYTES = 1024 * 1024
+"""Output that may wait for a client. The proxy then stops reading from the venue."""
 _RECENT_REPORTS = 256
 _REPORT_WAIT_S = 2.0
 """How long a fault waits for the report that precedes it, which a client that does not read can hold up."""
@@ -54,16 +55,25 @@ _LOGOUT_WAIT_S = 2.0
 log = logger()
 
 
+class _Delivery(NamedTuple):
+    """Messages for a client, and the time of the event loop before which it must not get them."""
+
+    due: float
+    frames: list[bytes]
+    is_garbled: bool = False
+
+
 class Proxy:
     """Relays the connections of one run of the venue. It implements the driver's Sessions."""
 
-    def __init__(self, find_gateway: Callable[[], Gateway], first_use: FirstUse) -> None:
+    def __init__(self, gateway: Gateway, first_use: FirstUse, wait_for_room: Callable[[str], Awaitable[None]]) -> None:
         self.log = WireLog()
         self.first_use = first_use
-        self.find_gateway = find_gateway
+        self.gateway = gateway
+        self.wait_for_room = wait_for_room
         self.relays: dict[str, _Relay] = {}
         """By session, the connection that is logged on."""
-        self.recent_reports: dict[str, deque[Field]] = defaultdict(lambda: deque(maxlen=_RECENT_REPORTS))
+        self.recent_reports: dict[str, OrderedDict[Field, None]] = defaultdict(OrderedDict)
         """By session, a field of each of the latest reports, on whichever connection they have come from the venue."""
         self.is_stopping = asyncio.Event()
         """Ends all delays, so that no Logout waits behind one."""
@@ -85,7 +95,7 @@ class Proxy:
         """Send every client a Logout, and wait a moment for them to disconnect."""
         self.is_stopping.set()
         reason = Reason(GatewayRejectReason.VENUE_STOPS, "VENUE_STOPS: the sandbox is stopping")
-        for port in self.find_gateway().ports.values():
+        for port in self.gateway.ports.values():
             for session in port.registry.sessions.values():
                 session.log_out(reason, ConnectionEnd.STOP)
         if self.relays:
@@ -99,7 +109,7 @@ class Proxy:
 
     def has_unread_input(self) -> bool:
         """Return whether the gateway has yet to read a message that is in the log."""
-        sessions = self.find_gateway().ports["order_entry"].registry.sessions
+        sessions = self.gateway.ports["order_entry"].registry.sessions
         return any(
             name in sessions and (sessions[name].numbers[0] or 0) <= relay.last_seq_num
             for name, relay in self.relays.items()
@@ -132,7 +142,7 @@ class Proxy:
             relay.disconnect()
         else:
             reason = Reason(GatewayRejectReason.VENUE_STOPS, step.text or "SCRIPTED: a step of the sandbox")
-            for port in self.find_gateway().ports.values():
+            for port in self.gateway.ports.values():
                 if session in port.registry.sessions:
                     port.registry.sessions[session].log_out(reason, ConnectionEnd.LOGOUT)
 
@@ -151,7 +161,9 @@ class _Relay:
         self._session = UNIDENTIFIED
         self._to_venue: dict[Field, bytes] = {}
         self._to_client: dict[Field, bytes] = {}
-        self._queue: asyncio.Queue[tuple[float, bytes] | None] = asyncio.Queue(_QUEUED_MESSAGES)
+        self._queue: asyncio.Queue[_Delivery | None] = asyncio.Queue()
+        self._queued_bytes = 0
+        self._has_delivered = asyncio.Event()
         self._has_report = asyncio.Event()
         self._is_disconnected = False
         self._remedies: set[str] = set()
@@ -164,7 +176,7 @@ class _Relay:
             self._venue.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             inbound = self._read_frames(self._client)
             first = await asyncio.wait_for(anext(inbound, None), LOGON_TIMEOUT_S)
-            if first is not None and await self._identify(first):
+            if first is not None and await self._identify(first[0]):
                 await self._relay(first, inbound)
 
     async def _identify(self, data: bytes) -> bool:
@@ -195,8 +207,8 @@ class _Relay:
             self._to_venue[tag, value], self._to_client[tag, stand_in] = stand_in, value
         return True
 
-    async def _relay(self, first: bytes, inbound: AsyncIterator[bytes]) -> None:
-        port = self._proxy.find_gateway().ports[self._purpose]
+    async def _relay(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> None:
+        port = self._proxy.gateway.ports[self._purpose]
         await self._loop.sock_connect(self._venue, (LOOPBACK, port.acceptor.port))
         own_address = "{}:{}".format(*self._venue.getsockname())
         try:
@@ -213,47 +225,60 @@ class _Relay:
         rejections = (logon.reason for logon in reversed(port.rejected_logons.recent) if logon.peer == own_address)
         self._proxy.add_event(self._session, f"disconnected: {next(rejections, 'the connection has closed')}")
 
-    async def _read_frames(self, source: socket.socket) -> AsyncIterator[bytes]:
+    async def _read_frames(self, source: socket.socket) -> AsyncIterator[list[bytes]]:
+        """Yield the messages that each read completes."""
         buffer, has_begun = bytearray(), False
         with suppress(OSError):
             while data := await self._loop.sock_recv(source, _READ_BYTES):
-                for frame in take_frames(buffer, data):
+                if frames := take_frames(buffer, data):
                     has_begun = True
-                    yield frame
+                    yield frames
                 if not has_begun and not _BEGIN.startswith(buffer[: len(_BEGIN)]):
                     break  # another protocol, which never sends a CheckSum; the gateway rejects it, and logs why
                 await asyncio.sleep(0)  # a socket that always has data would otherwise keep the event loop
         if buffer:
-            yield bytes(buffer)
+            yield [bytes(buffer)]
 
     # --- from the client
 
-    async def _forward(self, first: bytes, inbound: AsyncIterator[bytes]) -> None:
+    async def _forward(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> None:
         with suppress(OSError):
-            await self._forward_frame(first)
-            async for data in inbound:
-                await self._forward_frame(data)
+            await self._forward_frames(first)
+            async for pieces in inbound:
+                await self._forward_frames(pieces)
+                await self._proxy.wait_for_room(self._session)
             self._venue.shutdown(socket.SHUT_WR)
 
-    async def _forward_frame(self, data: bytes) -> None:
+    async def _forward_frames(self, pieces: list[bytes]) -> None:
         if self._is_disconnected:
             return
-        frame = parse_frame(data)
-        self._proxy.log.add(self._session, ChunkKind.IN, data, is_garbled=frame is None)
-        if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
-            self._remedies.add(remedy)
-            self._warn("wrong option", remedy)
-        if frame is not None and self._to_venue:
-            self.last_seq_num = parse_unsigned(frame.find(Tag.MSG_SEQ_NUM), SEQ_NUM_DIGITS)
-            data = adapt_inbound(frame, self._to_venue | await self._list_instruments(frame)).encode()
-        await self._loop.sock_sendall(self._venue, data)
+        frames = [*map(parse_frame, pieces)]
+        for data, frame in zip(pieces, frames, strict=True):
+            self._proxy.log.add(self._session, ChunkKind.IN, data, is_garbled=frame is None)
+            if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
+                self._remedies.add(remedy)
+                self._warn("wrong option", remedy)
+        if self._to_venue and (valid := [*filter(None, frames)]):
+            self.last_seq_num = parse_unsigned(valid[-1].find(Tag.MSG_SEQ_NUM), SEQ_NUM_DIGITS)
+            renamed = self._to_venue | await self._list_instruments(valid)
+            pieces = [
+                data if frame is None else self._adapt_inbound(frame, renamed).encode()
+                for data, frame in zip(pieces, frames, strict=True)
+            ]
+        await self._loop.sock_sendall(self._venue, b"".join(pieces))
 
-    async def _list_instruments(self, frame: Frame) -> dict[Field, bytes]:
+    def _adapt_inbound(self, frame: Frame, renamed: dict[Field, bytes]) -> Frame:
+        return adapt_inbound(frame, renamed)
+
+    async def _list_instruments(self, frames: list[Frame]) -> dict[Field, bytes]:
+        """List the new symbols of several messages at once, because each change of the reference data takes time."""
         try:
-            return await self._proxy.first_use.list_instruments(list_symbols(frame))
+            return await self._proxy.first_use.list_instruments([it for frame in frames for it in list_symbols(frame)])
         except (ApiError, CommandError) as error:
-            self._warn("instrument not created", error)  # the venue then rejects the symbol as unknown
-            return {}
+            if len(frames) == 1:
+                self._warn("instrument not created", error)  # the venue then rejects the symbol as unknown
+                return {}
+        return {key: value for frame in frames for key, value in (await self._list_instruments([frame])).items()}
 
     def _warn(self, event: str, error: ApiError | CommandError | str) -> None:
         log.warning(event, session=self._session, reason=str(error))
@@ -263,44 +288,63 @@ class _Relay:
 
     async def _read_venue(self) -> None:
         """Queue the venue's messages, and then None when the connection ends."""
-        async for data in self._read_frames(self._venue):
-            frame = parse_frame(data)
-            if frame is None:
-                continue
-            self._note_report(frame)
-            if self._is_disconnected:
-                continue
-            if frame.msg_type == LOGON:
-                self._proxy.relays[self._session] = self
-            if self._purpose == "drop_copy" and frame.msg_type == EXECUTION_REPORT:
-                version = self._proxy.first_use.versions.get(frame.find(Tag.ON_BEHALF_OF_COMP_ID))
-                frame = frame if version == frame.begin_string else omit_foreign_tags(frame)
-            adapted = rename(rename(frame, self._to_client), self._proxy.first_use.originals)
-            frames, delay_s, faults = self._proxy.find_faults(self._session).apply(adapted)
-            for fault in faults:
-                self._proxy.add_event(self._session, f"fault {fault}: MsgSeqNum {frame.find(Tag.MSG_SEQ_NUM).decode()}")
-            for each in frames:
-                await self._queue.put((self._loop.time() + delay_s, each))
-            if "disconnect" in faults:
-                self.disconnect()
-        await self._queue.put(None)
+        async for pieces in self._read_frames(self._venue):
+            batch: list[bytes] = []
+            for frame in filter(None, map(parse_frame, pieces)):
+                self._note_report(frame)
+                if self._is_disconnected:
+                    continue
+                if frame.msg_type == LOGON:
+                    self._proxy.relays[self._session] = self
+                frames, delay_s, faults = self._proxy.find_faults(self._session).apply(self._adapt_outbound(frame))
+                if not faults and not delay_s:
+                    batch += frames
+                    continue
+                self._enqueue(batch)
+                batch = []
+                for fault in faults:
+                    number = frame.find(Tag.MSG_SEQ_NUM).decode()
+                    self._proxy.add_event(self._session, f"fault {fault}: MsgSeqNum {number}")
+                for each in frames:
+                    self._enqueue([each], delay_s, is_garbled=parse_frame(each) is None)
+                if "disconnect" in faults:
+                    self.disconnect()
+            self._enqueue(batch)
+            while self._queued_bytes > _QUEUED_BYTES:
+                self._has_delivered.clear()
+                await self._has_delivered.wait()
+        self._queue.put_nowait(None)
+
+    def _adapt_outbound(self, frame: Frame) -> Frame:
+        if self._purpose == "drop_copy" and frame.msg_type == EXECUTION_REPORT:
+            version = self._proxy.first_use.versions.get(frame.find(Tag.ON_BEHALF_OF_COMP_ID))
+            frame = frame if version == frame.begin_string else omit_foreign_tags(frame)
+        return rename(rename(frame, self._to_client), self._proxy.first_use.originals)
 
     def _note_report(self, frame: Frame) -> None:
-        tag = Tag.EXEC_ID if frame.find(Tag.EXEC_ID) else Tag.CL_ORD_ID
-        field, recent = (tag, frame.find(tag)), self._proxy.recent_reports[self._session]
-        if frame.msg_type not in ADMIN_MSG_TYPES and field not in recent:  # all status reports have the same ExecID
-            recent.append(field)
+        if frame.msg_type not in ADMIN_MSG_TYPES:
+            exec_id, recent = frame.find(Tag.EXEC_ID), self._proxy.recent_reports[self._session]
+            recent[(Tag.EXEC_ID, exec_id) if exec_id else (Tag.CL_ORD_ID, frame.find(Tag.CL_ORD_ID))] = None
+            if len(recent) > _RECENT_REPORTS:
+                recent.popitem(last=False)
             self._has_report.set()
+
+    def _enqueue(self, frames: list[bytes], delay_s: float = 0, is_garbled: bool = False) -> None:
+        if frames:
+            self._queued_bytes += sum(map(len, frames))
+            self._queue.put_nowait(_Delivery(self._loop.time() + delay_s, frames, is_garbled))
 
     async def _deliver(self) -> None:
         with suppress(OSError):
             while delivery := await self._queue.get():
-                due, data = delivery
-                if (wait_s := due - self._loop.time()) > 0:
+                if (wait_s := delivery.due - self._loop.time()) > 0:
                     with suppress(TimeoutError):
                         await asyncio.wait_for(self._proxy.is_stopping.wait(), wait_s)
-                self._proxy.log.add(self._session, ChunkKind.OUT, data, is_garbled=parse_frame(data) is None)
-                await self._loop.sock_sendall(self._client, data)
+                for frame in delivery.frames:
+                    self._proxy.log.add(self._session, ChunkKind.OUT, frame, delivery.is_garbled)
+                await self._loop.sock_sendall(self._client, data := b"".join(delivery.frames))
+                self._queued_bytes -= len(data)
+                self._has_delivered.set()
 
     async def wait_for_report(self, field: Field) -> None:
         """Wait until the report with a field has come from the venue, or the connection has ended."""

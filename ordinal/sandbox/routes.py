@@ -361,7 +361,7 @@ async def _enter_orders(venue: SandboxVenue, orders: list[str]) -> None:
     """Enter all orders that are valid, and raise ApiError if any is not."""
     terms = [_split_order(text) for text in orders]
     symbols = await venue.proxy.first_use.list_instruments([symbol for _, _, symbol, _ in terms])
-    listings, rejects = venue.proxy.find_gateway().order_entry.converter, []
+    listings, rejects = venue.proxy.gateway.order_entry.converter, []
     for text, (side, quantity, symbol, price) in zip(orders, terms, strict=True):
         listed = symbols[Tag.SYMBOL, symbol]
         units = listings.find_units(listed)

@@ -62,6 +62,9 @@ market_data_stale_ms = 600_000
 sending_time_skew_s = 86_400
 max_open_orders = 100_000
 log_free_bytes = 16_777_216
+# A burst is served as fast as the rules run. The proxy reads no faster than that.
+messages_per_s = 1_000_000_000
+records_per_s = 1_000_000_000
 """
 _CREDENTIALS = f'[tokens.{DEMO}]\nrole = "administrator"\nsha256 = "{hash_token(DEMO)}"\n'
 
@@ -129,7 +132,8 @@ class SandboxVenue:
         )
         await self._start(DECODER_SERVICE, "gateway")
         await self._start("monitor")  # last, so that its first health check finds the others ready
-        self.proxy = Proxy(lambda: self._gateway, FirstUse(self.operator, self._data_dir / "clients.json", dialect))
+        first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
+        self.proxy = Proxy(self._gateway, first_use, self._wait_for_room)
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
         self.driver = RuleDriver(client, self._rules, self.proxy)
         client.start()
@@ -153,6 +157,9 @@ class SandboxVenue:
                 while self.proxy.has_unread_input():  # noqa: ASYNC110
                     await asyncio.sleep(_POLL_S)
                 await self.driver.wait_until_idle()
+
+    async def _wait_for_room(self, session: str) -> None:
+        await self.driver.wait_for_room(session)
 
     async def _start(self, *services: str) -> None:
         self._host.release(*services)

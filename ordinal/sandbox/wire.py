@@ -5,6 +5,7 @@ Only well-formed frames are changed. A garbled one passes as it is, so the sandb
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.fields import Fields, encode_tags, parse_unsigned
@@ -36,6 +37,9 @@ Field = tuple[bytes, bytes]
 
 _TRAILER = re.compile(rb"\x0110=[0-9]{3}\x01")
 _FRAME = re.compile(rb"8=(FIX[^\x01]*)\x019=0*([0-9]{1,9})\x01(35=.*\x01)(10=[0-9]{3}\x01)", re.DOTALL)
+_FIELD = re.compile(rb"([^=\x01]*)=?([^\x01]*)\x01")
+_TAG_OF = itemgetter(0)
+_SECRET = re.compile(rb"(\x01(?:%b)=)[^\x01]+" % b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME}))
 _MAX_FRAME_BYTES = 128 * 1024
 """Input without a CheckSum is forwarded once it is this long."""
 _NO_SYMBOL = b"[N/A]"
@@ -86,7 +90,10 @@ class Frame(NamedTuple):
 
     def find(self, tag: bytes) -> bytes:
         """Return the first value of a tag, or nothing."""
-        return next((value for each, value in self.fields if each == tag), b"")
+        for each, value in self.fields:
+            if each == tag:
+                return value
+        return b""
 
     def encode(self) -> bytes:
         """Return the message with its BodyLength(9) and CheckSum(10)."""
@@ -97,7 +104,13 @@ class Frame(NamedTuple):
 
 def encode_all(fields: Iterable[Field]) -> bytes:
     """Encode fields, including those without a value."""
-    return b"".join(b"%b=%b\x01" % field for field in fields)
+    return b"\x01".join([*map(b"=".join, fields), b""])
+
+
+def split_fields(message: bytes) -> list[Field]:
+    """Return what `split_message` yields. It is several times faster for a message without data fields."""
+    fields: list[Field] = _FIELD.findall(message)
+    return fields if DATA_TAGS.keys().isdisjoint(map(_TAG_OF, fields)) else list(split_message(message))
 
 
 def take_frames(buffer: bytearray, data: bytes) -> list[bytes]:
@@ -117,7 +130,7 @@ def parse_frame(data: bytes) -> Frame | None:
     match = _FRAME.fullmatch(data)
     if match is None or int(match[2]) != len(match[3]) or match[4] != TRAILERS[checksum(data[: match.end(3)])]:
         return None
-    return Frame(match[1], list(split_message(match[3])))
+    return Frame(match[1], split_fields(match[3]))
 
 
 def list_symbols(frame: Frame) -> list[bytes]:
@@ -130,7 +143,7 @@ def list_symbols(frame: Frame) -> list[bytes]:
 
 def find_stand_ins(message: bytes) -> dict[Field, bytes]:
     """Return the terms of a request that the venue lacks, each with the value that it gets instead, or with none."""
-    fields, stand_ins = dict(split_message(message)), {}
+    fields, stand_ins = dict(split_fields(message)), {}
     if (order_type := fields.get(Tag.ORD_TYPE, b"")) in _OTHER_ORDER_TYPES:
         stand_ins[Tag.ORD_TYPE, order_type] = b"1" if ZERO.fullmatch(fields.get(Tag.PRICE, b"0")) else b"2"
     if (time_in_force := fields.get(Tag.TIME_IN_FORCE, b"")) in _OTHER_TIMES_IN_FORCE:
@@ -175,7 +188,9 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes]) -> Frame:
 
 def rename(frame: Frame, renamed: Mapping[Field, bytes]) -> Frame:
     """Give each field that is a key of `renamed` its new value."""
-    return Frame(frame.begin_string, [(field[0], renamed.get(field, field[1])) for field in frame.fields])
+    if not renamed:
+        return frame
+    return Frame(frame.begin_string, [(it[0], renamed[it]) if it in renamed else it for it in frame.fields])
 
 
 def omit_foreign_tags(copy: Frame) -> Frame:
@@ -198,7 +213,7 @@ def _is_extra(frame: Frame, field: Field) -> bool:
 
 def parse_request(message: bytes) -> Fields:
     """Return the first value of each tag of a request's original message, with the symbol that it is about."""
-    frame = Frame(b"", list(split_message(message)))
+    frame = Frame(b"", split_fields(message))
     symbols = list_symbols(frame) if message else []
     return dict(reversed(frame.fields)) | ({Tag.SYMBOL: symbols[0]} if symbols else {})
 
@@ -210,7 +225,7 @@ def encode_echo(message: bytes, omitted: Iterable[int], previous: bytes = b"") -
     Its other fields are kept unless the replace has their tags.
     """
     terms = {tag for tag, _ in (*find_stand_ins(message), *split_message(previous)) if tag in ECHOED_TERMS}
-    frame = Frame(b"", list(split_message(message)))
+    frame = Frame(b"", split_fields(message))
     echoed = _list_echoed(frame, _add_members(encode_tags(omitted)), {*terms, Tag.SELF_MATCH_PREVENTION_ID})
     replaced = _add_members([tag for tag, _ in frame.fields]).union(ECHOED_TERMS, [Tag.PRICE])
     return encode_all([*echoed, *(field for field in split_message(previous) if field[0] not in replaced)])
@@ -237,5 +252,4 @@ def _list_echoed(frame: Frame, omitted: set[bytes], included: set[bytes]) -> Ite
 
 def mask_credentials(data: bytes) -> bytes:
     """Return a frame for the message log: with its user name, but without its secrets."""
-    secret_tags = b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME})
-    return re.sub(rb"(\x01(?:%b)=)[^\x01]+" % secret_tags, rb"\1***", data)
+    return _SECRET.sub(rb"\1***", data)

@@ -31,8 +31,10 @@ from ordinal.exchange.records.trading.order_entry import (
     unwrap,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.scripts import (
     COUNTERPARTY,
+    LATEST_ORDER,
     AmendFill,
     FillOrder,
     OrderStep,
@@ -67,6 +69,8 @@ class ScriptHandler:
         """Apply a step, or write a CommandRejected."""
         ids = self._market.participants.get(step.participant)
         position = self._tape.cause if step.order_position is None else step.order_position
+        if position == LATEST_ORDER:
+            position = self._market.latest_released
         target = None if self._is_parked(step.participant, position) else resolve_order(ids, "", position)
         if target is not None:
             target.order.set_overrides(step.overrides, step.status)
@@ -88,8 +92,10 @@ class ScriptHandler:
         request = unwrap(step.request)
         if step.is_rejected and isinstance(request, NewOrder | ChangeRequest):
             self._orders.reject(source, request, Reject(RejectReason.SCRIPTED, step.overrides.decode("latin-1")))
-        else:
-            self._execute(source, step.request)
+            return
+        if isinstance(request, NewOrder) and self._market.rules >= Rules.RELEASE_1_1:
+            self._market.latest_released = self._tape.cause
+        self._execute(source, step.request)
 
     def _execute(self, source: OrderSource, request: MemberRequest) -> None:
         match request:

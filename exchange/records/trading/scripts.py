@@ -17,6 +17,11 @@ from ordinal.exchange.records.trading.order_entry import MemberRequest, OrdStatu
 STREAM = "script"
 COUNTERPARTY = "HOUSE"
 """The participant on the other side of every scripted fill. It has no session."""
+LATEST_ORDER = -2
+"""As a step's `order_position`: the order that the latest step has entered, whose position the writer cannot know yet.
+
+That step is a ReleaseRequest of a NewOrder without `is_rejected`. If the matcher has rejected it, there is no order.
+"""
 
 _Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
 

@@ -19,7 +19,15 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.scripts import AmendFill, EndOrder, FillOrder, ReleaseRequest, RestateOrder
+from ordinal.exchange.records.trading.rules import RULES, Rules
+from ordinal.exchange.records.trading.scripts import (
+    LATEST_ORDER,
+    AmendFill,
+    EndOrder,
+    FillOrder,
+    ReleaseRequest,
+    RestateOrder,
+)
 from tests.exchange.matching.credit_market import CreditMarket, texts
 from tests.kit.records import UNITS, amend, instrument_set, new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
@@ -77,6 +85,18 @@ def test_fill_spends_the_budget_and_the_makers_fee() -> None:
     market.put("refdata", instrument_set("ALFA", maker_fee="1", taker_fee="2"))
     market.step(FillOrder, 2, 900)
     assert market.budget() == (10_000 - 1818, 3060)
+
+
+def test_step_can_be_about_the_latest_order_without_its_position() -> None:
+    market = ScriptedMarket()
+    market.put("refdata", LimitSet(RULES, Rules.RELEASE_1_1))
+    fill = FillOrder("DUNE", LATEST_ORDER, b"", None, 1, 900)
+    release = ReleaseRequest("DUNE", None, b"", None, "DUNE-1", None, NEW_ORDER)
+    assert texts(market.put("script", release)) == ["Accepted B"]
+    (trade,) = market.put("script", fill)
+    assert trade.maker.cl_ord_id == "B"
+    assert texts(market.put("script", release)) == ["DUPLICATE_CL_ORD_ID"]
+    assert texts(market.put("script", fill)) == ["UNKNOWN_ORDER"]
 
 
 def test_only_a_late_fill_applies_to_an_ended_order() -> None:
