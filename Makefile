@@ -153,8 +153,9 @@ bench: $(INSTALLED_BENCH) postgresql bytecode
 	$(BIN)/python -m bench measure $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE)) $(OPTIONS)
 
 # Publish the results of a complete `make bench` in docs/figures.json, docs/performance.md and README.md.
+# Replace only some parts: make figures ONLY=latency,sessions
 figures: $(INSTALLED_BENCH)
-	$(BIN)/python -m bench publish
+	$(BIN)/python -m bench publish $(if $(ONLY),--only $(ONLY))
 	$(MAKE) docs
 
 # Refresh the console's copy of the packages in package.json. Needs npm; running the console does not.

@@ -5,12 +5,11 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Annotated
 
-import msgspec
 import typer
 
 from bench.machine import inspect_conditions
 from bench.options import TARGETS, Options
-from bench.parts import BASELINE_PARTS, PARTS, PublicationError, collect_results, run_part
+from bench.parts import BASELINE_PARTS, PARTS, PublicationError, collect_results, replace_published, run_part
 from docs.generators.figures import PUBLISHED
 from docs.generators.performance_pages import describe_run
 
@@ -24,7 +23,7 @@ app = typer.Typer(pretty_exceptions_enable=False)
 def measure(
     only: Annotated[str, typer.Option(help=f"Parts to measure, by default all: {', '.join(PARTS)}.")] = "",
     baseline: Annotated[str, typer.Option(help="A commit to compare with. The default part is then latency.")] = "",
-    targets: Annotated[str, typer.Option(help=f"Parts latency and sessions: any of {', '.join(TARGETS)}.")] = "",
+    targets: Annotated[str, typer.Option(help=f"The compared systems: any of {', '.join(TARGETS)}.")] = "",
     rates: Annotated[str, typer.Option(help="Parts latency and sessions: orders per second, such as 200,2000.")] = "",
     rounds: Annotated[int, typer.Option(min=1, help="The turns of each compared system.")] = Options().rounds,
     scale: Annotated[float, typer.Option(min=0.01, help="A factor for the size of each round.")] = Options().scale,
@@ -44,13 +43,13 @@ def measure(
 
 
 @app.command()
-def publish() -> None:
-    """Copy the results of a complete run to docs/figures.json."""
+def publish(only: Annotated[str, typer.Option(help="Parts to publish, by default all.")] = "") -> None:
+    """Copy the results of a run to docs/figures.json."""
     try:
-        parts = collect_results(OUT)
+        parts = collect_results(OUT, _choose(only, PARTS) or PARTS)
     except PublicationError as error:
         raise SystemExit(str(error)) from error
-    PUBLISHED.write_bytes(msgspec.json.format(msgspec.json.encode(parts), indent=1) + b"\n")
+    PUBLISHED.write_bytes(replace_published(PUBLISHED.read_bytes(), parts))
 
 
 def _choose(text: str, known: Collection[str]) -> tuple[str, ...]:

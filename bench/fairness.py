@@ -15,7 +15,7 @@ import uvloop
 
 from bench import floods, offender
 from bench.log_cursor import LogCursor
-from bench.options import FULL, Options
+from bench.options import STANDARD, Options
 from bench.rounds import percentile_ms
 from bench.targets import DEADLINE_S, paused_collector, start_module, start_venue
 from bench.venues import plan_members, write_config
@@ -26,7 +26,7 @@ from tests.kit.load.report_check import check_run
 from tests.kit.running_venue import VenueError
 
 RATE, SECONDS = 200, 10
-_MEMBERS = replace(plan_members(6, subscribers=1), sessions_each=offender.SESSIONS, drop_copy_count=1)
+_MEMBERS = replace(plan_members(6), sessions_each=offender.SESSIONS, drop_copy_count=1)
 _OTHERS = ("P002-1", "P003-1")
 _INSTRUMENTS = "".join(
     f'[[instrument]]\nsymbol = "{symbol}"\npartition = "{partition}"\ntick = "0.01"\nlot = "1"\n'
@@ -49,7 +49,7 @@ def measure_offender(options: Options, scratch: Path, behaviours: Iterable[str] 
 
 
 async def _measure(directory: Path, behaviour: str, seconds: int) -> list[Cell]:
-    config = write_config(directory, _MEMBERS, FULL, limits={})
+    config = write_config(directory, _MEMBERS, STANDARD, limits={})
     config.write_text(config.read_text() + _INSTRUMENTS)
     program = seeded_program(RATE * seconds, len(_OTHERS))
     async with AsyncExitStack() as stack:

@@ -7,7 +7,7 @@ from statistics import median
 
 import uvloop
 
-from bench.options import FULL, LOW_LATENCY, QUICKFIX, STANDARD, TARGETS, Options
+from bench.options import QUICKFIX, STANDARD, TARGETS, Options
 from bench.rounds import LONE, SATURATED, Load, Rounds, alternate, measure_idle, percentile_ms
 from bench.targets import Target, start_ordinal, start_quickfix
 from bench.venues import check_out, plan_members
@@ -28,7 +28,7 @@ def measure(options: Options, scratch: Path) -> list[Table]:
 async def _measure(options: Options, scratch: Path) -> list[Table]:
     rates = options.rates or RATES
     async with AsyncExitStack() as stack:
-        targets = await _start_targets(stack, options, TARGETS, SESSIONS, scratch)
+        targets = await _start_targets(stack, options, SESSIONS, scratch)
         results = await alternate(options, targets, (LONE, *rates, SATURATED))
         idle = await measure_idle(options, targets)
     summary, others, costs = {}, {}, {}
@@ -52,9 +52,9 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
         }
     points = [_locate_point(name, rate, loads[rate]) for name, loads in results.items() for rate in rates]
     return [
-        _tabulate(options, f"{SESSIONS} sessions with drop copies, {options.rounds} rounds", summary),
-        _tabulate(options, "At other rates", others, points),
-        _tabulate(options, "Costs", costs),
+        tabulate(options, f"{SESSIONS} sessions with drop copies, {options.rounds} rounds", summary),
+        tabulate(options, "At other rates", others, points),
+        tabulate(options, "Costs", costs),
     ]
 
 
@@ -66,30 +66,26 @@ def measure_many_sessions(options: Options, scratch: Path) -> list[Table]:
 async def _measure_many_sessions(options: Options, scratch: Path) -> list[Table]:
     paced = (LONE, *(options.rates or MANY_SESSIONS_RATES))
     async with AsyncExitStack() as stack:
-        targets = await _start_targets(stack, options, (STANDARD, LOW_LATENCY, QUICKFIX), MANY_SESSIONS, scratch)
+        targets = await _start_targets(stack, options, MANY_SESSIONS, scratch)
         results = await alternate(options, targets, (*paced, SATURATED))
     columns = {
         name: _list_latencies(loads, paced) | {"Saturated, orders/s": median(loads[SATURATED].throughputs)}
         for name, loads in results.items()
     }
-    return [_tabulate(options, f"{MANY_SESSIONS} sessions with drop copies, {options.rounds} rounds", columns)]
+    return [tabulate(options, f"{MANY_SESSIONS} sessions with drop copies, {options.rounds} rounds", columns)]
 
 
-async def _start_targets(
-    stack: AsyncExitStack, options: Options, default: Sequence[str], sessions: int, scratch: Path
-) -> list[Target]:
+async def _start_targets(stack: AsyncExitStack, options: Options, sessions: int, scratch: Path) -> list[Target]:
     """Start the chosen targets. With a baseline, each venue also runs at that commit, by default only `standard`."""
     baseline = check_out(options.baseline, scratch / "baseline") if options.baseline else None
-    targets = []
-    for kind in options.targets or ((STANDARD, QUICKFIX) if baseline else default):
-        members = plan_members(sessions, subscribers=int(kind == FULL))
+    members, targets = plan_members(sessions), []
+    for kind in options.targets or ((STANDARD, QUICKFIX) if baseline else TARGETS):
         if kind == QUICKFIX:
             targets.append(await start_quickfix(stack, members, scratch))
             continue
-        name = "standard with market data and clearing" if kind == FULL else kind
-        targets.append(await start_ordinal(stack, name, kind, members, scratch))
+        targets.append(await start_ordinal(stack, kind, kind, members, scratch))
         if baseline:
-            name += f" at {options.baseline}"
+            name = f"{kind} at {options.baseline}"
             targets.append(await start_ordinal(stack, name, kind, members, scratch, baseline))
     return targets
 
@@ -108,7 +104,7 @@ def _locate_point(name: str, rate: int, rounds: Rounds) -> Point:
     return Point(name, rate, percentile_ms(rounds.delays, 0.5), percentile_ms(rounds.delays, 0.99), rounds.overloaded)
 
 
-def _tabulate(options: Options, title: str, columns: dict[str, _Column], points: Sequence[Point] = ()) -> Table:
+def tabulate(options: Options, title: str, columns: dict[str, _Column], points: Sequence[Point] = ()) -> Table:
     """Return a table with a column for each target, and one for each venue's ratio to the baseline."""
     ratios = {
         f"{name} / {options.baseline}": {key: _divide(value, earlier[key]) for key, value in column.items()}

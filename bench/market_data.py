@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import uvloop
 
-from bench.options import FULL, Options
+from bench.options import STANDARD, Options
 from bench.rounds import Rounds, percentile_ms, warm_up
 from bench.subscribers import DEPTH, Books, RoundReport
 from bench.targets import start_module, start_ordinal
@@ -39,7 +39,7 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
     members = plan_members(SESSIONS, subscribers + 1)  # the extra one measures the delay
     async with AsyncExitStack() as stack:
         names = ("no subscribers", f"{subscribers} subscribers")
-        targets = [await start_ordinal(stack, name, FULL, members, scratch) for name in names]
+        targets = [await start_ordinal(stack, name, STANDARD, members, scratch) for name in names]
         for target in targets:
             await warm_up(options, target)
         venue = targets[1].venue

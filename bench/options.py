@@ -2,9 +2,10 @@
 
 from dataclasses import dataclass
 
-STANDARD, LOW_LATENCY, SINGLE, FULL, QUICKFIX = "standard", "low-latency", "single", "full", "quickfix"
-TARGETS = STANDARD, LOW_LATENCY, SINGLE, FULL, QUICKFIX
-"""The three layouts with only the order path, `standard` with market data and clearing, and the peer."""
+STANDARD, QUICKFIX = "standard", "quickfix"
+LAYOUTS = STANDARD, "low-latency", "single"
+TARGETS = *LAYOUTS, QUICKFIX
+"""The layouts as they ship, with market data and clearing, and the peer."""
 
 
 @dataclass(frozen=True, slots=True)

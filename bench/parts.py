@@ -4,6 +4,7 @@ import os
 import pkgutil
 import signal
 import time
+from collections.abc import Iterable
 from multiprocessing import get_context
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -22,6 +23,7 @@ PARTS = {
     "recovery": "bench.recovery:measure",
     "fairness": "bench.fairness:measure",
     "market_data": "bench.market_data:measure",
+    "quiet_market": "bench.quiet_market:measure",
     "member_api": "bench.member_api:measure",
     "cluster": "bench.cluster.comparison:measure",
     "failover": "bench.cluster.failover:measure",
@@ -34,7 +36,7 @@ PARTS = {
     "book": "bench.book:measure",
 }
 """Each function takes the options and a scratch directory, and returns tables. It raises if a result is wrong."""
-BASELINE_PARTS = ("latency", "sessions", "ingestion")
+BASELINE_PARTS = ("latency", "sessions", "quiet_market", "ingestion")
 DEADLINE_S = 900
 """For a part with the default number and size of rounds."""
 _PRODUCT = ("exchange", "gateway", "ordinal", "config", "constraints.txt")
@@ -83,9 +85,9 @@ def _print_table(table: Table) -> None:
     Console(width=max(130, Console().width)).print(printed)
 
 
-def collect_results(out: Path) -> dict[str, Part]:
-    """Return the results of all parts. A part may have been repeated, on the same machine and product code."""
-    files = {name: out / f"{name}.json" for name in PARTS}
+def collect_results(out: Path, names: Iterable[str] = PARTS) -> dict[str, Part]:
+    """Return the results of these parts. A part may have been repeated, on the same machine and product code."""
+    files = {name: out / f"{name}.json" for name in names}
     if missing := [name for name, file in files.items() if not file.exists()]:
         raise PublicationError(f"results are missing; run: make bench ONLY={','.join(missing)}")
     parts = {name: msgspec.json.decode(file.read_bytes(), type=Part) for name, file in files.items()}
@@ -94,6 +96,13 @@ def collect_results(out: Path) -> dict[str, Part]:
         if fault := _find_fault(part.run, newest):
             raise PublicationError(f"{name} was measured {fault}; run: make bench ONLY={name}")
     return parts
+
+
+def replace_published(published: bytes, parts: dict[str, Part]) -> bytes:
+    """Return the text of docs/figures.json with these parts. The others keep their figures and their conditions."""
+    merged = msgspec.json.decode(published, type=dict[str, Part]) | parts
+    ordered = {name: merged[name] for name in PARTS if name in merged}
+    return msgspec.json.format(msgspec.json.encode(ordered), indent=1) + b"\n"
 
 
 def _find_fault(run: Run, newest: Run) -> str:

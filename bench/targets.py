@@ -129,11 +129,19 @@ async def start_venue(stack: AsyncExitStack, config: Path, tree: Path = ROOT) ->
 
 
 async def start_ordinal(
-    stack: AsyncExitStack, name: str, kind: str, members: VenueLayout, scratch: Path, tree: Path = ROOT
+    stack: AsyncExitStack, name: str, layout: str, members: VenueLayout, scratch: Path, tree: Path = ROOT
 ) -> Target:
-    """Start a venue below `scratch`, and log on its members. `kind` is a layout, or FULL."""
+    """Start a layout below `scratch`, and log on its members."""
     directory = scratch / "".join(filter(str.isalnum, name))
-    venue = await start_venue(stack, write_config(directory, members, kind, read_limits(tree), tree), tree)
+    config = write_config(directory, members, layout, read_limits(tree), tree)
+    return await start_target(stack, name, config, members, tree)
+
+
+async def start_target(
+    stack: AsyncExitStack, name: str, config: Path, members: VenueLayout, tree: Path = ROOT
+) -> Target:
+    """Start the venue of a config, and log on its members."""
+    venue = await start_venue(stack, config, tree)
     connected = await log_on(stack, members, venue.order_entry_port, venue.drop_copy_port)
     log = LogCursor(venue.data)
     stack.callback(log.close)

@@ -1,7 +1,6 @@
 """Writes the benchmarks' configs, for this source tree or for that of another commit."""
 
 import compileall
-import json
 import re
 import subprocess
 import sys
@@ -10,9 +9,6 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from bench.machine import ROOT
-from bench.options import FULL, STANDARD
-from ordinal.config.layouts import add_layout
-from ordinal.errors import ConfigErrors
 from tests.kit.load.config import read_clearing_section
 from tests.kit.load.layout import VenueLayout
 
@@ -34,7 +30,7 @@ def ordinal_command(tree: Path) -> list[str]:
     return ["env", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", f"import {module}; {module}.{main}()"]
 
 
-def plan_members(sessions: int, subscribers: int = 0) -> VenueLayout:
+def plan_members(sessions: int, subscribers: int = 1) -> VenueLayout:
     """Return the demo's partitions, with participants that each have two order-entry sessions and a drop copy."""
     members = sessions // 2
     return VenueLayout(
@@ -49,32 +45,14 @@ def read_limits(tree: Path) -> dict[str, int]:
 
 
 def write_config(
-    directory: Path, members: VenueLayout, kind: str, limits: Mapping[str, int], tree: Path = ROOT
+    directory: Path, members: VenueLayout, layout: str, limits: Mapping[str, int], tree: Path = ROOT
 ) -> Path:
-    """Write the config of a venue to a new directory. `kind` is a layout, or FULL."""
+    """Write the config of a venue with market data and clearing to a new directory."""
     directory.mkdir()
     config = members.write(directory)
-    tables = config.read_text().partition("[limits]")[0] + (read_clearing_section() if kind == FULL else "")
+    tables = config.read_text().partition("[limits]")[0] + read_clearing_section()
     if (tree / "ordinal" / "config" / "layouts.py").exists():  # older commits need a process for each kind of role
-        tables = _place_roles(tables, kind)
+        tables = re.sub(r"\[(process|partition)\.[^]]+\]\n(.+\n)*", "", tables)
+        tables = tables.replace("[venue]\n", f'[venue]\nlayout = "{layout}"\n')
     config.write_text(f"{tables}[limits]\n" + "".join(f"{key} = {value}\n" for key, value in limits.items()))
     return config
-
-
-def _place_roles(config: str, kind: str) -> str:
-    """Return a config with the processes of a layout. Only FULL keeps the roles of market data."""
-    rest = re.sub(r"\[(process|partition)\.[^]]+\]\n(.+\n)*", "", config)
-    chosen = rest.replace("[venue]\n", f'[venue]\nlayout = "{STANDARD if kind == FULL else kind}"\n')
-    if kind == FULL:
-        return chosen
-    placed = add_layout(tomllib.loads(chosen), ConfigErrors(Path()))
-    for process in placed["process"].values():
-        process.pop("market_data_port", None)
-        unused = ("marketdata",) if "order_entry_port" in process else ("marketdata", "gateway")
-        process["runs"] = [role for role in process["runs"] if not role.startswith(unused)]
-    tables = {f"partition.{name}": keys for name, keys in placed["partition"].items()}
-    tables |= {f"process.{name}": keys for name, keys in placed["process"].items() if keys["runs"]}
-    return rest + "".join(
-        f"[{name}]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
-        for name, keys in tables.items()
-    )

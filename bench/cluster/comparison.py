@@ -1,20 +1,22 @@
-"""Part `cluster`: loads the local engine and a cluster in alternating rounds."""
+"""Part `cluster`: loads the local engine and a cluster in alternating rounds. Both run only the order path."""
 
 import re
 from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 from statistics import mean, median
 
 import uvloop
 
-from bench.cluster.process import ClusterLayout, running_cluster
+from bench.cluster.process import ClusterLayout, list_decoder_roles, running_cluster
 from bench.machine import ROOT
-from bench.options import STANDARD, Options
+from bench.options import Options
 from bench.rounds import LONE, SATURATED, IdleCost, Load, Rounds, alternate, measure_idle
-from bench.targets import Target, log_on, start_ordinal
-from bench.venues import plan_members, read_limits
+from bench.targets import Target, log_on, start_target
+from bench.venues import read_limits
 from docs.generators.figures import Cell, Table
+from tests.kit.load.layout import VenueLayout
 
 LOCAL, CLUSTER = "Local", "Cluster"
 SESSIONS, RATE, ROUND_S = 8, 500, 3
@@ -30,6 +32,15 @@ _PROCESS_KINDS = {
 }
 
 
+class _LocalLayout(VenueLayout):
+    """Has the roles of ClusterLayout, with a process for each replica of all decoders."""
+
+    def _processes(self, symbol_partitions: list[str]) -> Iterator[str]:
+        yield from (table for table in super()._processes(symbol_partitions) if ":sym-" not in table)
+        for tag in "ab":
+            yield f"[process.decoders-{tag}]\nruns = [{list_decoder_roles(symbol_partitions, tag)}]\n"
+
+
 def measure(options: Options, scratch: Path) -> list[Table]:
     """Return the comparison, and the CPU time of the cluster's processes."""
     return uvloop.run(_measure(options, scratch))
@@ -37,8 +48,7 @@ def measure(options: Options, scratch: Path) -> list[Table]:
 
 async def _measure(options: Options, scratch: Path) -> list[Table]:
     async with AsyncExitStack() as stack:
-        local = await start_ordinal(stack, LOCAL, STANDARD, plan_members(SESSIONS), scratch)
-        targets = [local, await _start_cluster(stack, scratch / CLUSTER)]
+        targets = [await _start_local(stack, scratch / LOCAL), await _start_cluster(stack, scratch / CLUSTER)]
         results = await alternate(options, targets, (LONE, RATE, SATURATED), ROUND_S)
         idle = await measure_idle(options, targets)
     columns = {name: _list_measures(loads, idle[name]) for name, loads in results.items()}
@@ -52,6 +62,15 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
             [[kind, paced[kind], saturated[kind]] for kind in _PROCESS_KINDS.values()],
         ),
     ]
+
+
+async def _start_local(stack: AsyncExitStack, directory: Path) -> Target:
+    members = SESSIONS // 2
+    layout = _LocalLayout(
+        2, participants=members, gateways=1, drop_copy_count=members, drop_copy_gateways=0, limits=read_limits(ROOT)
+    )
+    directory.mkdir()
+    return await start_target(stack, LOCAL, layout.write(directory), layout)
 
 
 async def _start_cluster(stack: AsyncExitStack, directory: Path) -> Target:

@@ -18,6 +18,12 @@ GATEWAY_OFFSETS = {"n1": 1, "n2": 11}
 _NATS_OFFSET, _ROUTE_OFFSET, _HTTP_OFFSET = 41, 51, 80
 
 
+def list_decoder_roles(symbol_partitions: list[str], tag: str) -> str:
+    """Return one replica of each decoder and clock on the order path, as the items of a TOML array."""
+    kinds = ("matcher", "partitioner", "clock")
+    return ", ".join(f'"{kind}:{partition}:{tag}"' for kind in kinds for partition in symbol_partitions)
+
+
 class ClusterLayout(VenueLayout):
     """Places the gateways, decoders and monitors as config/cluster.toml does."""
 
@@ -44,8 +50,7 @@ class ClusterLayout(VenueLayout):
             ports = f"order_entry_port = {PORT_BASE + offset}\ndrop_copy_port = {PORT_BASE + offset + 1}\n"
             yield f'[process.gateway-{node}]\nnode = "{node}"\nruns = ["gateway"]\n{ports}'
         for node, tag in (("n1", "a"), ("n3", "b")):
-            kinds = ("matcher", "partitioner", "clock")
-            roles = ", ".join(f'"{kind}:{partition}:{tag}"' for kind in kinds for partition in symbol_partitions)
+            roles = list_decoder_roles(symbol_partitions, tag)
             yield f'[process.decoders-{tag}]\nnode = "{node}"\nruns = [{roles}]\n'
 
 

@@ -56,7 +56,7 @@ def _format_block(name: str, parts: Mapping[str, Part]) -> str:
 
 
 def _format_conditions(parts: Mapping[str, Part]) -> str:
-    """Describe each run. There are several if a part was repeated."""
+    """Describe each run. There are several if a part was repeated or replaced."""
     runs = dict.fromkeys(part.run for part in parts.values())
     paragraphs = []
     for run in runs:

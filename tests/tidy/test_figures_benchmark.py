@@ -1,5 +1,6 @@
-"""The published figures come from one complete run, and the pages show them."""
+"""The published figures name the run that they come from, and the pages show them."""
 
+import re
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -7,7 +8,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from bench.parts import PARTS, PublicationError, collect_results
+from bench.parts import PARTS, PublicationError, collect_results, replace_published
 from docs.generators.figures import PUBLISHED, Machine, Part, Point, Run, Table
 from docs.generators.latency_plot import draw_latency
 from docs.generators.performance_pages import insert_figures, performance_pages
@@ -40,6 +41,18 @@ def test_only_the_text_between_markers_is_replaced() -> None:
         " disk sync p50 250 µs and p99 1,900 µs.",
         "<!-- end -->",
         "After",
+    ]
+
+
+def test_parts_that_are_not_replaced_keep_their_conditions(tmp_path: Path) -> None:
+    newer = replace(PART, run=replace(RUN, commit="4567cdef"))
+    (tmp_path / "latency.json").write_bytes(msgspec.json.encode(newer))
+    published = msgspec.json.encode({"latency": PART, "book": PART})
+    text = replace_published(published, collect_results(tmp_path, ["latency"]))
+    page = insert_figures("<!-- figures: conditions -->\n<!-- end -->", msgspec.json.decode(text, type=dict[str, Part]))
+    assert re.findall(r"Parts .*? Commit \w+", page) == [
+        "Parts `latency`. Commit 4567cdef",
+        "Parts `book`. Commit 0123abcd",
     ]
 
 
