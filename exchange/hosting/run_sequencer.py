@@ -129,7 +129,7 @@ async def _start(
         settle_level=config.settle_level,
         loss=loss,
         ticking=select_by_ticks(partitions, Ticks.CLOCK),
-        call_soon=None if memory is None else memory.call_soon,
+        memory=memory,
     )
     await asyncio.wait(
         (sequencer.begun, sequencer.stopped), timeout=limits.committer_wait_s, return_when=asyncio.FIRST_COMPLETED

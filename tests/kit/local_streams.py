@@ -52,7 +52,6 @@ async def sequencer(
     memory: MemoryServer | None = None,
 ) -> AsyncIterator[Sequencer]:
     """Run a sequencer, using the production start-up sequence. It listens on its socket, and on `memory`."""
-    call_soon = None if memory is None else memory.call_soon
     memory = memory or MemoryServer()
     limits = limits or StreamLimits()
     links = [CommitterLink(name, committer_socket(data_dir, name), limits) for name in committers]
@@ -62,7 +61,7 @@ async def sequencer(
         repaired = await repair(data_dir, limits, links, settle_level, loss is not None, disk)
         running = Sequencer(
             repaired, partitions, AccessTable(access), limits, None, committers=links, settle_level=settle_level,
-            loss=loss, wall_clock=wall_clock, call_soon=call_soon,
+            loss=loss, wall_clock=wall_clock, memory=memory,
         )  # fmt: skip
         async with asyncio.timeout(30):
             await running.begun

@@ -146,9 +146,7 @@ def no_replica_comparison(_: World) -> Iterator[Replacement]:
 
 def _settle(sequencer: Sequencer, settled: Any) -> None:
     settled.committed = [settled.sequenced for _ in settled.committed]
-    for level in range(1, len(settled.committed) + 1):
-        for peer in sequencer.subscriptions.queue_blocks(settled, level):
-            peer.write_queued()
+    sequencer.subscriptions.serve_committed()
 
 
 def unsettled_market_data(_: World) -> Iterator[Replacement]:

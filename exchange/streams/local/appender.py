@@ -9,6 +9,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -17,7 +18,6 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.bindings import StreamBound, StreamOwned
 from ordinal.exchange.records.platform.epochs import EpochBegan, SurvivingStream
 from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import COMMITTED_1
 from ordinal.exchange.streams.local.protocol.block import (
     BINDING_NUMBER,
     RECORD_OVERHEAD,
@@ -33,7 +33,7 @@ from ordinal.times import LogTimeNs
 
 _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024
-_LEVEL_1_ONLY = (COMMITTED_1,)
+_stream_of = attrgetter("stream")
 _ENTRY_BYTES = 16
 """Maximum encoded size of a stream's entry, excluding its name: two msgpack headers and an integer."""
 
@@ -94,11 +94,11 @@ class RejectedRun(NamedTuple):
 
 
 class DeliveryBlock(msgspec.Struct, frozen=True, gc=False):
-    """A block ready for delivery: its bytes, its end and the streams it contains (None if not parsed)."""
+    """A block ready for delivery: its bytes, its end and the streams it contains."""
 
     data: bytes
     end: End
-    streams: frozenset[int] | None
+    streams: frozenset[int]
 
 
 class SealedBlock(msgspec.Struct, frozen=True, gc=False):
@@ -111,7 +111,7 @@ class SealedBlock(msgspec.Struct, frozen=True, gc=False):
     end: End
 
 
-_EVICTED = DeliveryBlock(b"", End(0), None)
+_EVICTED = DeliveryBlock(b"", End(0), frozenset())
 
 
 class RecentBlocks:
@@ -212,7 +212,7 @@ class Appender:
         self._by_name = {stream.name: stream for stream in self.streams}
         self.sequenced = table.end
         """The end of the last sealed block: the live edge for readers."""
-        self._progressed: dict[Stream, None] = {}
+        self.progressed: dict[Stream, None] = {}
         """The streams whose end or settled end has advanced since their writers were last notified."""
         self.sequencing_time = table.sequencing_time
         self._runs: list[Run] = []
@@ -277,14 +277,14 @@ class Appender:
         self.open_size += RUN_OVERHEAD + RECORD_OVERHEAD * count + sum(map(len, payloads))
         self.end = End(self.end + count)
         stream.end = StreamEnd(stream.end + count)
-        self._progressed[stream] = None
+        self.progressed[stream] = None
 
     def seal(self, sequencing_time: LogTimeNs, synced: int) -> SealedBlock | None:
         """Seal the open block. Return None if it is empty."""
         runs = self._runs
         if not runs:
             return None
-        body, streams = encode_runs(runs), frozenset([run.stream for run in runs])
+        body, streams = encode_runs(runs), frozenset(map(_stream_of, runs))
         first, count = Position(self.sequenced), Count(self.end - self.sequenced)
         block = seal_block(self.number, self.epoch, first, sequencing_time, count, synced, body)
         header = BlockHeader(self.number, self.epoch, first, sequencing_time, count, len(body), synced)
@@ -296,39 +296,36 @@ class Appender:
         self.latest_blocks[sealed.end] = sealed
         return sealed
 
-    def commit(self, own: End, others: Sequence[End]) -> Sequence[int]:
-        """Update the commit levels from the synced ends of all committers. Return the levels that advanced.
+    def raise_levels(self, others: Sequence[End]) -> None:
+        """Raise the commit levels above 1 from the extra committers' synced ends.
 
-        Levels never move backwards, even if a disk is later lost.
+        Every level includes the sequencer's own disk. Levels never move backwards, even if a disk is later lost.
         """
-        if not others:
-            self.committed[0] = own
-            return _LEVEL_1_ONLY
-        moved = []
-        for index, end in enumerate((own, *sorted(others, reverse=True))):
-            if min(own, end) > self.committed[index]:
-                self.committed[index] = min(own, end)
-                moved.append(index + 1)
-        return moved
+        own = self.committed[0]
+        for index, end in enumerate(sorted(others, reverse=True), 1):
+            self.committed[index] = max(self.committed[index], min(own, end))
 
     def settle(self, sealed: SealedBlock) -> None:
         """Advance the settled ends of the partition and its streams past a block that has reached the settle level."""
         self.settled = sealed.end
-        streams, progressed = self.streams, self._progressed
+        streams, progressed = self.streams, self.progressed
         for run in sealed.runs:
             stream = streams[run.stream]
             stream.settled = StreamEnd(run.first + len(run.payloads))
             progressed[stream] = None
 
     def report_progress(self) -> None:
-        """Notify the writers of the streams that have advanced, and evict settled blocks above the cache limit."""
-        progressed, self._progressed = self._progressed, {}
+        """Notify the writers of the streams that have advanced."""
+        progressed, self.progressed = self.progressed, {}
         by_writer: defaultdict[Writer, dict[Stream, None]] = defaultdict(dict)
         for stream in progressed:
             for writer in stream.writers.values():
                 by_writer[writer][stream] = None
         for writer, streams in by_writer.items():
             writer.mark_progress(self, streams)
+
+    def release_blocks(self) -> None:
+        """Evict settled blocks above the cache limit. Serve the readers first, or they would need the log."""
         self.recent.release(self.settled)
         self.latest_blocks.clear()
 

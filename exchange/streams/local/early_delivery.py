@@ -2,7 +2,7 @@
 
 from ordinal.exchange.records.partitions import find_reported_partition
 from ordinal.exchange.streams.local.appender import Appender
-from ordinal.exchange.streams.local.subscription import ServedSubscription
+from ordinal.exchange.streams.local.subscription import ServedSubscription, serve
 
 
 class EarlyDeliveries:
@@ -38,5 +38,4 @@ class EarlyDeliveries:
     def serve(self) -> None:
         """Send the subscriptions that are due their blocks, in one write for each connection."""
         due, self.due = self.due, {}
-        for subscriber in [each.subscriber for each in due if each.subscriber.queue_blocks(each)]:
-            subscriber.write_queued()
+        serve(due)

@@ -35,6 +35,8 @@ class MemoryServer:
         self._is_listening = asyncio.Event()
         self._queue: deque[Callable[[], None]] = deque()
         self._is_due = False
+        self.on_empty: Callable[[], None] | None = None
+        """Called once when the queue has run empty, before the event loop continues. Set it from a queued callback."""
 
     def listen(self, accept: Callable[[], FrameReceiver]) -> None:
         """Accept connections. `accept` creates the sequencer's end of each."""
@@ -67,11 +69,15 @@ class MemoryServer:
         # This ends, because new input and the next part of a long replay come only from the event loop.
         queue = self._queue
         try:
-            while queue:
-                queue.popleft()()
+            while queue or self.on_empty is not None:
+                while queue:
+                    queue.popleft()()
+                on_empty, self.on_empty = self.on_empty, None
+                if on_empty is not None:
+                    on_empty()
         finally:
-            self._is_due = bool(queue)
-            if queue:  # a callback has raised, which the event loop reports
+            self._is_due = bool(queue) or self.on_empty is not None
+            if self._is_due:  # a callback has raised, which the event loop reports
                 self._loop.call_soon(self._run_queue)
 
 

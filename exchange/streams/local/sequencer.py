@@ -10,7 +10,9 @@ import statistics
 import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
+from functools import partial
 from itertools import takewhile
+from operator import attrgetter
 from typing import Protocol
 
 from ordinal.exchange.records.codec import encode
@@ -22,6 +24,7 @@ from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectReason, level_nam
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender, SealedBlock, epoch_payloads
 from ordinal.exchange.streams.local.early_delivery import EarlyDeliveries
+from ordinal.exchange.streams.local.memory import MemoryServer
 from ordinal.exchange.streams.local.ownership import PendingClaim, ReconnectTracker
 from ordinal.exchange.streams.local.protocol.block import Run
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
@@ -32,6 +35,7 @@ from ordinal.exchange.streams.local.storage.log_table import LogState
 from ordinal.exchange.streams.local.subscription import (
     SubscriberConnection,
     SubscriptionTable,
+    serve,
 )
 from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.histogram import Histogram
@@ -42,6 +46,7 @@ from ordinal.times import MICROSECOND_NS, LogTimeNs, UtcNs
 _SYNC_SAMPLES = 1024
 _UPDATES_PER_TURN = 10
 """Progress updates between changes of the lead replica. Orders wait while a new lead processes its last batch."""
+_is_in_memory = attrgetter("subscriber.is_in_memory")
 log = logger()
 
 
@@ -52,7 +57,7 @@ class ClientConnection(SubscriberConnection, Protocol):
         """Queue an acknowledgement of the appends that have just been written."""
 
     def send_progress(self) -> None:
-        """Send the blocks that standbys are due, and the stream ends and levels that have advanced."""
+        """Send the blocks that were not served at once, and the stream ends and levels that have advanced."""
 
     def set_reading_paused(self, paused: bool) -> None:
         """Pause or resume reading from a publisher."""
@@ -66,7 +71,7 @@ class Sequencer:
 
     `committers` are the extra committers. No other peer may be served before `begun` completes, because until then the
     loss of this disk could cause an epoch number to be reused. `ticking` lists the partitions whose decoders count
-    clock ticks. `call_soon` replaces the event loop's, so that a flush can run in the queue of a MemoryServer.
+    clock ticks. `memory` serves the clients in this process, if there are any. Flushes then run in its queue.
     """
 
     def __init__(
@@ -81,13 +86,15 @@ class Sequencer:
         settle_level: int = 1,
         loss: AcceptedLoss | None = None,
         ticking: Container[str] = (),
-        call_soon: Callable[[Callable[[], None]], object] | None = None,
+        memory: MemoryServer | None = None,
     ) -> None:
         self.access = access
         self.limits = limits
         self.secret = secret
         self._loop = asyncio.get_running_loop()
-        self._call_soon = call_soon or self._loop.call_soon
+        self._memory = memory
+        self._call_soon: Callable[[Callable[[], None]], object] = (memory or self._loop).call_soon
+        self._scheduled_flush = self.flush if memory is None else partial(self.flush, may_defer_write=True)
         self._wall_clock = wall_clock
         self.log = repaired
         self.log.committed = self._on_committed
@@ -123,7 +130,6 @@ class Sequencer:
         for name in partitions:
             appender = self._add_appender(name)
             log.info("epoch started", partition=name, epoch=appender.epoch, position=appender.end)
-        self._sealed: dict[Appender, None] = {}
         self._flush_due = False
         self._awaited = False
         self._progress_due = False
@@ -250,10 +256,15 @@ class Sequencer:
             self._seal(appender)
         if not self._flush_due:
             self._flush_due = True
-            self._call_soon(self.flush)
+            self._call_soon(self._scheduled_flush)
 
-    def flush(self) -> None:
-        """Seal the open blocks, write them and send them to readers at the live edge."""
+    def flush(self, may_defer_write: bool = False) -> None:
+        """Seal the open blocks, write them and send them to readers at the live edge.
+
+        Blocks are written before another process sees them, so that killing this one never forces a reader to rewind.
+        A reader in this process would die with it, so with `may_defer_write` it is served first. The blocks of the
+        passes that follow then share one write, at the latest when the memory queue is empty.
+        """
         self._flush_due = False
         if self.failed is not None:
             return
@@ -263,33 +274,35 @@ class Sequencer:
         for appender in self.appenders.values():
             if appender.open_size:
                 self._seal(appender)
-        sealed, self._sealed = self._sealed, {}
-        self.log.write()  # before delivery, so that killing this process never forces a reader to rewind
+        readers, self.subscriptions.at_live_edge = self.subscriptions.at_live_edge, {}
+        if self._memory is not None:
+            if may_defer_write and not self._awaited and not self._acknowledging and all(map(_is_in_memory, readers)):
+                self._memory.on_empty = self.flush
+                serve(readers)
+                return
+            self._memory.on_empty = None
+        self.log.write()
         if self.failed is not None:
             return
-        queued: list[SubscriberConnection] = []
-        while self._acknowledging:
-            acknowledged, _ = self._acknowledging.popitem()
-            acknowledged.queue_appended()
-            queued.append(acknowledged)
+        acknowledged, self._acknowledging = self._acknowledging, {}
+        for peer in acknowledged:
+            peer.queue_appended()
         if not self.log.can_commit_inline:
             self._feed_committers()
             self.log.submit()
-        for appender in sealed:
-            queued += self.subscriptions.queue_blocks(appender, SEQUENCED)
-        for peer in dict.fromkeys(queued):
+        if readers:
+            serve(readers)
+        for peer in acknowledged:
             peer.write_queued()
         # Sync after delivery, so that readers at the live edge work in parallel with the disk. If no reader or claim is
         # waiting, defer to the next sync or progress update: an order thus shares a sync with its trade tape records.
-        if sealed and self._awaited:
+        if self._awaited and self._unsynced:
             self._commit()
-        if sealed and not self._progress_due:
-            self.schedule_progress()
-        self._apply_backpressure()
 
     def _commit(self) -> None:
         self._awaited = False
-        self._feed_committers()
+        if self._committers:
+            self._feed_committers()
         self.log.commit()
 
     def _feed_committers(self) -> None:
@@ -303,10 +316,15 @@ class Sequencer:
             return
         self.log.append(sealed.block, sealed.header, sealed.runs)
         self._unsynced.append((self.log.end, appender, sealed))
-        self._sealed[appender] = None
         if self.early_deliveries.quiet and appender.name in self._user_partitions:
             self.early_deliveries.on_sequenced(appender, sealed.streams)
-        self._awaited = self._awaited or self.subscriptions.awaits_commit(appender, sealed.streams)
+        if self.subscriptions.announce(appender, sealed):
+            self._awaited = True
+        if not self._progress_due:
+            self._schedule_progress()
+        if self.log.end - self._settled > self.limits.unsettled_tail_bytes and not self._full:
+            log.warning("publishers paused", limit="unsettled_tail_bytes", unsettled=self._unsettled_bytes)
+            self._set_full(True)
 
     def mark_reconnected(self, process: str) -> None:
         """Record that a process has reclaimed all its streams."""
@@ -337,39 +355,34 @@ class Sequencer:
             return
         self._sync_ns.append(outcome.sync_ns)
         self._sync_times.observe(outcome.sync_ns)
-        synced: dict[Appender, End] = {}
+        synced: dict[Appender, None] = {}
         while self._unsynced and self._unsynced[0][0] <= self.log.synced:
-            block = self._unsynced.popleft()
+            _, appender, sealed = block = self._unsynced.popleft()
             self._unsettled.append(block)
-            synced[block[1]] = block[2].end
+            appender.committed[0] = sealed.end
+            synced[appender] = None
         self._advance_levels(synced)
 
     def on_committer_synced(self, partitions: Iterable[int]) -> None:
         """Advance the commit levels of these partitions, by number, after an extra committer has synced."""
-        appenders = [self.by_number[number] for number in partitions if number in self.by_number]
-        self._advance_levels({appender: appender.committed[0] for appender in appenders})
+        self._advance_levels([self.by_number[number] for number in partitions if number in self.by_number])
 
-    def _advance_levels(self, synced: dict[Appender, End]) -> None:
-        """Advance the commit levels from the locally `synced` ends and the extra committers' last reports."""
-        moved: list[tuple[Appender, Sequence[int]]] = []
-        others: list[End] = []
-        for appender, own in synced.items():
-            if self._committers:
-                others = [committer.ends.get(appender.number, End(0)) for committer in self._committers]
-            moved.append((appender, appender.commit(own, others)))
+    def _advance_levels(self, synced: Iterable[Appender]) -> None:
+        """Settle and deliver what a committer's sync of these partitions allows."""
+        if self._committers:
+            for appender in synced:
+                appender.raise_levels([committer.ends.get(appender.number, End(0)) for committer in self._committers])
         self._settle()
         if self._claims:
             self._reply_to_claims()
         if not self.begun.done():
             self._check_begun()
-        queued: list[SubscriberConnection] = []
-        for appender, levels in moved:
-            for level in levels:
-                queued += self.subscriptions.queue_blocks(appender, level)
-        for peer in dict.fromkeys(queued):
-            peer.write_queued()
-        self.schedule_progress()
-        self._apply_backpressure()
+        self.subscriptions.serve_committed()
+        if not self._progress_due:
+            self._schedule_progress()
+        if self._full and self._unsettled_bytes <= self.limits.unsettled_tail_bytes // 2:
+            log.info("publishers resumed", unsettled=self._unsettled_bytes)
+            self._set_full(False)
 
     def _settle(self) -> None:
         """Settle blocks in log order, the order in which every committer writes them."""
@@ -382,30 +395,21 @@ class Sequencer:
     def _unsettled_bytes(self) -> int:
         return self.log.end - self._settled
 
-    def _apply_backpressure(self) -> None:
-        """Pause publishers when the unsettled tail exceeds its limit, and resume them at half the limit."""
-        unsettled = self.log.end - self._settled
-        if not self._full and unsettled > self.limits.unsettled_tail_bytes:
-            self._full = True
-            log.warning("publishers paused", limit="unsettled_tail_bytes", unsettled=unsettled)
-        elif self._full and unsettled <= self.limits.unsettled_tail_bytes // 2:
-            self._full = False
-            log.info("publishers resumed", unsettled=unsettled)
-        else:
-            return
+    def _set_full(self, is_full: bool) -> None:
+        """Pause or resume the publishers, to keep the unsettled tail within its limit."""
+        self._full = is_full
         for peer in self.peers:
-            peer.set_reading_paused(self._full)
+            peer.set_reading_paused(is_full)
 
     @property
     def publishers_paused(self) -> bool:
         """Whether reading from publishers is paused."""
         return self._full or self.failed is not None
 
-    def schedule_progress(self) -> None:
-        """Schedule a progress update, at most one per `level_interval_ms`. Deferred blocks are committed first."""
-        if not self._progress_due:
-            self._progress_due = True
-            self._loop.call_later(self.limits.level_interval_ms / 1000, self._send_progress)
+    def _schedule_progress(self) -> None:
+        """Schedule a progress update after `level_interval_ms`. Deferred blocks are committed first."""
+        self._progress_due = True
+        self._loop.call_later(self.limits.level_interval_ms / 1000, self._send_progress)
 
     def _send_progress(self) -> None:
         """Do the work that no order waits for: sync the rest of the log, serve standbys and notify writers."""
@@ -415,10 +419,13 @@ class Sequencer:
         self._progress_updates += 1
         self._report_clock()
         self.subscriptions.start_turn(self._progress_updates // _UPDATES_PER_TURN)
-        for appender in self.appenders.values():
+        progressed = [appender for appender in self.appenders.values() if appender.progressed]
+        for appender in progressed:
             appender.report_progress()
         for peer in self.peers:
             peer.send_progress()
+        for appender in progressed:
+            appender.release_blocks()
 
     def _fail(self, error: OSError) -> None:
         """Stop appending after a log failure. Keep serving readers and status until disk space is available."""

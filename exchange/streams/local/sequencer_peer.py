@@ -212,7 +212,7 @@ class Peer(asyncio.Protocol):
         bound = len(subscription.appender.streams)
         if not all(type(stream) is int and 0 <= stream < bound for stream in streams):
             raise ProtocolError(f"cannot ignore an unknown stream of {subscription.appender.name}")
-        subscription.ignore(frozenset(streams))
+        self._sequencer.subscriptions.ignore(subscription, frozenset(streams))
 
     def _on_leave_group(self, body: bytes) -> None:
         """Serve a subscription on its own from now on. If it was the lead, a standby replaces it."""
@@ -220,6 +220,7 @@ class Peer(asyncio.Protocol):
         subscription = self._subscriptions.get(number)
         if subscription is None or subscription.interval_ms:
             return  # a reader that must rewind has no subscription until it subscribes again
+        self._sequencer.flush()  # standbys in other processes must receive only blocks that are written
         table = self._sequencer.subscriptions
         table.remove(subscription)
         subscription.replica_group = ""
@@ -281,14 +282,20 @@ class Peer(asyncio.Protocol):
             self._deliver(subscription)
 
     def send_progress(self) -> None:
-        """Send the blocks that a standby is due, the ends of the streams this peer writes, and level changes."""
+        """Send the blocks that were not served at once, the ends of the streams this peer writes, and level changes."""
         if self._writer is None or self._paused:
             return  # a paused peer is updated when it resumes
         # Blocks come first: a replica does not publish output that it knows to be settled, so it would not be compared.
-        for subscription in [each for each in self._subscriptions.values() if each.replica_group]:
+        behind = [
+            each
+            for each in self._subscriptions.values()
+            if each.sent_position < each.appender.sequenced and not each.interval_ms
+        ]
+        for subscription in behind:
             self.queue_blocks(subscription)
         self._queued += self._writer.take_progress()
-        self._queued += take_level_updates([each for each in self._subscriptions.values() if not each.interval_ms])
+        if behind and self._subscriptions:  # a failed delivery ends all subscriptions
+            self._queued += take_level_updates(behind)
         self.write_queued()
 
     def set_reading_paused(self, paused: bool) -> None:

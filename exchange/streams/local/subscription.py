@@ -9,11 +9,14 @@ from typing import Protocol
 
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import SEQUENCED, LogError
-from ordinal.exchange.streams.local.appender import Appender, DeliveryBlock
+from ordinal.exchange.streams.local.appender import Appender, DeliveryBlock, SealedBlock, Stream
 from ordinal.exchange.streams.local.protocol import replies
 from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
 from ordinal.exchange.streams.local.protocol.wire import Frame, FrameType, PassedBlock, block_frame, reply_frame
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
+
+_NOT_PARSED = frozenset({BINDING_NUMBER})
+"""Stands for the streams of a block from the log. No reader ignores this stream, so the block is sent whole."""
 
 
 class SubscriberConnection(Protocol):
@@ -69,55 +72,43 @@ class ServedSubscription:
         """Ignore these streams, so that blocks containing nothing else are skipped."""
         self._ignored |= streams - {BINDING_NUMBER}
 
+    def wants(self, stream: Stream) -> bool:
+        """Return whether the reader needs the records of a stream."""
+        if self.streams is None:
+            return stream.number not in self._ignored
+        return stream.name in self.streams or stream.number == BINDING_NUMBER
+
     def next_frames(self, log: LogReader, budget: int) -> list[Frame]:
         """Return the next frames up to the level, pausing after scanning `budget` bytes. The caller must send them."""
         frames: list[Frame] = []
-        scanned, end, recent = 0, self.level_end, self.appender.recent
-        is_in_memory = self.subscriber.is_in_memory
-        while self.next < end and scanned < budget:
-            if self.next >= recent.first:
-                blocks, self._log_blocks = recent.blocks_from(self.next), None
-            elif (following := log.table.skip_lost(self.appender.number, self.next)) > self.next:
+        appender, end = self.appender, self.level_end
+        wanted = None if self.streams is None else self._find_numbers(self.streams)
+        is_unwanted = self._ignored.issuperset if wanted is None else wanted.isdisjoint
+        while self.next < end and budget > 0:
+            if self.next >= appender.recent.first:
+                blocks, self._log_blocks = appender.recent.blocks_from(self.next), None
+            elif (following := log.table.skip_lost(appender.number, self.next)) > self.next:
                 blocks, self.next = [], following
             else:
                 blocks = [self._next_log_block(log)]
             for block in blocks:  # levels fall on block boundaries, so the first block always fits
-                if block.end > end or scanned >= budget:
+                if block.end > end or budget <= 0:
                     break
                 self.next = Position(block.end)
-                scanned += len(block.data)
-                sent = self._filter_block(block)
-                if sent is None:
+                budget -= len(block.data)
+                if is_unwanted(block.streams):
                     continue
-                sealed = self.appender.latest_blocks.get(block.end) if is_in_memory else None
-                if sealed is not None and sent is sealed.block:
+                if wanted is not None and not block.streams <= wanted:
+                    filtered = filter_block(block.data, wanted)
+                    assert filtered is not None, "the block has a wanted stream"
+                    frames.append(block_frame(self.number, self.sent_position, filtered))
+                elif self.subscriber.is_in_memory and (sealed := appender.latest_blocks.get(block.end)):
                     frames.append(PassedBlock(self.number, self.sent_position, sealed.header, sealed.runs))
                 else:
-                    frames.append(block_frame(self.number, self.sent_position, sent))
+                    frames.append(block_frame(self.number, self.sent_position, block.data))
                 self.sent_position = self.next
         self.deferred = self.next < end
         return frames
-
-    def wants_any(self, streams: frozenset[int]) -> bool:
-        """Return whether the reader needs a block that contains these streams."""
-        if self.streams is None:
-            return not streams <= self._ignored
-        return not streams.isdisjoint(self._wanted(self.streams))
-
-    def _filter_block(self, block: DeliveryBlock) -> bytes | None:
-        """Return the part of a block to send, or None.
-
-        Ignored streams are skipped only for cached blocks, which need no parsing.
-        """
-        streams = block.streams
-        if self.streams is None:
-            return None if streams is not None and streams <= self._ignored else block.data
-        if streams is None:
-            streams = frozenset(run.stream for run in parse_runs(block.data, HEADER_SIZE))
-        wanted = self._wanted(self.streams)
-        if streams.isdisjoint(wanted):
-            return None
-        return block.data if streams <= wanted else filter_block(block.data, wanted)
 
     def _next_log_block(self, log: LogReader) -> DeliveryBlock:
         block = None if self._log_blocks is None else next(self._log_blocks, None)
@@ -133,10 +124,10 @@ class ServedSubscription:
     def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[DeliveryBlock]:
         """Yield the named streams' blocks from the log, then an empty block that skips to the cache or the level."""
         stop = min(self.appender.recent.first, self.level_end)
-        for header, data in log.blocks_of_streams(self.appender.number, self._wanted(names), self.next):
+        for header, data in log.blocks_of_streams(self.appender.number, self._find_numbers(names), self.next):
             if header.first >= stop:
                 break
-            yield DeliveryBlock(data, header.end, None)
+            yield DeliveryBlock(data, header.end, frozenset(run.stream for run in parse_runs(data, HEADER_SIZE)))
         yield DeliveryBlock(b"", End(stop), frozenset())
 
     def _from_log(self, log: LogReader) -> Iterator[DeliveryBlock]:
@@ -146,9 +137,9 @@ class ServedSubscription:
             if header.first > position and header.first > log.table.skip_lost(self.appender.number, position):
                 raise LogError(f"{self.appender.name}: next block in the log is at {header.first}, expected {position}")
             position = header.end
-            yield DeliveryBlock(data, header.end, None)
+            yield DeliveryBlock(data, header.end, _NOT_PARSED)
 
-    def _wanted(self, names: frozenset[str]) -> frozenset[int]:
+    def _find_numbers(self, names: frozenset[str]) -> frozenset[int]:
         streams = self.appender.streams
         if self._stream_count < len(streams):
             self._stream_count = len(streams)
@@ -210,13 +201,21 @@ class ReplicaGroup:
 
 
 class SubscriptionTable:
-    """The subscriptions without a delivery interval, by partition and level. Of a replica group it serves the lead."""
+    """The subscriptions without a delivery interval. Of a replica group, only the lead is served at once.
+
+    A new block is announced only to the readers of its streams. That decides when a reader is served, and never what
+    it is sent: `next_frames` examines every block, and each progress update serves every subscription.
+    """
 
     def __init__(self) -> None:
-        self._served: defaultdict[Appender, dict[int, list[ServedSubscription]]] = defaultdict(
-            lambda: defaultdict(list)
-        )
+        self._served: defaultdict[Appender, list[ServedSubscription]] = defaultdict(list)
         self._groups: dict[tuple[Appender, int, str], ReplicaGroup] = {}
+        self._readers: defaultdict[Appender, dict[int, list[ServedSubscription]]] = defaultdict(dict)
+        """A cache: the served subscriptions that want each stream, by its number."""
+        self.at_live_edge: dict[ServedSubscription, None] = {}
+        """The subscriptions at level SEQUENCED that have a new block. The sequencer serves and clears them."""
+        self._awaiting_commit: dict[ServedSubscription, End] = {}
+        """The others that have one, with the end of the last such block."""
 
     def add(self, subscription: ServedSubscription) -> None:
         """Start delivering to a subscription."""
@@ -226,7 +225,7 @@ class SubscriptionTable:
             return
         if subscription.replica_group:
             self._groups[key] = ReplicaGroup(subscription)
-        self._served[subscription.appender][subscription.level].append(subscription)
+        self._start_serving(subscription)
 
     def remove(self, subscription: ServedSubscription) -> None:
         """Stop delivering to a subscription. If it was a lead replica's, a standby takes its place."""
@@ -234,40 +233,77 @@ class SubscriptionTable:
         group = self._groups.get(key)
         if group is None or group.members == [subscription]:
             self._groups.pop(key, None)
-            self._served[subscription.appender][subscription.level].remove(subscription)
+            self._stop_serving(subscription)
             return
         lead = group.lead
         group.remove(subscription)
-        self._replace(lead, group.lead)
+        if group.lead is not lead:
+            self._stop_serving(lead)
+            self._start_serving(group.lead)
 
     def start_turn(self, turn: int) -> None:
         """Give the lead of each replica group to the member whose turn it is."""
         for group in self._groups.values():
-            lead = group.lead
-            group.start_turn(turn)
-            if group.lead is not lead:
-                self._replace(lead, group.lead)
+            if len(group.members) > 1:
+                lead = group.lead
+                group.start_turn(turn)
+                if group.lead is not lead:
+                    self._stop_serving(lead)
+                    self._start_serving(group.lead)
 
-    def _replace(self, old: ServedSubscription, new: ServedSubscription) -> None:
-        served = self._served[old.appender][old.level]
-        served[served.index(old)] = new
+    def _start_serving(self, subscription: ServedSubscription) -> None:
+        appender = subscription.appender
+        self._served[appender].append(subscription)
+        self._readers[appender].clear()
+        if subscription.level != SEQUENCED:  # it may want blocks that were announced without it
+            self._awaiting_commit[subscription] = appender.sequenced
 
-    def awaits_commit(self, appender: Appender, streams: frozenset[int]) -> bool:
-        """Return whether a reader at a committed level needs a block that contains these streams."""
-        for level, served in self._served[appender].items():
-            if level != SEQUENCED:
-                for subscription in served:
-                    if subscription.wants_any(streams):
-                        return True
-        return False
+    def _stop_serving(self, subscription: ServedSubscription) -> None:
+        self._served[subscription.appender].remove(subscription)
+        self._readers[subscription.appender].clear()
+        self.at_live_edge.pop(subscription, None)
+        self._awaiting_commit.pop(subscription, None)
 
-    def queue_blocks(self, appender: Appender, level: int) -> list[SubscriberConnection]:
-        """Queue the blocks that have reached a level. Return the connections that the caller must have write them."""
-        served = tuple(self._served[appender][level])  # a failed delivery removes subscriptions
-        return [each.subscriber for each in served if each.subscriber.queue_blocks(each)]
+    def ignore(self, subscription: ServedSubscription, streams: frozenset[int]) -> None:
+        """Have a subscription ignore these streams, so that blocks containing nothing else are skipped."""
+        subscription.ignore(streams)
+        self._readers[subscription.appender].clear()
+
+    def announce(self, appender: Appender, sealed: SealedBlock) -> bool:
+        """Note which subscriptions need a new block. Return whether any of them waits for its commit."""
+        readers, is_awaited = self._readers[appender], False
+        for number in sealed.streams:
+            if number not in readers:
+                readers[number] = [each for each in self._served[appender] if each.wants(appender.streams[number])]
+            for subscription in readers[number]:
+                if subscription.level == SEQUENCED:
+                    self.at_live_edge[subscription] = None
+                else:
+                    self._awaiting_commit[subscription] = sealed.end
+                    is_awaited = True
+        return is_awaited
+
+    def serve_committed(self) -> None:
+        """Send the subscriptions that wait for a commit the blocks that have reached their level."""
+        awaiting = list(self._awaiting_commit)
+        for subscription in awaiting:
+            if subscription.level_end >= self._awaiting_commit[subscription]:
+                del self._awaiting_commit[subscription]
+        serve(awaiting)
 
     def serve_replicas(self) -> None:
         """Send the members of all replica groups the blocks that they are due."""
-        for subscription in [member for group in self._groups.values() for member in group.members]:
-            subscription.subscriber.queue_blocks(subscription)
-            subscription.subscriber.write_queued()
+        serve([member for group in self._groups.values() for member in group.members])
+
+
+def serve(subscriptions: Iterable[ServedSubscription]) -> None:
+    """Send subscriptions the blocks that they are due, in one write for each connection.
+
+    A failed delivery removes subscriptions from the table, so do not pass one of the table's own collections.
+    """
+    connections: dict[SubscriberConnection, None] = {}
+    for subscription in subscriptions:
+        if subscription.subscriber.queue_blocks(subscription):
+            connections[subscription.subscriber] = None
+    for connection in connections:
+        connection.write_queued()

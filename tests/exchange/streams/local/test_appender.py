@@ -100,16 +100,18 @@ def test_a_writer_is_notified_when_its_stream_grows_and_when_it_settles() -> Non
     appender.settle(sealed)
     appender.report_progress()
     appender.report_progress()
+    appender.release_blocks()
     assert (notified, appender.latest_blocks) == ([("tape", 1, 0), ("tape", 1, 1)], {})
 
 
 def test_a_commit_level_needs_that_many_committers_and_never_moves_back() -> None:
-    alone = appender_at(10)
-    assert (alone.commit(End(12), []), alone.committed) == ((1,), [12])
     appender = appender_at(10, committers=3)
     assert appender.committed == [10, 0, 0]
-    assert (appender.commit(End(20), [End(12), End(15)]), appender.committed) == ([1, 2, 3], [20, 15, 12])
-    assert (appender.commit(End(20), [End(25), End(0)]), appender.committed) == ([2], [20, 20, 12])
+    appender.committed[0] = End(20)
+    appender.raise_levels([End(12), End(15)])
+    assert appender.committed == [20, 15, 12]
+    appender.raise_levels([End(25), End(0)])
+    assert appender.committed == [20, 20, 12]
 
 
 def test_streams_are_selected_by_name() -> None:
@@ -133,11 +135,11 @@ def test_recent_blocks_are_evicted_only_when_settled() -> None:
     for index in range(4):
         appender.publish(tape, None, run(index, b"x"))
         sealed.append(appender.seal(LogTimeNs(index), 0))
-        appender.report_progress()
+        appender.release_blocks()
     assert appender.recent.first == 0
     assert sealed[1] is not None
     appender.settle(sealed[1])
-    appender.report_progress()
+    appender.release_blocks()
     assert appender.recent.first == 3
     assert [len(appender.recent.blocks_from(Position(p))) for p in (3, 4)] == [2, 1]
 
@@ -154,7 +156,7 @@ def test_the_cache_finds_the_latest_blocks_of_a_stream_across_compactions(monkey
         sealed = appender.seal(LogTimeNs(1), 0)
         blocks.append(sealed.block)
         appender.settle(sealed)
-        appender.report_progress()
+        appender.release_blocks()
         assert recent.all_of_stream(tape.number) == blocks[-3:]
         for position in range(first + 2):
             found, expected = recent.of_stream(tape.number, StreamPosition(position)), blocks[position // 2 :]
