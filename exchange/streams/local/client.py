@@ -53,6 +53,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     HISTORY_REMOVED,
     PROTOCOL_VERSION,
     RECORDS_BODY,
+    Frame,
     FrameSplitter,
     FrameType,
     PassedBlock,
@@ -451,7 +452,7 @@ class LocalClient(asyncio.Protocol):
                 FrameType.SUBSCRIBE,
                 number,
                 block_reader.partition,
-                block_reader.next,
+                block_reader.end if block_reader.has_position else None,
                 reader.level,
                 reader.streams,
                 block_reader.epoch,
@@ -548,7 +549,7 @@ class LocalClient(asyncio.Protocol):
             writer.release()
         elif outcome is not None:
             outcome.set_result(None)
-        self.schedule_flush(writer, 0)
+        self.schedule_flush(writer, writer.retained_bytes)
         if outcome is None and writer.on_resumed is not None:
             writer.on_resumed(writer)
         self._wake_waiters()
@@ -608,7 +609,7 @@ class LocalClient(asyncio.Protocol):
             return
         writer.opened(opened.stream, opened.end, opened.settled)
         self._open_writers[self._partitions[writer.partition].number, opened.stream] = writer
-        self.schedule_flush(writer, 0)
+        self.schedule_flush(writer, writer.retained_bytes)
         self._wake_waiters()
 
     def _send(self, data: bytes) -> None:
@@ -618,23 +619,31 @@ class LocalClient(asyncio.Protocol):
             self._transport.write(data)
 
     def _flush(self) -> None:
+        fits_one_frame = self._unsent_bytes <= self.run_bytes
         self._flush_due, self._unsent_bytes = False, 0
         if self._transport is None:
             self._dirty.clear()
             return
-        frames: list[PassedRuns] = []
+        frames: list[Frame] = []
         for partition, writers in self._dirty.items():
-            runs = [run for writer in writers for run in writer.take_unsent()]
-            if runs:
-                hosted = self._partitions[partition]
-                frames += [PassedRuns(hosted.number, hosted.epoch, each) for each in _group_runs(runs, self.run_bytes)]
+            runs: list[Run] = []
+            for writer in writers:
+                runs += writer.take_unsent()
+            if not runs:
+                continue
+            hosted = self._partitions[partition]
+            for group in (runs,) if fits_one_frame else _group_runs(runs, self.run_bytes):
+                if self._memory is None:
+                    frames.append(publish_frame(hosted.number, hosted.epoch, encode_runs(group)))
+                else:
+                    frames.append(PassedRuns(hosted.number, hosted.epoch, group))
         self._dirty.clear()
         if not frames:
             return
         if isinstance(self._transport, MemoryTransport):
             self._transport.pass_frames(frames)
         else:
-            self._send(b"".join([publish_frame(it.partition, it.epoch, encode_runs(it.runs)) for it in frames]))
+            self._send(b"".join(cast("list[bytes]", frames)))
 
     def _on_progress(self, body: bytes) -> None:
         progress = decode(body, type=replies.Progress)
@@ -676,8 +685,6 @@ def _group_runs(runs: list[Run], max_bytes: int) -> list[list[Run]]:
 
     The sequencer seals blocks between frames, so readers can start on a large output before all of it has arrived.
     """
-    if len(runs) == 1:
-        return [runs]
     groups: list[list[Run]] = [[]]
     size = 0
     for run in runs:

@@ -6,11 +6,12 @@ the client, and RequestFailedError if it is not allowed.
 
 from collections import defaultdict
 from collections.abc import Container, Iterator
+from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
 from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.positions import Position, StreamPosition
+from ordinal.exchange.records.positions import Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
     SETTLED,
@@ -70,6 +71,18 @@ class ReplyConnection(ClientConnection, Protocol):
         """Reply with FAILED."""
 
 
+@dataclass(slots=True)
+class _OpenStream:
+    """A stream that a client has opened with a replica `tag`, or has claimed."""
+
+    stream: Stream
+    tag: str | None
+    is_acknowledged: bool = False
+    """Whether the client waits for each append, as for a journal."""
+    is_lost: bool = False
+    """Whether the stream has a new owner. The client's further writes are dropped."""
+
+
 class PeerWriter:
     """The streams that a client has opened or claimed, and the news of them that it has not been sent yet."""
 
@@ -78,11 +91,10 @@ class PeerWriter:
         self._connection = connection
         self._process = process
         self.publish_count = 0
-        self._open_streams: dict[tuple[int, int], str | None] = {}
-        """The replica tag of each stream, by partition number and stream number."""
-        self._lost: set[tuple[int, int]] = set()
-        self._acknowledged: set[tuple[int, int]] = set()
-        self._appended: defaultdict[Appender, dict[Stream, None]] = defaultdict(dict)
+        self._open_streams: dict[tuple[int, int], _OpenStream] = {}
+        """By partition number and stream number."""
+        self._appended: defaultdict[int, dict[int, StreamEnd]] = defaultdict(dict)
+        """The new ends that await their acknowledgement, by partition number and stream number."""
         self._progressed: defaultdict[Appender, dict[Stream, None]] = defaultdict(dict)
 
     @property
@@ -92,10 +104,9 @@ class PeerWriter:
 
     def close(self) -> None:
         """Stop being the writer of any stream."""
-        for (partition, number), tag in self._open_streams.items():
-            writers = self._sequencer.by_number[partition].streams[number].writers
-            if writers.get(tag) is self:
-                del writers[tag]
+        for opened in self._open_streams.values():
+            if opened.stream.writers.get(opened.tag) is self:
+                del opened.stream.writers[opened.tag]
 
     def open(self, body: bytes) -> None:
         """Open a stream for a replica, or for its only writer."""
@@ -114,7 +125,7 @@ class PeerWriter:
                 request, "tagged", f"{appender.name} {stream_name} cannot have both tagged and untagged writers"
             )
         stream.writers[tag] = self
-        self._register_writer(appender, stream, tag)
+        self._register_writer(appender, _OpenStream(stream, tag))
         self._connection.send(
             reply_frame(FrameType.OPENED, replies.Opened(request, stream.number, stream.end, stream.settled))
         )
@@ -137,9 +148,8 @@ class PeerWriter:
         self._sequencer.schedule_flush(appender)
         return stream
 
-    def _register_writer(self, appender: Appender, stream: Stream, tag: str | None) -> None:
-        self._open_streams[appender.number, stream.number] = tag
-        self._lost.discard((appender.number, stream.number))
+    def _register_writer(self, appender: Appender, opened: _OpenStream) -> None:
+        self._open_streams[appender.number, opened.stream.number] = opened
         if self._sequencer.publishers_paused:
             self._connection.set_reading_paused(True)
 
@@ -167,9 +177,7 @@ class PeerWriter:
             raise RequestFailedError(request, reject_reason, reason)
         if holder is not None and holder is not self:
             holder.fence_out(appender, stream)
-        self._register_writer(appender, stream, None)
-        if acknowledged:
-            self._acknowledged.add((appender.number, stream.number))
+        self._register_writer(appender, _OpenStream(stream, None, acknowledged))
         reply = partial(self._reply_to_claim, request, appender, stream, stream.fencing_token)
         self._sequencer.add_claim(PendingClaim(appender, stream, reply))
 
@@ -188,7 +196,7 @@ class PeerWriter:
 
     def fence_out(self, appender: Appender, stream: Stream) -> None:
         """Send FENCED_OUT, and drop further writes to the stream."""
-        self._lost.add((appender.number, stream.number))
+        self._open_streams[appender.number, stream.number].is_lost = True
         self._connection.send(reply_frame(FrameType.FENCED_OUT, replies.OwnerNotice(appender.number, stream.number)))
 
     def yield_stream(self, body: bytes) -> None:
@@ -220,35 +228,35 @@ class PeerWriter:
         if sequencer.failed is not None:
             return
         self.publish_count += 1
-        may_be_too_long = isinstance(body, PassedRuns) or len(body) > sequencer.limits.record_bytes
+        limit = sequencer.limits.record_bytes
+        may_be_too_long = isinstance(body, PassedRuns) or len(body) > limit
         for run in runs:
-            key = (number, run.stream)
-            if key in self._lost:
-                continue
-            if key not in self._open_streams:
+            opened = self._open_streams.get((number, run.stream))
+            if opened is None:
                 raise ProtocolError(f"stream number {run.stream} of {appender.name} is not open for writing")
-            if may_be_too_long:
-                self._check_length(max(map(len, run.payloads)))
-            stream = appender.streams[run.stream]
+            if opened.is_lost:
+                continue
+            if may_be_too_long and (longest := max(map(len, run.payloads))) > limit:
+                raise ProtocolError(f"a record of {longest} bytes exceeds record_bytes {limit}")
+            stream = opened.stream
             if stream.name == venue_time.STREAM and run.first == StreamPosition(stream.end):
                 sequencer.accept_clock(appender)
             differing_at = stream.differing_at
-            gap = appender.publish(stream, self._open_streams[key], run)
+            gap = appender.publish(stream, opened.tag, run)
             if gap is not None:
                 self._reject_gap(appender, gap.stream, gap.first)
             elif stream.differing_at is not differing_at:
                 self._report_difference(appender, stream)
-            if key in self._acknowledged:
-                self._appended[appender][stream] = None
+            if opened.is_acknowledged:
+                self._appended[number][run.stream] = stream.end
         sequencer.schedule_flush(appender, self._connection if self._appended else None)
 
     def take_acknowledgements(self) -> list[bytes]:
         """Return frames with the ends of the streams whose writer, such as a journal, waits for each append."""
         frames = []
         while self._appended:
-            appender, streams = self._appended.popitem()
-            ends = [(stream.number, stream.end) for stream in streams]
-            frames.append(reply_frame(FrameType.APPENDED, replies.Appended(appender.number, ends)))
+            partition, ends = self._appended.popitem()
+            frames.append(reply_frame(FrameType.APPENDED, replies.Appended(partition, list(ends.items()))))
         return frames
 
     def mark_progress(self, appender: Appender, streams: dict[Stream, None]) -> None:
@@ -269,11 +277,6 @@ class PeerWriter:
             "replicas differ", partition=appender.name, stream=stream.name, stream_position=stream.differing_at,
             peer=self._process,
         )  # fmt: skip
-
-    def _check_length(self, longest: int) -> None:
-        limit = self._sequencer.limits.record_bytes
-        if longest > limit:
-            raise ProtocolError(f"a record of {longest} bytes exceeds record_bytes {limit}")
 
     def _reject_gap(self, appender: Appender, stream: Stream, first: StreamPosition) -> None:
         log.warning(

@@ -197,7 +197,9 @@ class BlockReader:
 
     def restart(self, first: Position | None) -> None:
         """Discard all positions and stream names, and continue at `first`."""
-        self.next = first
+        self.has_position = first is not None
+        self.end = End(first or 0)
+        """One more than the last position read or skipped."""
         self._names: dict[int, str] = {}
         self._ends: dict[int, int] = {}
         self.ignored: dict[int, None] = {}
@@ -211,7 +213,7 @@ class BlockReader:
         read, only the cut that ends this epoch can invalidate it.
         """
         self.epoch = epoch
-        self.next = start
+        self.end, self.has_position = End(start), True
         self.ignored = {}
         for number, name, _ in streams:
             self._register_stream(number, name)
@@ -224,20 +226,21 @@ class BlockReader:
 
     def skip_range(self, since: Position, end: Position) -> None:
         """Skip from `since` to `end`. Raises ReadGapError if `since` is beyond the next position."""
-        assert self.next is not None
-        if since > self.next:
-            raise ReadGapError(f"{self.partition}: gap: skipped range starts at {since}, expected {self.next}")
-        self.next = max(self.next, end)
+        if since > self.end:
+            raise self._build_gap_error(since)
+        self.end = max(self.end, End(end))
+
+    def _build_gap_error(self, since: Position) -> ReadGapError:
+        return ReadGapError(f"{self.partition}: gap: skipped range starts at {since}, expected {self.end}")
 
     def read(self, header: BlockHeader, runs: list[Run], since: Position) -> list[ReadRun]:
         """Return the selected runs of the next block, skipping from `since` to its first position.
 
         Raises ReadGapError if the block or one of its runs is out of sequence.
         """
-        if since != self.next or since != header.first:
-            self.skip_range(since, header.first)
-        assert self.next is not None
-        skip_below, names, ends = self.next, self._names, self._ends
+        if since > self.end:
+            raise self._build_gap_error(since)
+        skip_below, names, ends = self.end, self._names, self._ends
         block_first, sequencing_time = header.first, header.sequencing_time
         selected = []
         for run in runs:
@@ -256,7 +259,7 @@ class BlockReader:
                     raise ReadGapError(f"{self.partition} {name}: got position {first}, expected {ends[number]}")
                 ends[number] = first + len(payloads)
                 selected.append(ReadRun(name, position, first, run.event_time, sequencing_time, payloads))
-        self.next = Position(header.first + header.record_count)
+        self.end = End(block_first + header.record_count)
         return selected
 
     def _bind(self, payloads: list[bytes]) -> None:
@@ -265,8 +268,3 @@ class BlockReader:
             if isinstance(binding, StreamBound):
                 self._register_stream(binding.number, binding.name)
                 self._ends[binding.number] = 0
-
-    @property
-    def end(self) -> End:
-        """One more than the last position read or skipped."""
-        return End(self.next or 0)

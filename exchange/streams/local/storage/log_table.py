@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -18,7 +19,7 @@ import msgpack
 
 from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
 from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition, skip_lost
-from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, BlockHeader, Run
+from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, HEADER_SIZE, BlockHeader, Run
 from ordinal.times import LogTimeNs
 
 INDEX_GRAIN = 64 * 1024
@@ -232,10 +233,7 @@ class _SparseIndex:
     def __init__(self, positions: bytes = b"", offsets: bytes = b"", ends: bytes = b"") -> None:
         self.positions, self.offsets, self.ends = array("Q", positions), array("Q", offsets), array("Q", ends)
 
-    def add(self, position: int, offset: int, end: int) -> None:
-        if self.offsets and self.offsets[-1] // INDEX_GRAIN == offset // INDEX_GRAIN:
-            self.ends[-1] = end
-            return
+    def append(self, position: int, offset: int, end: int) -> None:
         self.positions.append(position)
         self.offsets.append(offset)
         self.ends.append(end)
@@ -259,24 +257,25 @@ class SegmentIndex:
     """A sparse index of one segment, from partition positions and stream positions to log offsets."""
 
     def __init__(self) -> None:
-        self._partitions: dict[int, _SparseIndex] = {}
-        self._streams: dict[tuple[int, int], _SparseIndex] = {}
+        self._partitions: defaultdict[int, _SparseIndex] = defaultdict(_SparseIndex)
+        self._streams: defaultdict[tuple[int, int], _SparseIndex] = defaultdict(_SparseIndex)
         self.block_count = 0
 
     def add(self, offset: int, header: BlockHeader, runs: Iterable[Run]) -> None:
-        """Index the block at log offset `offset`."""
+        """Index the block at log offset `offset`. It extends the entries that began in the same INDEX_GRAIN."""
         self.block_count += 1
-        end = offset + header.size
-        positions = self._partitions.get(header.partition)
-        if positions is None:
-            positions = self._partitions[header.partition] = _SparseIndex()
-        positions.add(header.first, offset, end)
+        grain_start, end = offset - offset % INDEX_GRAIN, offset + HEADER_SIZE + header.body_size
+        index = self._partitions[header.partition]
+        if index.offsets and index.offsets[-1] >= grain_start:
+            index.ends[-1] = end
+        else:
+            index.append(header.first, offset, end)
         for run in runs:
-            key = (header.partition, run.stream)
-            positions = self._streams.get(key)
-            if positions is None:
-                positions = self._streams[key] = _SparseIndex()
-            positions.add(run.first, offset, end)
+            index = self._streams[header.partition, run.stream]
+            if index.offsets and index.offsets[-1] >= grain_start:
+                index.ends[-1] = end
+            else:
+                index.append(run.first, offset, end)
 
     def position_offset(self, partition: int, position: Position) -> int | None:
         """Return a log offset at or before the block containing `position`, or None if it precedes this segment."""
