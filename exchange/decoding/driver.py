@@ -68,6 +68,8 @@ class DecoderDriver:
         self._on_progress = on_progress
         self._progress_due_ns = 0
         self._has_ticks = has_ticks
+        self._unread_ticks: set[str] = set()
+        """The streams that are received only to advance the checkpoint schedule."""
         self._clients = clients
         self._limits = limits
         self._make_decoder = make_decoder
@@ -108,7 +110,11 @@ class DecoderDriver:
         )
 
     def _wants(self, stream: str) -> bool:
-        return self.decoder.reads(stream) or self._has_ticks(stream)
+        if self.decoder.reads(stream):
+            return True
+        if self._has_ticks(stream):
+            self._unread_ticks.add(stream)
+        return stream in self._unread_ticks
 
     def _resume(self, resume_point: ResumePoint) -> None:
         cut, parts = resume_point
@@ -152,14 +158,13 @@ class DecoderDriver:
         """Apply the next run of input records, first starting a checkpoint if one is due."""
         if self._stopped:
             return
-        is_short = len(run.payloads) <= _PROGRESS_RECORDS
         try:
             if self._schedule.due(run.position, run.sequencing_time):
                 self._take_checkpoint(run)
-            if not self.decoder.reads(run.stream):
+            if run.stream in self._unread_ticks:
                 return
-            for start in range(0, len(run.payloads), _PROGRESS_RECORDS):
-                self._runner.receive(run if is_short else run.slice(start, start + _PROGRESS_RECORDS))
+            for part in (run,) if len(run.payloads) <= _PROGRESS_RECORDS else _split_run(run):
+                self._runner.receive(part)
                 if (now := time.monotonic_ns()) >= self._progress_due_ns:
                     self._progress_due_ns = now + _PROGRESS_INTERVAL_NS
                     self._on_progress()
@@ -210,7 +215,7 @@ class DecoderDriver:
             f"crashed by {partition} position {position} of {crash.stream} ({crash}): "
             f"ordinal admin CONFIG quarantine {partition} {position} --decoder {kind} --why TEXT"
         )
-        self._runner.advance_to(End(position))
+        self._runner.applied = End(position)
         self._publish()
 
     def on_level(self, end: End) -> None:
@@ -221,7 +226,7 @@ class DecoderDriver:
         if self._stopped:
             return
         try:
-            self._runner.advance_to(self._subscription.end)
+            self._runner.applied = self._subscription.end
             self._publish()
         except Exception as error:
             self.fail(error)
@@ -258,3 +263,7 @@ class DecoderDriver:
             checkpoint=self._checkpointer.status(self._longest_pause_ns),
             age_ns=time.monotonic_ns() - self._received_ns,
         )
+
+
+def _split_run(run: ReadRun) -> list[ReadRun]:
+    return [run.slice(start, start + _PROGRESS_RECORDS) for start in range(0, len(run.payloads), _PROGRESS_RECORDS)]

@@ -110,6 +110,7 @@ class Runner:
         self._make_decoder = make_decoder
         self.decoder = make_decoder()
         self.applied = End(0)
+        """The end of the applied input, including streams that the decoder does not read. The driver advances it."""
         self.emitted: dict[Destination, int] = {}
         self._outputs: list[Outputs] = []
         """The output of each record since the last `_collect`, which sorts it into `_collected`."""
@@ -153,10 +154,6 @@ class Runner:
                 last = destination
             buffer.append(payload)
         self._outputs.clear()
-
-    def advance_to(self, end: End) -> None:
-        """Mark all input below `end` as applied, including streams that the decoder does not read."""
-        self.applied = end
 
     def to_publish(self) -> list[Output]:
         """Return the output emitted since the last call, with its positions."""

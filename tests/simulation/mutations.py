@@ -145,7 +145,7 @@ def no_replica_comparison(_: World) -> Iterator[Replacement]:
 
 
 def _settle(sequencer: Sequencer, settled: Any) -> None:
-    settled.committed = [settled.sequenced for _ in settled.committed]
+    settled.levels = [settled.sequenced for _ in settled.levels]
     sequencer.subscriptions.serve_committed()
 
 

@@ -18,6 +18,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.bindings import StreamBound, StreamOwned
 from ordinal.exchange.records.platform.epochs import EpochBegan, SurvivingStream
 from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
+from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED
 from ordinal.exchange.streams.local.protocol.block import (
     BINDING_NUMBER,
     RECORD_OVERHEAD,
@@ -199,8 +200,8 @@ class Appender:
         self.epoch: Epoch = table.epochs[-1][0]
         self.end = table.end
         self.settled = table.end
-        self.committed = [table.end, *[End(0)] * (committers - 1)]
-        """Element k - 1 is the end synced by k committers."""
+        self.levels = [table.end, table.end, *[End(0)] * (committers - 1)]
+        """The end at each level: at SEQUENCED that of the last sealed block, and at k that synced by k committers."""
         self.recent = RecentBlocks(recent_bytes, table.end)
         self.latest_blocks: dict[End, SealedBlock] = {}
         """The blocks since the last progress update, by their end. Readers in this process need not parse them."""
@@ -210,13 +211,16 @@ class Appender:
             for stream in sorted(table.streams.values(), key=lambda stream: stream.number)
         ]
         self._by_name = {stream.name: stream for stream in self.streams}
-        self.sequenced = table.end
-        """The end of the last sealed block: the live edge for readers."""
         self.progressed: dict[Stream, None] = {}
         """The streams whose end or settled end has advanced since their writers were last notified."""
         self.sequencing_time = table.sequencing_time
         self._runs: list[Run] = []
         self.open_size = 0
+
+    @property
+    def sequenced(self) -> End:
+        """The end of the last sealed block: the live edge for readers."""
+        return self.levels[SEQUENCED]
 
     def stream(self, name: str) -> Stream | None:
         """Return the named stream, or None if it is not bound."""
@@ -270,10 +274,8 @@ class Appender:
         return None
 
     def _append(self, stream: Stream, event_time: LogTimeNs, payloads: list[bytes]) -> None:
-        count = len(payloads)
-        self._runs.append(
-            Run(stream.number, StreamPosition(stream.end), event_time, payloads, self.end - self.sequenced)
-        )
+        count, offset = len(payloads), self.end - self.levels[SEQUENCED]
+        self._runs.append(Run(stream.number, StreamPosition(stream.end), event_time, payloads, offset))
         self.open_size += RUN_OVERHEAD + RECORD_OVERHEAD * count + sum(map(len, payloads))
         self.end = End(self.end + count)
         stream.end = StreamEnd(stream.end + count)
@@ -285,13 +287,14 @@ class Appender:
         if not runs:
             return None
         body, streams = encode_runs(runs), frozenset(map(_stream_of, runs))
-        first, count = Position(self.sequenced), Count(self.end - self.sequenced)
+        first = Position(self.levels[SEQUENCED])
+        count = Count(self.end - first)
         block = seal_block(self.number, self.epoch, first, sequencing_time, count, synced, body)
         header = BlockHeader(self.number, self.epoch, first, sequencing_time, count, len(body), synced)
         sealed = SealedBlock(block, header, runs, streams, self.end)
         self._runs = []
         self.open_size = 0
-        self.sequenced, self.sequencing_time = self.end, sequencing_time
+        self.levels[SEQUENCED], self.sequencing_time = self.end, sequencing_time
         self.recent.add(sealed)
         self.latest_blocks[sealed.end] = sealed
         return sealed
@@ -301,9 +304,9 @@ class Appender:
 
         Every level includes the sequencer's own disk. Levels never move backwards, even if a disk is later lost.
         """
-        own = self.committed[0]
-        for index, end in enumerate(sorted(others, reverse=True), 1):
-            self.committed[index] = max(self.committed[index], min(own, end))
+        own = self.levels[COMMITTED_1]
+        for level, end in enumerate(sorted(others, reverse=True), COMMITTED_1 + 1):
+            self.levels[level] = max(self.levels[level], min(own, end))
 
     def settle(self, sealed: SealedBlock) -> None:
         """Advance the settled ends of the partition and its streams past a block that has reached the settle level."""

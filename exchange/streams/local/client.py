@@ -545,11 +545,11 @@ class LocalClient(asyncio.Protocol):
         self._writers[writer.partition, writer.name] = writer
         self._open_writers[self._partitions[writer.partition].number, opened.stream] = writer
         writer.opened(opened.stream, opened.end, opened.settled)
+        self.schedule_flush(writer, writer.retained_bytes)
         if writer.yielded or (outcome is not None and outcome.cancelled()):
             writer.release()
         elif outcome is not None:
             outcome.set_result(None)
-        self.schedule_flush(writer, writer.retained_bytes)
         if outcome is None and writer.on_resumed is not None:
             writer.on_resumed(writer)
         self._wake_waiters()

@@ -310,7 +310,7 @@ class PeerReader:
             raise ProtocolError(f"subscription {request} already exists")
         if level == SETTLED:
             level = self._sequencer.settle_level
-        if level > len(appender.committed):
+        if level >= len(appender.levels):
             raise ProtocolError(f"level {level} exceeds the number of committers")
         if not self._sequencer.access.may_read(self._process, appender.name, streams):
             raise RequestFailedError(

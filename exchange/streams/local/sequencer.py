@@ -20,7 +20,7 @@ from ordinal.exchange.records.partitions import COMMAND, PartitionKind
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.positions import End, StreamPosition
 from ordinal.exchange.streams.access import AccessTable
-from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectReason, level_name
+from ordinal.exchange.streams.api import COMMITTED_1, ClaimRejectReason, level_name
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender, SealedBlock, epoch_payloads
 from ordinal.exchange.streams.local.early_delivery import EarlyDeliveries
@@ -104,7 +104,6 @@ class Sequencer:
         self.log.begin_epochs(partitions, started, settle_level, 1 if loss is None else loss.min_epoch, self._unused_id)
         self.settle_level = settle_level
         self._committers = committers
-        self._levels = range(1, len(committers) + 2)
         # Strictly later than the whole log, so that new records never reorder a merge of the old ones (decision 61).
         last_time = max(self.log.reader.partitions[name].sequencing_time for name in partitions)
         self._clock = VenueClock(LogTimeNs(last_time + 1)) if last_time else VenueClock()
@@ -148,7 +147,7 @@ class Sequencer:
 
     def _add_appender(self, name: str) -> Appender:
         table, limits = self.log.reader.partitions[name], self.limits
-        appender = Appender(table, limits.recent_bytes, limits.streams_per_partition, len(self._levels))
+        appender = Appender(table, limits.recent_bytes, limits.streams_per_partition, 1 + len(self._committers))
         self.appenders[name] = self.by_number[appender.number] = appender
         self._clocks[appender] = self._clock
         return appender
@@ -359,7 +358,7 @@ class Sequencer:
         while self._unsynced and self._unsynced[0][0] <= self.log.synced:
             _, appender, sealed = block = self._unsynced.popleft()
             self._unsettled.append(block)
-            appender.committed[0] = sealed.end
+            appender.levels[COMMITTED_1] = sealed.end
             synced[appender] = None
         self._advance_levels(synced)
 
@@ -386,9 +385,12 @@ class Sequencer:
 
     def _settle(self) -> None:
         """Settle blocks in log order, the order in which every committer writes them."""
-        index = self.settle_level - 1
-        while self._unsettled and self._unsettled[0][2].end <= self._unsettled[0][1].committed[index]:
-            self._settled, appender, sealed = self._unsettled.popleft()
+        while self._unsettled:
+            log_end, appender, sealed = self._unsettled[0]
+            if sealed.end > appender.levels[self.settle_level]:
+                break
+            self._unsettled.popleft()
+            self._settled = log_end
             appender.settle(sealed)
 
     @property
@@ -523,12 +525,10 @@ def _reason(error: OSError) -> str:
 
 
 def _partition_status(appender: Appender, clock: VenueClock) -> PartitionStatus:
-    levels: dict[str, int] = {level_name(SEQUENCED): appender.sequenced}
-    levels |= {level_name(level): end for level, end in enumerate(appender.committed, 1)}
     return PartitionStatus(
         name=appender.name,
         epoch=appender.epoch,
-        levels=levels,
+        levels={level_name(level): end for level, end in enumerate(appender.levels)},
         streams=len(appender.streams),
         last_append=appender.sequencing_time,
         venue_time=clock.time,

@@ -14,6 +14,7 @@ from typing import Any, cast
 
 from ordinal.exchange.operating_system import is_trusted_peer
 from ordinal.exchange.streams.api import (
+    SEQUENCED,
     LogError,
 )
 from ordinal.exchange.streams.local.memory import MemoryTransport
@@ -289,7 +290,7 @@ class Peer(asyncio.Protocol):
         behind = [
             each
             for each in self._subscriptions.values()
-            if each.sent_position < each.appender.sequenced and not each.interval_ms
+            if each.sent_position < each.appender.levels[SEQUENCED] and not each.interval_ms
         ]
         for subscription in behind:
             self.queue_blocks(subscription)

@@ -63,11 +63,6 @@ class ServedSubscription:
     _stream_count: int = 0
     _log_blocks: Iterator[DeliveryBlock] | None = field(default=None)
 
-    @property
-    def level_end(self) -> End:
-        """The partition's current end at this reader's level."""
-        return self.appender.sequenced if self.level == SEQUENCED else self.appender.committed[self.level - 1]
-
     def ignore(self, streams: frozenset[int]) -> None:
         """Ignore these streams, so that blocks containing nothing else are skipped."""
         self._ignored |= streams - {BINDING_NUMBER}
@@ -81,7 +76,8 @@ class ServedSubscription:
     def next_frames(self, log: LogReader, budget: int) -> list[Frame]:
         """Return the next frames up to the level, pausing after scanning `budget` bytes. The caller must send them."""
         frames: list[Frame] = []
-        appender, end = self.appender, self.level_end
+        appender = self.appender
+        end = appender.levels[self.level]
         wanted = None if self.streams is None else self._find_numbers(self.streams)
         is_unwanted = self._ignored.issuperset if wanted is None else wanted.isdisjoint
         while self.next < end and budget > 0:
@@ -123,7 +119,7 @@ class ServedSubscription:
 
     def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[DeliveryBlock]:
         """Yield the named streams' blocks from the log, then an empty block that skips to the cache or the level."""
-        stop = min(self.appender.recent.first, self.level_end)
+        stop = min(self.appender.recent.first, self.appender.levels[self.level])
         for header, data in log.blocks_of_streams(self.appender.number, self._find_numbers(names), self.next):
             if header.first >= stop:
                 break
@@ -155,7 +151,7 @@ def take_level_updates(subscriptions: Iterable[ServedSubscription]) -> list[byte
     """
     updates: list[replies.LevelUpdate] = []
     for each in subscriptions:
-        level_end = each.level_end
+        level_end = each.appender.levels[each.level]
         if level_end > max(each.next, each.sent_level_end) or each.next > each.sent_position:
             updates.append(replies.LevelUpdate(each.number, level_end, each.sent_position, each.next))
             each.sent_position, each.sent_level_end = each.next, level_end
@@ -287,7 +283,7 @@ class SubscriptionTable:
         """Send the subscriptions that wait for a commit the blocks that have reached their level."""
         awaiting = list(self._awaiting_commit)
         for subscription in awaiting:
-            if subscription.level_end >= self._awaiting_commit[subscription]:
+            if subscription.appender.levels[subscription.level] >= self._awaiting_commit[subscription]:
                 del self._awaiting_commit[subscription]
         serve(awaiting)
 

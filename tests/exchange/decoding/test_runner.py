@@ -54,7 +54,7 @@ def test_rewound_runner_repeats_its_output() -> None:
     cut = runner.cut_at(Position(2))
     parts = {part.name: part.encode() for part in runner.decoder.snapshot()}
     runner.receive(run(2, 2, b"c", b"d"))
-    runner.advance_to(End(4))
+    runner.applied = End(4)
     assert cut == (2, {("user-1", "even"): 1, ("user-1", "odd"): 1})
     runner.resume(cut, parts)
     assert (runner.applied, runner.to_publish()) == (2, [])

@@ -106,12 +106,12 @@ def test_a_writer_is_notified_when_its_stream_grows_and_when_it_settles() -> Non
 
 def test_a_commit_level_needs_that_many_committers_and_never_moves_back() -> None:
     appender = appender_at(10, committers=3)
-    assert appender.committed == [10, 0, 0]
-    appender.committed[0] = End(20)
+    assert appender.levels[1:] == [10, 0, 0]
+    appender.levels[1] = End(20)
     appender.raise_levels([End(12), End(15)])
-    assert appender.committed == [20, 15, 12]
+    assert appender.levels[1:] == [20, 15, 12]
     appender.raise_levels([End(25), End(0)])
-    assert appender.committed == [20, 20, 12]
+    assert appender.levels[1:] == [20, 20, 12]
 
 
 def test_streams_are_selected_by_name() -> None:

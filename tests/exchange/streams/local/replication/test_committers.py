@@ -40,12 +40,12 @@ async def test_record_settles_once_settle_level_committers_have_synced(tmp_path:
         tape.stage([b"B"])
         await readers[COMMITTED_1].until(3)
         appender = running.appenders["sym-1"]
-        assert (appender.sequenced, appender.committed, appender.settled, tape.settled) == (3, [3, 2], 2, 1)
+        assert (appender.sequenced, appender.levels[1:], appender.settled, tape.settled) == (3, [3, 2], 2, 1)
         assert [len(readers[level].records) for level in (2, SETTLED)] == [2, 2]
         disk.release()
         await until(lambda: tape.settled == 2)
         assert await readers[SETTLED].until(3) == await readers[2].until(3) == readers[COMMITTED_1].records
-        assert appender.committed == [3, 3]
+        assert appender.levels[1:] == [3, 3]
 
 
 async def test_absent_committer_does_not_block_level_1_and_catches_up(tmp_path: Path) -> None:
@@ -57,11 +57,11 @@ async def test_absent_committer_does_not_block_level_1_and_catches_up(tmp_path: 
         payloads = [b"payload %d" % index for index in range(40)]
         for payload in payloads:
             await publish(writer, payload)
-        assert running.appenders["sym-1"].committed == [41, 0]
+        assert running.appenders["sym-1"].levels[1:] == [41, 0]
         async with committer(data, "two") as follower:
-            await until(lambda: running.appenders["sym-1"].committed == [41, 41])
+            await until(lambda: running.appenders["sym-1"].levels[1:] == [41, 41])
             await publish(writer, b"while it follows")
-            await until(lambda: running.appenders["sym-1"].committed == [42, 42])
+            await until(lambda: running.appenders["sym-1"].levels[1:] == [42, 42])
             assert follower.log.synced == running.log.end
         assert tape_of(tmp_path / "two") == [*payloads, b"while it follows"]
 
@@ -105,7 +105,7 @@ async def test_committer_progress_resets_when_its_disk_is_replaced(tmp_path: Pat
         appender = running.appenders["sym-1"]
         async with committer(data, "two"):
             tape = await publish(writer, b"A")
-            await until(lambda: appender.committed == [2, 2])
+            await until(lambda: appender.levels[1:] == [2, 2])
             disk.hold()
             tape.stage([b"B"])
             await until(lambda: appender.end == 3)
@@ -114,8 +114,8 @@ async def test_committer_progress_resets_when_its_disk_is_replaced(tmp_path: Pat
         async with committer(data, "two", DeferredDisk(), limits):
             await until(lambda: running.status().committers["two"].position == 0)
             disk.release()
-            await until(lambda: appender.committed[0] == 3)
-            assert appender.committed == [3, 2]
+            await until(lambda: appender.levels[1] == 3)
+            assert appender.levels[1:] == [3, 2]
 
 
 async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp_path: Path) -> None:
@@ -123,7 +123,7 @@ async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp
     async with committer(data, "two"):
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
             await publish(writer, b"A", b"B")
-            await until(lambda: running.appenders["sym-1"].committed == [3, 3])
+            await until(lambda: running.appenders["sym-1"].levels[1:] == [3, 3])
         shutil.rmtree(data)
         with pytest.raises(LogLostError, match="the log is missing, and no other committer is guaranteed to have"):
             async with sequencer(data, committers=("two",)):
@@ -170,12 +170,12 @@ async def test_stale_tail_is_truncated_and_saved(tmp_path: Path) -> None:
             await publish(writer, b"A")
             surviving_size = written_size(segment)
             await publish(writer, b"lost with the machine")
-            await until(lambda: running.appenders["sym-1"].committed == [3, 3])
+            await until(lambda: running.appenders["sym-1"].levels[1:] == [3, 3])
         written = segment.read_bytes()
         os.truncate(segment, surviving_size)
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
             await publish(writer, b"B")
-            await until(lambda: running.appenders["sym-1"].committed == [3, 3])
+            await until(lambda: running.appenders["sym-1"].levels[1:] == [3, 3])
             assert follower.log.synced == running.log.end
     assert tape_of(data) == tape_of(tmp_path / "two") == [b"A", b"B"]
     (saved,) = (tmp_path / "two" / "log").glob("*.dead-*")
@@ -196,7 +196,7 @@ async def test_committer_fails_if_it_cannot_truncate_a_stale_tail(tmp_path: Path
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
             surviving_size = written_size(segment)
             await publish(writer, b"lost with the machine")
-            await until(lambda: running.appenders["sym-1"].committed == [2, 2])
+            await until(lambda: running.appenders["sym-1"].levels[1:] == [2, 2])
         os.truncate(segment, surviving_size)
         async with sequencer(data, committers=("two",)) as running:
             await until(follower.failed.done)
@@ -213,7 +213,7 @@ async def test_committer_with_a_newer_log_is_never_truncated(tmp_path: Path) -> 
         shutil.copytree(data / "log", backup)
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
             await publish(writer, b"A")
-            await until(lambda: running.appenders["sym-1"].committed == [2, 2])
+            await until(lambda: running.appenders["sym-1"].levels[1:] == [2, 2])
         shutil.rmtree(data / "log")
         backup.rename(data / "log")
         async with sequencer(data, committers=("two",)) as running:
@@ -236,7 +236,7 @@ async def test_committer_disconnects_and_stops_acknowledging_on_disk_failure(tmp
         await until(follower.failed.done)
         assert str(follower.failed.exception()) == "[Errno 28] No space left on device"
         await publish(writer, b"B")
-        assert running.appenders["sym-1"].committed == [3, 0]
+        assert running.appenders["sym-1"].levels[1:] == [3, 0]
         await until(lambda: not running.status().committers["two"].connected)
 
 
