@@ -6,10 +6,12 @@ from parsing a FIX order to sending its reports, drop copies and market data and
 
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import product
 from types import FrameType
+from typing import NamedTuple
 
 import pytest
 from msgspec import structs
@@ -18,24 +20,30 @@ from ordinal.config.process_plan import OBSERVER
 from ordinal.config.venue import Venue
 from tests.simulation import venue as simulated
 from tests.simulation.hosting import hosted
+from tests.simulation.members import Member
 from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 
-MAX_CALLS_PER_ORDER = {"standard": 307, "single": 200}
+MAX_CALLS_PER_ORDER = {"standard": 284, "single": 180}
 """About 3 % above the count, because any change of scheduling moves it a little. Lower it when the count falls.
 
 Only `standard` has sockets and second replicas, and only `single` has the in-memory path.
 """
 
-MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 398, "single": 249}
+MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 373, "single": 226}
 """The same if the member is credit-checked, and each trade has a fee and a rebate."""
 
-MAX_CALLS_WITH_COLLATERAL = {"standard": 451, "single": 274}
+MAX_CALLS_WITH_COLLATERAL = {"standard": 420, "single": 250}
 """The same if, in addition, the instrument is a collateralized contract."""
 
-ROUNDS = 100
-ROUND_NS = 5 * MILLISECOND
+MAX_CALLS_PER_LONE_ORDER = {"standard": 685, "single": 543}
+"""The same for a plain order that rests and shares no pass through the sequencer: the fixed cost of a batch."""
+
+MAX_CALLS_WITH_MANY_SESSIONS = {"standard": 251, "single": 198}
+"""The same if SESSIONS members send such an order at the same time: the fixed cost of a session."""
+
+SESSIONS = 100
 _TERMS = b"55=ALFA|60=20260105-09:00:00|40=2|"
 _ROUND = (
     (b"D", b"11=%(id)b-A|54=1|38=10|44=9.90|" + _TERMS),
@@ -103,41 +111,91 @@ TERMS = {
 }
 
 
-def measure_calls_per_order(seed: int, layout: str) -> dict[str, float]:
-    """Send the rounds to an otherwise quiet venue. Return the calls per order, by process."""
-    world = World(seed)
-    with hosted(world, ()), captured_log(world, []):
+def add_sessions(venue: Venue) -> Venue:
+    """Return the venue with SESSIONS more participants, which each have one session."""
+    names = [f"FIRM{number}" for number in range(SESSIONS)]
+    participant, session = venue.participants[0], venue.sessions[0]
+    sessions = [structs.replace(session, comp_id=name, participant=name) for name in names]
+    return replace(
+        venue,
+        participants=(*venue.participants, *(structs.replace(participant, name=name) for name in names)),
+        sessions=(*venue.sessions, *sessions),
+        password_hashes=venue.password_hashes | dict.fromkeys(names, venue.password_hashes[session.comp_id]),
+    )
+
+
+class Load(NamedTuple):
+    """Each member whose name starts with `senders` sends the `requests` once per round, and receives `exec_types`."""
+
+    senders: str
+    requests: Sequence[tuple[bytes, bytes]]
+    exec_types: Mapping[bytes, int]
+    rounds: int
+    round_ns: int
+
+
+BATCH = Load("ACME-1", _ROUND, {b"0": 6, b"5": 1, b"F": 4, b"4": 1}, rounds=100, round_ns=5 * MILLISECOND)
+LONE_ORDER = Load("ACME-1", _ROUND[:1], {b"0": 1}, rounds=300, round_ns=5 * MILLISECOND)
+MANY_SESSIONS = Load("FIRM", _ROUND[:1], {b"0": 1}, rounds=5, round_ns=50 * MILLISECOND)
+
+
+def measure_calls_per_order(layout: str, load: Load) -> dict[str, float]:
+    """Send a load to an otherwise quiet venue. Return the calls per order, by process."""
+    world = World(seed=1)
+    with deferred_gc(), hosted(world, ()), captured_log(world, []):
         venue = SimulatedVenue(world, layout)
         for client in (*venue.clients, *venue.ledger_users):
             client.quiet = True
         venue.open()
         world.run(3 * SECOND)
-        (member,) = (each for each in venue.members if each.name == "ACME-1")
+        members = [each for each in venue.members if each.name.startswith(load.senders)]
 
-        def send_round(number: int) -> None:
-            for msg_type, body in _ROUND:
+        def send_round(member: Member, number: int) -> None:
+            for msg_type, body in load.requests:
                 member._send(msg_type, (body % {b"id": b"%d" % number}).replace(b"|", b"\x01"))
             member._write()
 
-        for number in range(ROUNDS):
-            world.call_at(world.now + number * ROUND_NS, member.process, send_round, number)
+        for number, member in product(range(load.rounds), members):
+            world.call_at(world.now + number * load.round_ns, member.process, send_round, member, number)
         with count_calls(world) as calls:
-            world.run(world.now + ROUNDS * ROUND_NS + 200 * MILLISECOND)
-    exec_types = Counter(dict(report)[b"150"] for report in member.received_reports)
-    assert exec_types == {b"0": 6 * ROUNDS, b"5": ROUNDS, b"F": 4 * ROUNDS, b"4": ROUNDS}
-    return {name: calls[name] / (ROUNDS * len(_ROUND)) for name in venue.names if name != OBSERVER}
+            world.run(world.now + load.rounds * load.round_ns + 200 * MILLISECOND)
+    for member in members:
+        exec_types = Counter(dict(report)[b"150"] for report in member.received_reports)
+        assert exec_types == {exec_type: count * load.rounds for exec_type, count in load.exec_types.items()}
+    orders = len(members) * load.rounds * len(load.requests)
+    return {name: calls[name] / orders for name in venue.names if name != OBSERVER}
+
+
+@pytest.fixture(autouse=True)
+def _without_random_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(simulated, "_limits", lambda _: {})
+    monkeypatch.setattr(simulated, "draw_schedule", lambda _: None)
+    monkeypatch.setattr(simulated, "draw_terms", lambda _, venue: venue)
+    monkeypatch.setattr(simulated, "DURABILITIES", ((0, 1),))
+    monkeypatch.setattr(simulated, "GATEWAYS", (1,))
+    monkeypatch.setattr(simulated, "COLLUSION_PROBABILITY", 0)
 
 
 @pytest.mark.parametrize("layout", MAX_CALLS_PER_ORDER)
 @pytest.mark.parametrize("terms", TERMS)
 def test_calls_per_order_are_bounded(layout: str, terms: str, monkeypatch: pytest.MonkeyPatch) -> None:
     add_terms, bounds = TERMS[terms]
-    monkeypatch.setattr(simulated, "_limits", lambda _: {})
-    monkeypatch.setattr(simulated, "draw_schedule", lambda _: None)
     monkeypatch.setattr(simulated, "draw_terms", lambda _, venue: add_terms(venue))
-    monkeypatch.setattr(simulated, "DURABILITIES", ((0, 1),))
-    monkeypatch.setattr(simulated, "GATEWAYS", (1,))
-    monkeypatch.setattr(simulated, "COLLUSION_PROBABILITY", 0)
-    with deferred_gc():
-        per_order = measure_calls_per_order(seed=1, layout=layout)
+    per_order = measure_calls_per_order(layout, BATCH)
     assert sum(per_order.values()) <= bounds[layout], f"by process: {per_order}"
+
+
+@pytest.mark.parametrize("layout", MAX_CALLS_PER_LONE_ORDER)
+def test_calls_of_a_lone_order_are_bounded(layout: str) -> None:
+    per_order = measure_calls_per_order(layout, LONE_ORDER)
+    assert sum(per_order.values()) <= MAX_CALLS_PER_LONE_ORDER[layout], f"by process: {per_order}"
+
+
+@pytest.mark.parametrize("layout", MAX_CALLS_WITH_MANY_SESSIONS)
+def test_calls_of_one_order_from_each_of_many_sessions_are_bounded(
+    layout: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    build_venue = simulated.simulated_venue
+    monkeypatch.setattr(simulated, "simulated_venue", lambda *arguments: add_sessions(build_venue(*arguments)))
+    per_order = measure_calls_per_order(layout, MANY_SESSIONS)
+    assert sum(per_order.values()) <= MAX_CALLS_WITH_MANY_SESSIONS[layout], f"by process: {per_order}"

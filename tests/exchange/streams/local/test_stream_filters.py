@@ -173,7 +173,7 @@ async def test_filtered_reader_is_not_delayed_by_other_streams(tmp_path: Path) -
         (peer,) = (peer for peer in running.peers if peer.process == "observer")
         (subscription,) = peer._subscriptions.values()
         assert not subscription.deferred
-        assert subscription.end == running.appenders["sym-1"].settled
+        assert subscription.next == running.appenders["sym-1"].settled
         raw.writer.close()
 
 
