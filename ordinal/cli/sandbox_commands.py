@@ -239,6 +239,21 @@ def correct(
 
 
 @sandbox_app.command()
+def send(
+    session: Annotated[str, typer.Argument(metavar="SESSION", help="The session's name in the message log.")],
+    message: Annotated[str, typer.Argument(metavar="MESSAGE", help="Its fields, or - for the standard input.")],
+    port_base: _PortBase = None,
+    url: _Url = None,
+) -> None:
+    """Send any message to a client, or the lines of a FIX log. The sandbox writes the header and the trailer.
+
+    Example: ordinal sandbox send OMS "35=B|148=Closing early|33=1|58=At noon"
+    """
+    text = sys.stdin.buffer.read().decode("latin-1") if message == "-" else message
+    print(_call(url, port_base, "POST", f"/sessions/{quote(session, safe='')}/send", {"message": text})["message"])
+
+
+@sandbox_app.command()
 def messages(
     session: Annotated[str | None, typer.Argument(metavar="SESSION", help="Default: all sessions.")] = None,
     last: Annotated[int, typer.Option(min=1, max=1_000, metavar="N", help="Show the last N entries.")] = 100,
@@ -273,6 +288,7 @@ def messages(
 @sandbox_app.command()
 def rules(
     file: Annotated[Path | None, typer.Argument(metavar="FILE", help="The new rules, in TOML.")] = None,
+    defaults: Annotated[bool, typer.Option("--defaults", help="Print the rules that apply after yours.")] = False,
     port_base: _PortBase = None,
     url: _Url = None,
 ) -> None:
@@ -281,8 +297,10 @@ def rules(
     Example: ordinal sandbox rules rules.toml
     """
     if file is None:
-        sys.stdout.write(_call(url, port_base, "GET", "/rules")["text"])
+        sys.stdout.write(_call(url, port_base, "GET", "/rules")["defaults" if defaults else "text"])
         return
+    if defaults:
+        raise UsageError("--defaults: the default rules cannot be replaced; omit it, and your rules precede them")
     text = _read_file(file)
     try:
         print(_call(url, port_base, "PUT", "/rules", text.encode())["message"])

@@ -3,6 +3,7 @@
 import asyncio
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -17,9 +18,8 @@ from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     HeldRequest,
     MassCancel,
+    MassRequest,
     NewOrder,
-    ReplaceOrder,
-    StatusRequest,
     decode_order_stream,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
@@ -31,17 +31,21 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderReport,
     RequestRejected,
     StatusReport,
+    StatusUnknown,
     TapePayload,
     decode_tape,
 )
 from ordinal.exchange.streams.api import SEQUENCED, ReadRun, StreamClient
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
 from ordinal.gateway.messages.rejects import format_request_reject
-from ordinal.sandbox.orders import ClientOrder, ClientOrders, Request
+from ordinal.sandbox.envelope import Address
+from ordinal.sandbox.orders import ClientOrder, ClientOrders, Order, follow
+from ordinal.sandbox.requests import Request, build_free_request
 from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
-from ordinal.sandbox.script import OrderEndedError, Script, StepError, check_fill_quantity
-from ordinal.sandbox.wire import MAX_REQUEST_BYTES, Field, parse_request
+from ordinal.sandbox.script import Script, check_fill_quantity
+from ordinal.sandbox.steps import OrderEndedError, StepError
+from ordinal.sandbox.wire import ENVELOPE_TAG, MAX_REQUEST_BYTES, Field, Frame, index_fields
 
 MAX_WAITING_SCRIPTS = 10_000
 """Maximum requests whose rules wait for a later step. A further order is rejected."""
@@ -49,11 +53,14 @@ MAX_UNANSWERED_REQUESTS = 100_000
 """Maximum requests that have no answer, such as after a `silent` step. A further order is rejected."""
 MAX_QUEUED_REQUESTS = 1_000
 """With this many requests of a session that the rules have yet to see, the proxy stops reading from its client."""
+MAX_KEPT_ORDERS = 100_000
+"""Maximum orders that the sandbox keeps itself, including those that have ended. A further one is rejected."""
 _REQUESTS_PER_TURN = 100
 _FOLLOW_AT_ONCE = ("accept", "fill", "cancel", "expire", "silent")
 """The steps that need not wait for the order's acceptance, because they have no effect without it."""
 _PARTITION = DEFAULT_SYMBOL_PARTITION
 _INJECTED_REJECT = Step(do="reject", reason=11)
+_DUPLICATE_REJECT = Step(do="reject", reason=6, text="DUPLICATE_CL_ORD_ID: the ClOrdID has been used; send a new one")
 _CANCEL_ON_DISCONNECT = Step(
     do="cancel", text="CANCEL_ON_DISCONNECT: the session that entered the order was disconnected"
 )
@@ -72,12 +79,15 @@ class Sessions(Protocol):
     def add_event(self, session: str, text: str) -> None:
         """Add an event to the message log."""
 
+    def send_directly(self, session: str, record: ScriptStep) -> bool:
+        """Send the envelope of a carrier if the session is not for order entry, and return whether it is not."""
+
 
 @dataclass(slots=True)
 class _Lane:
     """The work of one session. Whoever runs its steps has the `turn`."""
 
-    received: deque[Request | ClientOrder] = field(default_factory=deque)
+    received: deque[Request | Order] = field(default_factory=deque)
     """Requests, and the orders that a cancel on disconnect has missed."""
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     is_running: bool = False
@@ -119,6 +129,7 @@ class RuleDriver:
         self._subscription = client.subscribe(_PARTITION, self, SEQUENCED, Position(0))
         self._lanes: defaultdict[str, _Lane] = defaultdict(_Lane)
         self._tasks: asyncio.TaskGroup | None = None
+        self._has_caught_up = False
         self._waiting: set[asyncio.Task[None]] = set()
         self._progress = asyncio.Event()
         self._unread: deque[_Published] = deque()
@@ -155,7 +166,8 @@ class RuleDriver:
                 held = try_decode(decode_order_stream, payload)
                 if isinstance(held, HeldRequest):
                     request = self.orders.on_held(position, run.stream, held)
-                    self._enqueue(request.session, request)
+                    if self._has_caught_up or not request.is_free:  # the log does not show whether it was answered
+                        self._enqueue(request.session, request)
 
     def on_level(self, end: End) -> None:
         """See SubscriptionHandler."""
@@ -182,7 +194,7 @@ class RuleDriver:
             for order in self.orders.on_connection_state(record):
                 self._enqueue(record.session, order)
         for report in split_tape_record(record):
-            if isinstance(report, RequestRejected):
+            if isinstance(report, RequestRejected) or (isinstance(report, StatusUnknown) and _is_carrier(report)):
                 self._last_reports[report.session] = Tag.CL_ORD_ID, report.cl_ord_id.encode("latin-1", "replace")
             elif isinstance(report, OrderReport | OrderRejected) and not isinstance(report, StatusReport):
                 exec_id = format_exec_id(_PARTITION, report.cause, report.ordinal)
@@ -201,7 +213,7 @@ class RuleDriver:
         if order is not None:
             order.last_step = self._published
         if isinstance(record, ReleaseRequest):
-            self.orders.on_answered(record)
+            self.orders.on_answered(record.held)
         return published
 
     async def _wait_for_outcomes(self) -> None:
@@ -221,6 +233,7 @@ class RuleDriver:
         """Read the log of an earlier run. Its unanswered requests then get the rules again."""
         await self._writer.wait_open()
         await self._read_to_end()
+        self._has_caught_up = True
         self._last_reports.clear()  # no fault must wait for a report that the earlier run has sent
 
     async def wait_until_idle(self) -> None:
@@ -253,7 +266,7 @@ class RuleDriver:
             finally:
                 self._tasks = None
 
-    def _enqueue(self, session: str, work: Request | ClientOrder) -> None:
+    def _enqueue(self, session: str, work: Request | Order) -> None:
         lane = self._lanes[session]
         lane.received.append(work)
         self._start(lane)
@@ -280,7 +293,9 @@ class RuleDriver:
         run = _Run(Script(request, request.order, self.rules.settings), request.session)
         for held in self.orders.list_held_for_mass_cancel(request):
             self._publish(run.script.release(held), held.order)
-        if steps := await self._run_until_delay(run, self._select_steps(request)):
+        if isinstance(request.subject, MassRequest):
+            await self._answer_for_kept(request, request.subject)
+        if steps := await self._run_until_delay(run, request.steps or self._select_steps(request)):
             assert self._tasks is not None
             task = self._tasks.create_task(self._run_later(run, steps))
             self._waiting.add(task)
@@ -288,32 +303,64 @@ class RuleDriver:
         if isinstance(request.subject, MassCancel):
             await self._wait_for_outcomes()  # it changes orders that it does not name
 
-    async def _cancel_on_disconnect(self, order: ClientOrder) -> None:
+    async def _answer_for_kept(self, request: Request, mass: MassRequest) -> None:
+        """Cancel or report the kept orders of a mass request, before the venue answers for the others."""
+        if self.orders.kept:
+            await self._wait_for_outcomes()
+        for order in self.orders.select_kept(request):
+            script = Script(None, order, self.rules.settings, request.sender)
+            if isinstance(mass, MassCancel):
+                cancel = Step(do="cancel", text=f"MASS_CANCEL {mass.request_id}")
+                await self._run_until_delay(_Run(script, order.entry.session), (cancel,))
+            else:
+                self._publish(script.report_status({Tag.MASS_STATUS_REQ_ID: mass.request_id}), None)
+
+    def intercept(self, sender: Address, frame: Frame) -> bool:
+        """Answer a request that the venue would serve, if a rule names it. Return whether one does."""
+        request = build_free_request(sender, frame)
+        request.steps = self.rules.find_steps(request.fields)
+        if request.steps in ((), (ACCEPT,)) or len(self._waiting) >= MAX_WAITING_SCRIPTS:
+            return False
+        self._enqueue(sender.session, request)
+        return True
+
+    async def _cancel_on_disconnect(self, order: Order) -> None:
         await self._wait_for_outcomes()
         if order.is_open:
             run = _Run(Script(None, order, self.rules.settings), order.entry.session)
             await self._run_until_delay(run, (_CANCEL_ON_DISCONNECT,))
 
     def _select_steps(self, request: Request) -> Sequence[Step]:
-        subject = request.subject
-        is_order = isinstance(subject, NewOrder)
-        if not isinstance(subject, NewOrder | CancelOrder | ReplaceOrder | StatusRequest):
-            return (ACCEPT,)  # a mass request, or one that the venue rejects
-        if is_order and self._sessions.count_order(request.session):
+        if request.is_refused or isinstance(request.subject, MassRequest):
+            return (ACCEPT,)
+        if request.kind == "order" and self._sessions.count_order(request.session):
             return (_INJECTED_REJECT,)
-        problem = ""
+        if request.is_duplicate:
+            return (_DUPLICATE_REJECT,)
+        if problem := self._find_excess(request):
+            return (
+                ACCEPT
+                if request.kind in ("cancel", "status") and not request.is_free
+                else Step(do="reject", text=problem),
+            )
+        if request.kind == "status" and request.msg_type != ORDER_STATUS_REQUEST:
+            return (ACCEPT,)  # an order that is resent
+        order: Order | None = request.kept[0] if request.kept else request.order
+        if order is None or order.entry is request:
+            return self.rules.select_steps(request.fields)
+        return self.rules.select_steps(index_fields(order.terms) | request.fields)
+
+    def _find_excess(self, request: Request) -> str:
+        """Return the limit for which a request cannot have its rule, or an empty string."""
         if not request.message:
-            problem = f"the message is longer than {MAX_REQUEST_BYTES} bytes"
-        elif len(self._waiting) >= MAX_WAITING_SCRIPTS:
-            problem = f"{MAX_WAITING_SCRIPTS} requests wait for a later step; send fewer, or shorten the delays"
-        elif len(self.orders.unanswered) > MAX_UNANSWERED_REQUESTS:
-            problem = f"{MAX_UNANSWERED_REQUESTS} requests have no answer; answer them, or reset the sandbox"
-        if problem:
-            return (Step(do="reject", text=problem) if isinstance(subject, NewOrder | ReplaceOrder) else ACCEPT,)
-        fields = parse_request(request.message)
-        if request.order is not None and not is_order:
-            fields = parse_request(request.order.entry.message) | fields
-        return self.rules.select_steps(fields)
+            return f"the message is longer than {MAX_REQUEST_BYTES} bytes"
+        if len(self._waiting) >= MAX_WAITING_SCRIPTS:
+            return f"{MAX_WAITING_SCRIPTS} requests wait for a later step; send fewer, or shorten the delays"
+        if len(self.orders.unanswered) > MAX_UNANSWERED_REQUESTS:
+            return f"{MAX_UNANSWERED_REQUESTS} requests have no answer; answer them, or reset the sandbox"
+        if request.kind == "order" and request.kept and len(self.orders.kept) > MAX_KEPT_ORDERS:
+            return f"the sandbox keeps {MAX_KEPT_ORDERS} orders; cancel some, or reset the sandbox"
+        return ""
 
     # --- steps
 
@@ -334,9 +381,9 @@ class RuleDriver:
         except StepError as error:
             if run.error is None:
                 self._report_end(run, step, error)
-            if script.request is not None and not script.request.is_answered:
-                # The venue answers, such as that it is too late.
-                await self._run_step(_Run(script, run.session), ACCEPT, is_last=True)
+            if (fallback := script.choose_fallback(error)) is not None:
+                with suppress(StepError):  # another session may have ended the order meanwhile
+                    await self._run_step(_Run(script, run.session), fallback, is_last=True)
         finally:
             if script.order is not None:
                 script.order.drop_assumption()
@@ -357,14 +404,15 @@ class RuleDriver:
         if step.do in FAULT_ACTIONS:
             await self._inject(run.session, step)
             return
-        is_entry = order is not None and order.entry is script.request and not run.is_manual
+        if script.kept or step.do == "send" or order is None or script.exceeds_matcher(step):
+            await self._run_own_step(run, step)
+            return
+        is_entry = order.entry is script.request and not run.is_manual
         for record in script.plan(step):
-            if isinstance(record, FillOrder):
-                assert order is not None
-                if (phase := self.orders.get_phase(order)) not in ACCEPTED:
-                    raise StepError(f"the instrument is {phase.name.lower()}; it can be filled only while it trades")
+            if isinstance(record, FillOrder) and (phase := self.orders.get_phase(order)) not in ACCEPTED:
+                raise StepError(f"the instrument is {phase.name.lower()}; it can be filled only while it trades")
             published = self._publish(record, order)
-            is_assumed = is_entry and order is not None and order.assume_success(record)
+            is_assumed = is_entry and order.assume_success(record)
             if is_assumed or (is_last and _ends_step(script, step, record)):
                 published.unawaited = run, step
                 continue
@@ -372,10 +420,22 @@ class RuleDriver:
             if isinstance(published.answer, CommandRejected):
                 raise _explain_reject(published.answer)
 
+    async def _run_own_step(self, run: _Run, step: Step) -> None:
+        """Run a step whose messages the sandbox writes itself. It waits only for the reports of an order."""
+        script = run.script
+        for record in script.plan(step):
+            if self._sessions.send_directly(run.session, record):
+                continue
+            published = self._publish(record, script.order)
+            if script.order is not None or script.kept:
+                await self._wait_for_order(script.order)
+            if isinstance(published.answer, CommandRejected):
+                raise _explain_reject(published.answer)
+
     def _needs_outcomes(self, script: Script, order: ClientOrder, step: Step, is_last: bool) -> bool:
         """Return whether the records of a step depend on the results of the steps that are under way."""
         if order.assumed_leaves is not None:
-            return step.do not in _FOLLOW_AT_ONCE
+            return step.do not in _FOLLOW_AT_ONCE or script.exceeds_matcher(step)
         if not order.entry.is_answered:
             return False
         request, options = script.request, order.attributes.options
@@ -405,14 +465,26 @@ class RuleDriver:
 
     # --- manual control
 
-    async def run_manual_step(self, order: ClientOrder, step: Step) -> None:
-        """Run a step for an order, or for its oldest unanswered request. Raises StepError."""
+    async def run_manual_step(self, order: Order, step: Step) -> Order:
+        """Run a step for an order, or for its oldest unanswered request, and return the order. Raises StepError."""
         async with self._lanes[order.entry.session].turn:
-            await self._wait_for_order(order)
-            requests = (order.entry, *order.changes) if order.is_acknowledged else ()
+            await self._wait_for_order(order if isinstance(order, ClientOrder) else None)
+            order = follow(order)
+            is_pending_new = not order.is_acknowledged and bool(order.order_id)
+            requests = () if is_pending_new else (order.entry, *order.changes)
             script = Script(next((it for it in requests if not it.is_answered), None), order, self.rules.settings)
             check_fill_quantity(order, step)
             await self._run_step(_Run(script, order.entry.session, is_manual=True), step)
+            return follow(order)
+
+    async def send(self, to: Address, step: Step) -> int:
+        """Run a `send` step that answers no request, and return the number of its messages. Raises StepError."""
+        async with self._lanes[to.session].turn:
+            script = Script(None, None, self.rules.settings, to)
+            count = len(script.render(step))
+            await self._run_own_step(_Run(script, to.session), step)
+            await self._wait_for_outcomes()
+            return count
 
     async def enter_order(self, order: NewOrder) -> str:
         """Enter an order of the counterparty in the real book. Return the text of its reject, or an empty string."""
@@ -427,6 +499,10 @@ def _ends_step(script: Script, step: Step, record: ScriptStep) -> bool:
         return True
     is_own = script.request is not None and record.held == script.request.position
     return is_own and step.do in ("accept", "match", "reject")
+
+
+def _is_carrier(report: StatusUnknown) -> bool:
+    return b"%b=" % ENVELOPE_TAG in report.route
 
 
 def _explain_reject(reject: CommandRejected) -> StepError:

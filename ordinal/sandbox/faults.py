@@ -9,7 +9,7 @@ from ordinal.exchange.records.tables import Problem, Table, not_allowed
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
 from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Tag
 from ordinal.sandbox.rules import MAX_DELAY_S, Seconds
-from ordinal.sandbox.script import StepError
+from ordinal.sandbox.steps import StepError
 from ordinal.sandbox.wire import Frame
 
 MAX_PENDING_FAULTS = 1_000

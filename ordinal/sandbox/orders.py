@@ -1,22 +1,26 @@
 """The requests and orders of a sandbox's clients, as they follow from its symbol partition. Sans-I/O."""
 
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from fractions import Fraction
 
-from ordinal.exchange.matching.order_types import OVERNIGHT
+from ordinal.exchange.matching.order_types import OVERNIGHT, RESTING, TIMES_IN_FORCE
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
+from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, split_exec_id, split_order_id
 from ordinal.exchange.records.trading.order_entry import (
     BOOK_SIDES,
+    SIDE_CODES,
     CancelOrder,
     HeldRequest,
     MassCancel,
-    MemberRequest,
+    MassRequest,
     NewOrder,
     OrderAttributes,
     OrdStatus,
     ReplaceOrder,
-    SessionRecord,
-    StatusRequest,
+    TimeInForce,
     unwrap,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -24,38 +28,39 @@ from ordinal.exchange.records.trading.scripts import LATEST_ORDER, FillOrder, Re
 from ordinal.exchange.records.trading.trade_tape import (
     ConnectionStateReported,
     InstrumentStateChanged,
+    ListingChanged,
+    OrderReplaced,
     OrderReport,
     StatusReport,
     TapeRecord,
 )
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.dictionary.tags import (
+    EXECUTION_REPORT,
+    LIST_CANCEL_REQUEST,
+    ORDER_MASS_CANCEL_REPORT,
+    Tag,
+)
+from ordinal.sandbox.envelope import Envelope, apply_patch, read_envelope
+from ordinal.sandbox.groups import Field
+from ordinal.sandbox.kept import KeptFill, KeptOrder, format_number, is_answer, list_orders, merge_terms, set_terms
+from ordinal.sandbox.requests import Request, find_pending_status, read_request
+from ordinal.sandbox.wire import Frame, index_fields, to_fix_4_4
 
 _ENDED_ORDERS = 10_000
 """The least number of ended orders that steps can still refer to."""
-
-
-@dataclass(slots=True, eq=False)
-class Request:
-    """A client's request at a position. `message` is the original, and `is_pending` whether it was reported so."""
-
-    position: int
-    participant: str
-    session: str
-    record: MemberRequest
-    message: bytes
-    order: "ClientOrder | None" = None
-    is_answered: bool = False
-    is_pending: bool = False
-
-    @property
-    def subject(self) -> SessionRecord:
-        """The record without the wrapper of a possible duplicate."""
-        return unwrap(self.record)
+_ORDER_ID_TAGS = (Tag.ORDER_ID, Tag.SECONDARY_ORDER_ID)
+IDENTIFIER_TAGS = (*_ORDER_ID_TAGS, Tag.EXEC_ID)
+"""The tags whose value is remembered if a step sets it."""
+_MASS_REQUESTS = 1_000
+"""The number of mass requests whose totals stay correct in a resend."""
+_OVERNIGHT_CODES = tuple(b"%d" % time_in_force for time_in_force in OVERNIGHT)
 
 
 @dataclass(slots=True, eq=False)
 class ClientOrder:
-    """An order from the time that it is received. `position` and `report` are None until the matcher has it."""
+    """An order that the matcher can represent. `position` and `report` are None until the matcher has it."""
 
     entry: Request
     attributes: OrderAttributes
@@ -75,6 +80,79 @@ class ClientOrder:
     """The number of steps that the driver had published after its last one about this order."""
     assumed_leaves: int | None = None
     """The open lots once the steps under way have succeeded. It is set only while the first steps are planned."""
+    replaced_by: Request | None = None
+    """Its last accepted replace."""
+    overridden_ids: dict[int, dict[bytes, bytes]] = field(default_factory=dict)
+    """By the position of a step, the IDENTIFIER_TAGS that it has set."""
+    kept: KeptOrder | None = None
+    """The order as the sandbox continues it, once a step has gone beyond what the matcher can represent."""
+
+    @property
+    def key(self) -> str:
+        """Its ID in the sandbox's API."""
+        return self.entry.key
+
+    @property
+    def terms(self) -> Sequence[Field]:
+        """The fields of its latest version."""
+        return self.entry.terms if self.replaced_by is None else merge_terms(self.entry.terms, self.replaced_by.terms)
+
+    @property
+    def order_id(self) -> bytes:
+        """OrderID(37) as the client knows it, or nothing before its first report."""
+        return self.find_ids().get(Tag.ORDER_ID, b"")
+
+    @property
+    def is_scripted(self) -> bool:
+        """Whether it stays out of the real book, as far as is known."""
+        options = self.attributes.options
+        return self.report is None or (options is not None and options.is_scripted)
+
+    def find_ids(self, cause: int | None = None) -> dict[bytes, bytes]:
+        """Return its OrderID(37) and any SecondaryOrderID(198) in a report with a cause, or by default now."""
+        if self.position is None:
+            return {}
+        ids = {Tag.ORDER_ID: format_order_id(DEFAULT_SYMBOL_PARTITION, self.position).encode()}
+        for position, overridden in self.overridden_ids.items():
+            if cause is None or position <= cause:
+                ids |= {tag: overridden[tag] for tag in _ORDER_ID_TAGS if tag in overridden}
+        return ids
+
+    def find_exec_id(self, cause: int, ordinal: int) -> bytes:
+        """Return the ExecID(17) of one of its reports, as the client knows it."""
+        own = format_exec_id(DEFAULT_SYMBOL_PARTITION, cause, ordinal).encode()
+        return self.overridden_ids.get(cause, {}).get(Tag.EXEC_ID, own)
+
+    def fits(self, request: Request) -> bool:
+        """Return whether the matcher can give the order the terms of a replace."""
+        new, old = request.subject, self.attributes
+        if not isinstance(new, ReplaceOrder) or request.exceeds_limits:
+            return False
+        is_auction_only = old.time_in_force in (TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE)
+        return (
+            (new.order_type, new.units, BOOK_SIDES[new.side]) == (old.order_type, self.units, BOOK_SIDES[old.side])
+            and new.account in (None, old.account)
+            and (
+                new.time_in_force in (None, old.time_in_force) or (new.time_in_force in RESTING and not is_auction_only)
+            )
+        )
+
+    def convert(self) -> KeptOrder:
+        """Return the order in its present state as one that the sandbox could keep. Both have the same `changes`."""
+        tick, lot = (Fraction(self.units[at], 10 ** self.units[at + 1]) for at in (0, 2))
+        values = {Tag.ORDER_QTY: format_number(self.attributes.quantity * lot)}
+        if self.attributes.price is not None:
+            values[Tag.PRICE] = format_number(self.attributes.price * tick)
+        route = self.entry.route if self.report is None else self.report.route
+        kept = KeptOrder(self.key, self.entry, set_terms(self.terms, values), self.cl_ord_id, route, self.find_ids())
+        for fill in self.fills:
+            lots, ticks = (fill.last_qty, fill.last_px) if isinstance(fill, Fill) else (fill.quantity, fill.price)
+            kept.fills.append(KeptFill(self.find_exec_id(fill.cause, fill.ordinal), lots * lot, ticks * tick))
+        kept.changes, kept.cum_qty = self.changes, self.cum_qty * lot
+        kept.notional = sum((fill.quantity * fill.price for fill in kept.fills), Fraction())
+        kept.is_acknowledged = self.report is not None and self.is_acknowledged
+        kept.is_done_for_day = self.is_done_for_day
+        return kept
 
     @property
     def is_open(self) -> bool:
@@ -110,77 +188,219 @@ class ClientOrder:
 
     def find_status(self, without: Request | None = None) -> OrdStatus | None:
         """Return any status that takes precedence over the quantities, once the request `without` is answered."""
-        pending = {type(change.subject) for change in self.changes if change.is_pending and change is not without}
-        if pending:
-            return OrdStatus.PENDING_CANCEL if CancelOrder in pending else OrdStatus.PENDING_REPLACE
+        if (pending := find_pending_status(self.changes, without)) is not None:
+            return pending
         if self.is_done_for_day:
             return OrdStatus.DONE_FOR_DAY
         return None if self.is_acknowledged else OrdStatus.PENDING_NEW
 
 
+Order = ClientOrder | KeptOrder
+
+
 class ClientOrders:
-    """Folds held requests, releases and the tape. Both dictionaries are by the position of the request, in order."""
+    """Folds held requests, steps and the tape.
+
+    `unanswered` and `orders` are by the position of the request, in order. `kept` is by the key of each order.
+    """
 
     def __init__(self) -> None:
         self.unanswered: dict[int, Request] = {}
         self.orders: dict[int, ClientOrder] = {}
+        self.kept: dict[str, KeptOrder] = {}
         self._by_position: dict[int, ClientOrder] = {}
-        self._by_cl_ord_id: dict[tuple[str, str], ClientOrder] = {}
+        self._by_cl_ord_id: dict[tuple[str, str], Order] = {}
+        self._by_order_id: dict[tuple[str, bytes], Order] = {}
+        """The orders whose OrderID(37) is not the venue's own. Several may have had one; the latest has it now."""
+        self._has_overridden_ids = False
+        self._replaces: dict[int, Request] = {}
+        """By the position of its step, each replace whose outcome is not known yet."""
+        self._kept_totals: dict[tuple[str, bytes], int] = {}
+        """By the session and ID of a mass request, the number of kept orders that it has selected."""
         self._capacity = 2 * _ENDED_ORDERS
         self._canceled_for: dict[str, int] = {}
         """By session, the fencing token of its last cancel on disconnect."""
         self._phases: dict[str, TradingPhase] = {}
+        self._max_quantities: dict[str, int] = {}
+
+    def list_all(self) -> list[Order]:
+        """Return the orders of both kinds, oldest first."""
+        orders: list[Order] = [*self.orders.values(), *self.kept.values()]
+        return sorted(orders, key=lambda order: order.entry.position)
+
+    # --- requests
 
     def on_held(self, position: int, stream: str, held: HeldRequest) -> Request:
-        """Add a request of an order stream, and find the order that it is about."""
-        _, participant, session = stream.split("/")
-        request = self.unanswered[position] = Request(position, participant, session, held.request, held.message)
+        """Add a request of an order stream, and find or create the orders that it is about."""
+        request = read_request(position, stream, held)
+        if not request.is_free:
+            self.unanswered[position] = request
         subject = request.subject
-        if isinstance(subject, NewOrder):
-            request.order = ClientOrder(request, subject.attributes, subject.units, subject.cl_ord_id)
-            self.orders[position] = request.order
-        elif isinstance(subject, CancelOrder | ReplaceOrder):
-            request.order = self._find_order(participant, subject.orig_cl_ord_id, subject.order_position)
-            if request.order is not None:
-                request.order.changes.append(request)
-        elif isinstance(subject, StatusRequest):
-            request.order = self._find_order(participant, subject.cl_ord_id, subject.order_position)
-        if request.order is not None and isinstance(subject, NewOrder | CancelOrder | ReplaceOrder):
-            self._by_cl_ord_id.setdefault((participant, subject.cl_ord_id), request.order)
-        if len(self._by_cl_ord_id) + len(self.orders) > 2 * self._capacity:
+        if isinstance(subject, NewOrder | ReplaceOrder):
+            terms = subject.attributes if isinstance(subject, NewOrder) else subject
+            request.exceeds_limits = (terms.quantity or 0) > self._max_quantities.get(terms.symbol, MAX_INT)
+        if request.kind == "order":
+            self._add_orders(request)
+        elif request.msg_type == LIST_CANCEL_REQUEST:
+            request.kept = [
+                it for it in self._list_kept(request) if it.find(Tag.LIST_ID) == request.fields.get(Tag.LIST_ID)
+            ]
+        elif not isinstance(subject, MassRequest) and (order := self._find_order(request)) is not None:
+            _attach(request, order)
+            if request.kind in ("cancel", "replace"):
+                order.changes.append(request)
+                self._add_cl_ord_id(request, request.cl_ord_id, order)
+        if len(self._by_cl_ord_id) + len(self._by_order_id) + len(self.orders) + len(self.kept) > 2 * self._capacity:
             self._forget_ended()
         return request
 
-    def on_answered(self, step: ReleaseRequest) -> None:
+    def _add_orders(self, request: Request) -> None:
+        subject = request.subject
+        known = self._by_cl_ord_id.get((request.participant, request.cl_ord_id))
+        if (
+            known is not None
+            and request.fields.get(Tag.POSS_RESEND) == b"Y"
+            and isinstance(known := follow(known), KeptOrder)
+        ):
+            request.kind, request.kept = "status", [known]  # as the matcher answers a resend of its own orders
+        elif isinstance(subject, NewOrder) and (not request.message or _is_representable(request, subject.attributes)):
+            request.order = ClientOrder(request, subject.attributes, subject.units, subject.cl_ord_id)
+            self.orders[request.position] = request.order
+            self._add_cl_ord_id(request, subject.cl_ord_id, request.order)
+        elif request.message and not request.is_refused:
+            request.kept = [*list_orders(request)]
+            for order in request.kept:
+                self.kept[order.key] = order
+                self._add_cl_ord_id(request, order.cl_ord_id, order)
+
+    def _add_cl_ord_id(self, request: Request, cl_ord_id: str, order: Order) -> None:
+        key = request.participant, cl_ord_id
+        if (known := self._by_cl_ord_id.get(key)) is None:
+            self._by_cl_ord_id[key] = order
+        elif isinstance(follow(known), KeptOrder) or isinstance(order, KeptOrder):
+            request.is_duplicate = True
+
+    def _find_order(self, request: Request) -> Order | None:
+        """Find a request's order by an OrderID(37) of the venue, or else by its ClOrdID, or by any other OrderID."""
+        participant, fields = request.participant, request.fields
+        order_id = fields.get(Tag.ORDER_ID, b"")
+        if request.kind in ("cancel", "replace"):
+            cl_ord_id = getattr(request.subject, "orig_cl_ord_id", "")
+        else:
+            cl_ord_id = request.cl_ord_id
+        order = self._find_by_own_id(order_id) if order_id else None
+        found = (
+            order or self._by_cl_ord_id.get((participant, cl_ord_id)) or self._by_order_id.get((participant, order_id))
+        )
+        return follow(found) if found is not None and found.entry.participant == participant else None
+
+    def _find_by_own_id(self, order_id: bytes) -> ClientOrder | None:
+        partition, position = split_order_id(order_id.decode("latin-1"))
+        return self._by_position.get(position) if partition == DEFAULT_SYMBOL_PARTITION else None
+
+    # --- steps and their reports
+
+    def on_answered(self, position: int | None) -> None:
         """Note that a request has its answer. The driver calls this as soon as it has published the step."""
-        request = None if step.held is None else self.unanswered.get(step.held)
+        request = None if position is None else self.unanswered.get(position)
         if request is not None and not request.is_answered:
             request.is_answered = True
-            if request.order is not None and request in request.order.changes:
-                request.order.changes.remove(request)
+            order: Order | None = request.kept[0] if request.kept else request.order
+            if order is not None and request in order.changes:
+                order.changes.remove(request)
+
+    def _take_answered(self, position: int | None) -> Request | None:
+        self.on_answered(position)
+        return None if position is None else self.unanswered.pop(position, None)
 
     def on_release(self, position: int, step: ReleaseRequest) -> None:
         """Note that a request's answer is in the log. A new order gets the step's position."""
-        self.on_answered(step)
-        request = None if step.held is None else self.unanswered.pop(step.held, None)
-        if request is not None and (order := request.order) is not None and request is order.entry:
-            order.position = position
-            self._by_position[position] = order
+        request = self._take_answered(step.held)
+        envelope = read_envelope(step.overrides) if step.is_rejected else None
+        if envelope is not None and envelope.message and isinstance(step.request, CancelOrder):
+            key = step.request.orig_cl_ord_id
+            if key and (order := self.kept.get(key) or self._keep(int(key.rpartition("-")[2]))):
+                self._on_kept_report(order, envelope, request)
+                return
+        if request is not None and request.kind == "replace":
+            self._replaces[position] = request
+        if request is None or request.kind != "order":
+            return
+        for rejected in request.kept:  # whether by the venue or by a Reject(3)
+            rejected.ending = OrdStatus.REJECTED
+        if request.order is not None and isinstance(unwrap(step.request), NewOrder):
+            request.order.position = position
+            self._by_position[position] = request.order
+
+    def _keep(self, position: int) -> KeptOrder | None:
+        """Let the sandbox continue the order of the request at a position."""
+        if (order := self.orders.pop(position, None)) is None:
+            return None
+        order.kept = self.kept[order.key] = order.convert()
+        return order.kept
+
+    def _on_kept_report(self, order: KeptOrder, envelope: Envelope, answered: Request | None) -> None:
+        if envelope.message[0][1] == EXECUTION_REPORT:
+            order.on_report(index_fields(to_fix_4_4(envelope.message)) | _list_ids(envelope), answered)
+            self._by_order_id[order.entry.participant, order.order_id] = order
+            self._take_answered(order.entry.position)
 
     def on_tape_record(self, record: TapeRecord) -> None:
-        """Update the orders that a record reports, or the phase of their instrument."""
+        """Update the orders that a record reports, or the settings of their instrument."""
         if isinstance(record, InstrumentStateChanged):
             self._phases[record.symbol] = record.phase
+        elif isinstance(record, ListingChanged):
+            self._max_quantities[record.symbol] = record.max_order_qty
         for report in split_tape_record(record):
             if not isinstance(report, OrderReport) or isinstance(report, StatusReport):
                 continue
-            if (order := self._by_position.get(report.order_position)) is None:
+            if (order := self._by_position.get(report.order_position)) is None or order.kept is not None:
                 continue
+            options = report.attributes.options
+            if options is not None and options.overrides and (envelope := read_envelope(options.overrides)):
+                self._on_envelope(order, report.cause, envelope)
             order.report, order.attributes, order.cl_ord_id = report, report.attributes, report.cl_ord_id
             if isinstance(report, Fill):
                 order.fills.append(report)
             elif isinstance(report, FillAmended):
                 order.fills = [report if identify_trade(it) == identify_trade(report) else it for it in order.fills]
+            elif isinstance(report, OrderReplaced):
+                order.replaced_by = self._replaces.get(report.cause)
+        self._replaces.pop(record.cause, None)
+
+    def _on_envelope(self, order: ClientOrder, cause: int, envelope: Envelope) -> None:
+        """Remember the IDs that a step has set, or take over an order whose end only carries another report."""
+        if envelope.message and (kept := self._keep(order.entry.position)):
+            report = index_fields(to_fix_4_4(envelope.message))
+            changes = sorted(order.changes, key=lambda it: it.fields.get(Tag.CL_ORD_ID) != report.get(Tag.CL_ORD_ID))
+            answered = next((it for it in changes if is_answer(report, it, is_reported=True)), None)
+            self._on_kept_report(kept, envelope, self._take_answered(answered.position if answered else None))
+        elif ids := _list_ids(envelope):
+            order.overridden_ids[cause], self._has_overridden_ids = ids, True
+            self._by_order_id[order.entry.participant, order.order_id] = order
+
+    def correct(self, session: str, frame: Frame) -> Frame:
+        """Return a message of the venue with the IDs that steps have set, and with the kept orders in its totals."""
+        changes: dict[bytes, bytes] = {}
+        if self._has_overridden_ids and (order := self._find_by_own_id(frame.find(Tag.ORDER_ID))):
+            exec_id = split_exec_id(frame.find(Tag.EXEC_ID).decode("latin-1"))
+            changes = order.find_ids(exec_id and exec_id[1])
+            if reference := split_exec_id(frame.find(Tag.EXEC_REF_ID).decode("latin-1")):
+                changes[Tag.EXEC_REF_ID] = order.find_exec_id(*reference[1:])
+        if self._kept_totals:
+            is_cancel = frame.msg_type == ORDER_MASS_CANCEL_REPORT
+            id_tag, tag = (
+                (Tag.CL_ORD_ID, Tag.TOTAL_AFFECTED_ORDERS)
+                if is_cancel
+                else (Tag.MASS_STATUS_REQ_ID, Tag.TOT_NUM_REPORTS)
+            )
+            if (total := frame.find(tag)).isdigit():
+                changes[tag] = b"%d" % (int(total) + self._kept_totals.get((session, frame.find(id_tag)), 0))
+        if not changes:
+            return frame
+        return Frame(frame.begin_string, apply_patch([*frame.fields], [[field] for field in changes.items()]))
+
+    # --- requests about many orders
 
     def get_phase(self, order: ClientOrder) -> TradingPhase:
         """Return the trading phase of an order's instrument."""
@@ -196,6 +416,7 @@ class ClientOrders:
             for held in self.unanswered.values()
             if isinstance(order := held.subject, NewOrder)
             and not held.is_answered
+            and not held.kept
             and held.position < request.position
             and held.participant == request.participant
             and (cancel.whole_participant or held.session == request.session)
@@ -203,38 +424,86 @@ class ClientOrders:
             and cancel.side in (None, order.attributes.side, BOOK_SIDES[order.attributes.side])
         ]
 
-    def on_connection_state(self, report: ConnectionStateReported) -> list[ClientOrder]:
-        """If this reports a new cancel on disconnect, return the orders that it missed because they were still held."""
+    def select_kept(self, request: Request) -> list[KeptOrder]:
+        """Return the open kept orders of a mass cancel or mass status request, and add them to its total."""
+        mass = request.subject
+        if not isinstance(mass, MassRequest) or mass.reject_reason is not None:
+            return []
+        symbol = request.fields.get(Tag.SYMBOL) if mass.symbol is not None else None
+        sides = [SIDE_CODES[side] for side, book_side in BOOK_SIDES.items() if mass.side in (side, book_side)]
+        selected = [
+            order
+            for order in self._list_kept(request)
+            if order.is_open
+            and (mass.whole_participant or order.entry.session == request.session)
+            and symbol in (None, index_fields(order.terms).get(Tag.SYMBOL))
+            and (mass.side is None or order.find(Tag.SIDE) in sides)
+        ]
+        if selected or self._kept_totals:
+            self._kept_totals[request.session, mass.request_id.encode("latin-1")] = len(selected)
+            if len(self._kept_totals) > _MASS_REQUESTS:
+                del self._kept_totals[next(iter(self._kept_totals))]
+        return selected
+
+    def _list_kept(self, request: Request) -> Iterator[KeptOrder]:
+        """Yield the kept orders that a request's participant has sent before it."""
+        entered = ((order, order.entry) for order in self.kept.values())
+        return (
+            it
+            for it, entry in entered
+            if entry.participant == request.participant and entry.position < request.position
+        )
+
+    def on_connection_state(self, report: ConnectionStateReported) -> list[Order]:
+        """If this reports a new cancel on disconnect, return the orders that the matcher did not have."""
         if report.canceled_for == self._canceled_for.get(report.session, 0):
             return []
         self._canceled_for[report.session] = report.canceled_for
         return [
             order
-            for order in self.orders.values()
+            for order in self.list_all()
             if order.entry.session == report.session
             and order.entry.position < report.cause
-            and (order.position is None or order.position > report.cause)
-            and (report.good_till_cancel or order.attributes.time_in_force not in OVERNIGHT)
+            and (isinstance(order, KeptOrder) or order.position is None or order.position > report.cause)
+            and (report.good_till_cancel or dict(order.terms).get(Tag.TIME_IN_FORCE) not in _OVERNIGHT_CODES)
         ]
 
-    def _find_order(self, participant: str, cl_ord_id: str, position: int | None) -> ClientOrder | None:
-        order = (
-            self._by_cl_ord_id.get((participant, cl_ord_id)) if position is None else self._by_position.get(position)
-        )
-        return order if order is not None and order.entry.participant == participant else None
-
     def _forget_ended(self) -> None:
-        """Forget all but the latest ended orders, and the ClOrdIDs that neither an order nor a request has now."""
-        ended = [position for position, order in self.orders.items() if not order.is_open]
-        for position in ended[:-_ENDED_ORDERS]:
-            del self.orders[position]
-        orders = self.orders.values()
-        self._by_position = {order.position: order for order in orders if order.position is not None}
+        """Forget all but the latest ended orders, and the IDs that neither an order nor a request has now."""
+        for order in [order for order in self.list_all() if not order.is_open][:-_ENDED_ORDERS]:
+            if isinstance(order, KeptOrder):
+                del self.kept[order.key]
+            else:
+                del self.orders[order.entry.position]
+        orders = self.list_all()
+        self._by_position = {order.position: order for order in self.orders.values() if order.position is not None}
         self._by_cl_ord_id = {(order.entry.participant, order.cl_ord_id): order for order in reversed(orders)}
-        for request in self.unanswered.values():
-            if request.order is not None and isinstance(subject := request.subject, CancelOrder | ReplaceOrder):
-                self._by_cl_ord_id.setdefault((request.participant, subject.cl_ord_id), request.order)
-        self._capacity = max(2 * _ENDED_ORDERS, len(self._by_cl_ord_id) + len(self.orders))
+        renamed = (order for order in orders if isinstance(order, KeptOrder) or order.overridden_ids)
+        self._by_order_id = {(order.entry.participant, order.order_id): order for order in renamed if order.order_id}
+        for order in orders:
+            for change in order.changes:
+                self._by_cl_ord_id.setdefault((change.participant, change.cl_ord_id), order)
+        self._capacity = max(2 * _ENDED_ORDERS, len(self._by_cl_ord_id) + len(self._by_order_id) + len(orders))
+
+
+def follow(order: Order) -> Order:
+    """Return an order as it continues."""
+    return order.kept or order if isinstance(order, ClientOrder) else order
+
+
+def _attach(request: Request, order: Order) -> None:
+    if isinstance(order, KeptOrder):
+        request.kept = [order]
+    else:
+        request.order = order
+
+
+def _is_representable(request: Request, terms: OrderAttributes) -> bool:
+    return not request.exceeds_limits and terms.time_in_force in TIMES_IN_FORCE[terms.order_type]
+
+
+def _list_ids(envelope: Envelope) -> Fields:
+    return {tag: value for (tag, value), *_ in envelope.patch if tag in IDENTIFIER_TAGS and value}
 
 
 def _enters_script(step: ReleaseRequest) -> bool:

@@ -4,33 +4,52 @@ import asyncio
 import socket
 import time
 from collections import OrderedDict, defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import NamedTuple
 
 from ordinal.errors import CommandError
 from ordinal.exchange.records.tables import read_table
 from ordinal.exchange.records.trading.entities import Purpose
+from ordinal.exchange.records.trading.scripts import ReleaseRequest, ScriptStep
 from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import SEQ_NUM_DIGITS, parse_unsigned
-from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, EXECUTION_REPORT, LOGON, Tag
+from ordinal.gateway.fix.codec.messages import encode_reply_routing
+from ordinal.gateway.fix.dictionary.tags import (
+    ADMIN_MSG_TYPES,
+    APPLICATION_MESSAGE_REQUEST,
+    EXECUTION_REPORT,
+    HEARTBEAT,
+    LOGON,
+    ORDER_CANCEL_REJECT,
+    TRADE_CAPTURE_REPORT_REQUEST,
+    Tag,
+)
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.run_gateway import Gateway
+from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.sandbox.driver import RuleDriver
 from ordinal.sandbox.engines import find_remedy, refuse_version
+from ordinal.sandbox.envelope import Address, open_envelope, unload
 from ordinal.sandbox.faults import Fault, FaultScript
 from ordinal.sandbox.first_use import MAX_SESSIONS, FirstUse, Identity
-from ordinal.sandbox.rules import Step
-from ordinal.sandbox.script import StepError
+from ordinal.sandbox.rules import SERVED_TYPES, Step
+from ordinal.sandbox.steps import StepError
 from ordinal.sandbox.wire import (
+    ENVELOPE_TAG,
     VENUE_COMP_ID,
     Field,
     Frame,
     adapt_inbound,
     find_logon_stand_ins,
+    is_well_formed,
+    keep_header,
     list_symbols,
     omit_foreign_tags,
     parse_frame,
@@ -47,6 +66,8 @@ _COMP_ID_BYTES = 256
 _READ_BYTES = 65_536
 _QUEUED_BYTES = 1024 * 1024
 """Output that may wait for a client. The proxy then stops reading from the venue."""
+_SERVED_ON_OTHER_PORTS = frozenset((*REQUEST_ID_TAGS, TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST))
+"""The requests of market data and drop copy sessions that a rule can take."""
 _RECENT_REPORTS = 256
 _REPORT_WAIT_S = 2.0
 """How long a fault waits for the report that precedes it, which a client that does not read can hold up."""
@@ -66,11 +87,12 @@ class _Delivery(NamedTuple):
 class Proxy:
     """Relays the connections of one run of the venue. It implements the driver's Sessions."""
 
-    def __init__(self, gateway: Gateway, first_use: FirstUse, wait_for_room: Callable[[str], Awaitable[None]]) -> None:
+    driver: RuleDriver
+
+    def __init__(self, gateway: Gateway, first_use: FirstUse) -> None:
         self.log = WireLog()
         self.first_use = first_use
         self.gateway = gateway
-        self.wait_for_room = wait_for_room
         self.relays: dict[str, _Relay] = {}
         """By session, the connection that is logged on."""
         self.recent_reports: dict[str, OrderedDict[Field, None]] = defaultdict(OrderedDict)
@@ -128,6 +150,22 @@ class Proxy:
     def add_event(self, session: str, text: str) -> None:
         """See Sessions."""
         self.log.add_event(session, text)
+
+    def find_session(self, name: str) -> SessionContext | None:
+        """Return the session with a name, on any port."""
+        return next(filter(None, (port.registry.sessions.get(name) for port in self.gateway.ports.values())), None)
+
+    def send_directly(self, session: str, record: ScriptStep) -> bool:
+        """See Sessions. Such a session gets no reports from the matcher, so the gateway stores the message for it."""
+        context = self.find_session(session)
+        if context is None or context.entry.purpose == "order_entry":
+            return False
+        if context.owned is None or not context.is_logged_on:
+            raise StepError(f"session {session} is not logged on")
+        assert isinstance(record, ReleaseRequest)
+        context.owned.fix.send_stored(ORDER_CANCEL_REJECT, unload(record), instant())
+        context.owned.flush()
+        return True
 
     async def inject(self, session: str, step: Step, last_report: Field | None) -> None:
         """See Sessions."""
@@ -246,7 +284,7 @@ class _Relay:
             await self._forward_frames(first)
             async for pieces in inbound:
                 await self._forward_frames(pieces)
-                await self._proxy.wait_for_room(self._session)
+                await self._proxy.driver.wait_for_room(self._session)
             self._venue.shutdown(socket.SHUT_WR)
 
     async def _forward_frames(self, pieces: list[bytes]) -> None:
@@ -268,7 +306,13 @@ class _Relay:
         await self._loop.sock_sendall(self._venue, b"".join(pieces))
 
     def _adapt_inbound(self, frame: Frame, renamed: dict[Field, bytes]) -> Frame:
-        return adapt_inbound(frame, renamed)
+        is_order_entry = self._purpose == "order_entry"
+        is_served = frame.msg_type in (SERVED_TYPES if is_order_entry else _SERVED_ON_OTHER_PORTS)
+        if is_served and is_well_formed(frame) and (context := self._proxy.find_session(self._session)):
+            sender = Address(context.entry.participant, self._session, encode_reply_routing(dict(frame.fields)))
+            if context.is_logged_on and self._proxy.driver.intercept(sender, frame):
+                frame = keep_header(frame, HEARTBEAT)  # the venue must still count its MsgSeqNum
+        return adapt_inbound(frame, renamed, is_for_rules=is_order_entry and not is_served)
 
     async def _list_instruments(self, frames: list[Frame]) -> dict[Field, bytes]:
         """List the new symbols of several messages at once, because each change of the reference data takes time."""
@@ -316,15 +360,19 @@ class _Relay:
         self._queue.put_nowait(None)
 
     def _adapt_outbound(self, frame: Frame) -> Frame:
-        if self._purpose == "drop_copy" and frame.msg_type == EXECUTION_REPORT:
-            version = self._proxy.first_use.versions.get(frame.find(Tag.ON_BEHALF_OF_COMP_ID))
+        source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""
+        frame = self._proxy.driver.orders.correct(source.decode() or self._session, frame)
+        frame = open_envelope(frame, is_copy=bool(source))
+        if source and frame.msg_type == EXECUTION_REPORT:
+            version = self._proxy.first_use.versions.get(source)
             frame = frame if version == frame.begin_string else omit_foreign_tags(frame)
         return rename(rename(frame, self._to_client), self._proxy.first_use.originals)
 
     def _note_report(self, frame: Frame) -> None:
         if frame.msg_type not in ADMIN_MSG_TYPES:
             exec_id, recent = frame.find(Tag.EXEC_ID), self._proxy.recent_reports[self._session]
-            recent[(Tag.EXEC_ID, exec_id) if exec_id else (Tag.CL_ORD_ID, frame.find(Tag.CL_ORD_ID))] = None
+            is_named = exec_id and not (exec_id == b"0" and frame.find(ENVELOPE_TAG))  # a carrier has its own ClOrdID
+            recent[(Tag.EXEC_ID, exec_id) if is_named else (Tag.CL_ORD_ID, frame.find(Tag.CL_ORD_ID))] = None
             if len(recent) > _RECENT_REPORTS:
                 recent.popitem(last=False)
             self._has_report.set()

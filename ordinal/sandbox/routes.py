@@ -13,8 +13,7 @@ from ordinal.client.sandbox import PREFIX
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Instrument, Name, Session
-from ordinal.exchange.records.trading.ids import format_order_id
+from ordinal.exchange.records.trading.entities import Instrument, Name, Session
 from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
@@ -23,28 +22,30 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import Request
-from ordinal.gateway.messages.value_texts import UNIT_TEXTS
 from ordinal.gateway.order_entry.field_parsers import (
     PRICE_REJECTIONS,
     QUANTITY_REJECTIONS,
     InvalidTermError,
     UnitParser,
 )
+from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.faults import Fault
-from ordinal.sandbox.orders import ClientOrder
-from ordinal.sandbox.rules import Action, InvalidRulesError, Rules, Step, parse_json
-from ordinal.sandbox.script import StepError
+from ordinal.sandbox.kept import KeptOrder, format_number
+from ordinal.sandbox.orders import Order
+from ordinal.sandbox.rules import MAX_RULES_BYTES, Action, InvalidRulesError, Rules, Step, load_defaults, parse_json
+from ordinal.sandbox.steps import StepError
+from ordinal.sandbox.templates import parse_template
 from ordinal.sandbox.venue import SandboxVenue
-from ordinal.sandbox.wire import parse_request
+from ordinal.sandbox.wire import index_fields
 from ordinal.sandbox.wire_log import LoggedMessage, present_entry
 
 _Table = TypeVar("_Table", bound=Table)
+_SIDE_NAMES = {f"{side:d}": side.name.lower() for side in Side}
 _Limit = Annotated[int, Meta(ge=1, le=1_000)]
 
 
@@ -78,9 +79,10 @@ class Done(Struct, frozen=True):
 
 
 class RulesText(Struct, frozen=True):
-    """The rules in force, as they were given."""
+    """The rules in force, as they were given, and the rules for the messages that match none of them."""
 
     text: str
+    defaults: str
 
 
 class SandboxOrder(Struct, frozen=True):
@@ -152,6 +154,12 @@ class BookOrders(Request, frozen=True):
     orders: Annotated[list[str], Meta(max_length=10_000)] = field(default_factory=list)
 
 
+class Messages(Request, frozen=True):
+    """A message such as `35=B|148=Hello`, or lines of a FIX log. The sandbox writes the header and the trailer."""
+
+    message: Annotated[str, Meta(max_length=MAX_RULES_BYTES)]
+
+
 class Reset(BookOrders, frozen=True):
     """What a sandbox starts with after a reset. By default that is the rules of its first start, and nothing else.
 
@@ -190,7 +198,7 @@ async def get_sandbox(context: Context, parameters: Request) -> Ports:
 
 async def get_rules(context: Context, parameters: Request) -> RulesText:
     """Return the rules in force."""
-    return RulesText(context.venue.driver.rules.text)
+    return RulesText(context.venue.driver.rules.text, load_defaults())
 
 
 async def put_rules(context: Context, parameters: Request, body: bytes) -> Done:
@@ -202,7 +210,7 @@ async def put_rules(context: Context, parameters: Request, body: bytes) -> Done:
 async def list_open_orders(context: Context, parameters: _OrderQuery) -> SandboxOrders:
     """List the clients' open orders, including those that have had no answer."""
     await context.venue.wait_until_idle()
-    orders = context.venue.driver.orders.orders.values()
+    orders = context.venue.driver.orders.list_all()
     selected = [order for order in orders if order.is_open and parameters.session in ("", order.entry.session)]
     return SandboxOrders([*map(_present_order, selected[: parameters.limit])], len(selected))
 
@@ -210,13 +218,13 @@ async def list_open_orders(context: Context, parameters: _OrderQuery) -> Sandbox
 async def list_fills(context: Context, parameters: _OrderQuery) -> SandboxFills:
     """List the fills of the clients' orders that can be busted or corrected."""
     await context.venue.wait_until_idle()
-    orders = reversed(context.venue.driver.orders.orders.values())
+    orders = reversed(context.venue.driver.orders.list_all())
     fills = [
-        (order, number, fill)
+        (order, number)
         for order in orders
         if parameters.session in ("", order.entry.session)
-        for number, fill in reversed([*enumerate(order.fills, 1)])
-        if isinstance(fill, Fill) or fill.quantity
+        for number in range(len(order.fills), 0, -1)
+        if getattr(order.fills[number - 1], "quantity", None) != 0
     ]
     return SandboxFills([_present_fill(*fill) for fill in fills[: parameters.limit]], len(fills))
 
@@ -232,10 +240,30 @@ async def run_step(context: Context, parameters: _StepOfOrder, body: bytes) -> S
     await context.venue.wait_until_idle()
     order = _find_order(context.venue, parameters.id)
     try:
-        await asyncio.shield(context.venue.driver.run_manual_step(order, step))
+        order = await asyncio.shield(context.venue.driver.run_manual_step(order, step))
     except StepError as error:
         raise ApiError("conflict", f"{step.do} {order.cl_ord_id}: {error}") from error
     return _present_order(order)
+
+
+async def send_messages(context: Context, parameters: _BySession, body: Messages) -> Done:
+    """Send any message to a session. An order-entry client that is away gets it after its next Logon."""
+    step = _read_table(Step, {"do": "send", "message": body.message}, "")
+    if parse_template(body.message).refers_to_request:
+        raise ApiError(
+            "invalid_request", "message: no request supplies its tags; write values, or use orders/ORDER/send"
+        )
+    await context.venue.wait_until_idle()
+    if (session := context.venue.proxy.find_session(parameters.session)) is None:
+        raise ApiError(
+            "not_found", f"no session {parameters.session}; let it log on, and take its name from the message log"
+        )
+    try:
+        count = await asyncio.shield(context.venue.driver.send(Address(session.entry.participant, session.name), step))
+    except StepError as error:
+        raise ApiError("conflict", str(error)) from error
+    outcome = "sent" if session.is_logged_on else "kept until the next Logon"
+    return Done(f"{count} {'message' if count == 1 else 'messages'} {outcome}")
 
 
 async def list_messages(context: Context, parameters: _MessageQuery) -> LoggedMessages:
@@ -306,54 +334,52 @@ def _read_table(model: type[_Table], values: Keys, prefix: str) -> _Table:
         raise ApiError("invalid_request", "\n".join(prefix + line for line in str(error).splitlines())) from error
 
 
-def _find_order(venue: SandboxVenue, identifier: str) -> ClientOrder:
+def _find_order(venue: SandboxVenue, identifier: str) -> Order:
     """Return the order with an identifier. Among those with one ClOrdID, the open ones take precedence."""
-    orders = venue.driver.orders.orders.values()
-    found = [it for it in orders if identifier in (_identify(it), _format_order_id(it), it.cl_ord_id)]
+    orders = venue.driver.orders.list_all()
+    found = [it for it in orders if identifier in (it.key, _format_order_id(it), it.cl_ord_id)]
     found = [order for order in found if order.is_open] or found[-1:]
     if not found:
         raise ApiError("not_found", f"no order has the id, OrderID or ClOrdID {identifier[:64]}; list the open orders")
     if len(found) > 1:
-        listed = ", ".join(map(_identify, found[:10]))
+        listed = ", ".join(order.key for order in found[:10])
         raise ApiError("conflict", f"{len(found)} open orders have the ClOrdID {identifier}; use an id: {listed}")
     return found[0]
 
 
-def _identify(order: ClientOrder) -> str:
-    return f"request-{order.entry.position}"
+def _format_order_id(order: Order) -> str | None:
+    return order.order_id.decode("latin-1") or None
 
 
-def _format_order_id(order: ClientOrder) -> str | None:
-    return None if order.position is None else format_order_id(DEFAULT_SYMBOL_PARTITION, order.position)
-
-
-def _present_order(order: ClientOrder) -> SandboxOrder:
-    attributes, texts = order.attributes, UNIT_TEXTS[order.units]
-    status = "filled" if order.cum_qty == attributes.quantity else "ended"
+def _present_order(order: Order) -> SandboxOrder:
+    state = _as_kept(order)
+    status = "filled" if 0 < state.quantity == state.cum_qty else "ended"
     if order.is_open:
         implied = OrdStatus.PARTLY_FILLED if order.cum_qty else OrdStatus.NEW
-        status = (order.find_status() or implied).name.lower() if order.entry.is_answered else "received"
+        status = (order.find_status() or implied).name.lower() if order.order_id else "received"
+    terms = {tag: value.decode("latin-1") for tag, value in index_fields(state.terms).items()}
     return SandboxOrder(
-        id=_identify(order),
+        id=order.key,
         order_id=_format_order_id(order),
         cl_ord_id=order.cl_ord_id,
         session=order.entry.session,
-        symbol=parse_request(order.entry.message).get(Tag.SYMBOL, b"").decode("latin-1"),
-        side=attributes.side.name.lower(),
-        quantity=texts.quantities[attributes.quantity],
-        price=None if attributes.price is None else texts.prices[attributes.price],
-        filled_quantity=texts.quantities[order.cum_qty],
+        symbol=terms.get(Tag.SYMBOL, ""),
+        side=_SIDE_NAMES.get(terms.get(Tag.SIDE, ""), "other"),
+        quantity=format_number(state.quantity).decode(),
+        price=terms.get(Tag.PRICE) if isinstance(order, KeptOrder) or order.attributes.price else None,
+        filled_quantity=format_number(state.cum_qty).decode(),
         status=status,
-        requests=[getattr(change.subject, "cl_ord_id", "") for change in order.changes],
+        requests=[change.cl_ord_id for change in order.changes],
     )
 
 
-def _present_fill(order: ClientOrder, number: int, fill: Fill | FillAmended) -> SandboxFill:
-    it, texts = _present_order(order), UNIT_TEXTS[order.units]
-    quantity, price = (
-        texts.quantities[fill.last_qty],
-        texts.prices[fill.last_px if isinstance(fill, Fill) else fill.price],
-    )
+def _as_kept(order: Order) -> KeptOrder:
+    return order if isinstance(order, KeptOrder) else order.convert()
+
+
+def _present_fill(order: Order, number: int) -> SandboxFill:
+    it, fill = _present_order(order), _as_kept(order).fills[number - 1]
+    quantity, price = format_number(fill.quantity).decode(), format_number(fill.price).decode()
     return SandboxFill(it.id, number, it.cl_ord_id, it.session, it.symbol, it.side, quantity, price)
 
 
@@ -400,6 +426,7 @@ ROUTES = (
     Route("GET", f"{PREFIX}/messages", list_messages, ANYONE),
     Route("GET", f"{PREFIX}/sessions/{{session}}/faults", list_faults, ANYONE),
     Route("POST", f"{PREFIX}/sessions/{{session}}/faults", add_fault, ANYONE, table=Fault),
+    Route("POST", f"{PREFIX}/sessions/{{session}}/send", send_messages, ANYONE),
     Route("POST", f"{PREFIX}/book", enter_orders, ANYONE),
     Route("POST", f"{PREFIX}/reset", reset, ANYONE),
 )

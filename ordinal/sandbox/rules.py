@@ -7,8 +7,9 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal, InvalidOperation
 from fnmatch import fnmatchcase
+from functools import cache
 from importlib.resources import files
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 from msgspec import Meta
@@ -26,14 +27,21 @@ from ordinal.exchange.records.tables import (
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.dictionary.tags import (
+    ADMIN_MSG_TYPES,
     DATA_TAGS,
     HEADER_TAGS,
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
+    ORDER_MASS_CANCEL_REQUEST,
+    ORDER_MASS_STATUS_REQUEST,
     ORDER_STATUS_REQUEST,
     Tag,
 )
+from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
+from ordinal.sandbox.requests import KINDS
+from ordinal.sandbox.templates import TemplateError, parse_template
+from ordinal.sandbox.wire import ENVELOPE_TAG
 
 MAX_RULES_BYTES = 256 * 1024
 MAX_DELAY_S = 3_600
@@ -41,7 +49,7 @@ _MAX_STEPS = 1_000
 
 Action = Literal[
     "accept", "pending", "reject", "silent", "match", "fill", "cancel", "expire", "done_for_day", "restate", "bust",
-    "correct", "skip", "duplicate", "garble", "delay", "disconnect", "logout",
+    "correct", "send", "skip", "duplicate", "garble", "delay", "disconnect", "logout",
 ]  # fmt: skip
 FAULT_ACTIONS = ("skip", "duplicate", "garble", "delay", "disconnect", "logout")
 """The steps that affect the FIX session instead of an order."""
@@ -54,6 +62,7 @@ _KEYS_BY_ACTION = {
     "restate": ("quantity", "price", "reason", *_REPORT_KEYS),
     "bust": ("fill",),
     "correct": ("fill", "quantity", "price"),
+    "send": ("message",),
     "delay": ("seconds",),
     "logout": ("text",),
 }
@@ -64,11 +73,14 @@ _MSG_TYPES = {
     "replace": ORDER_CANCEL_REPLACE_REQUEST,
     "status": ORDER_STATUS_REQUEST,
 }
+_ANY_TYPE = b"*"
+SERVED_TYPES = frozenset((*REQUEST_ID_TAGS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
+"""The requests that the venue answers by itself, unless a rule names their MsgType."""
 _SIDES = {"buy": (b"1",), "sell": (b"2", b"5", b"6")}
 _COMPARISONS: Mapping[str, Callable[[Decimal, Decimal], bool]] = {
     "": operator.eq, "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge,
 }  # fmt: skip
-_NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM])
+_NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM, ENVELOPE_TAG])
 
 _NUMBER = r"[0-9]{1,12}(\.[0-9]{1,9})?"
 _PRINTABLE = r"[ -~\xa0-\xff]{0,512}"
@@ -79,6 +91,7 @@ _Condition = Annotated[
     matching(rf"([<>]=? *)?{_NUMBER}", 'a number, or a comparison in quotes such as ">= 1000"'),
     ACCEPTS_INTEGER,
 ]
+_MessageType = Annotated[str, matching(rf"{'|'.join(_MSG_TYPES)}|[A-Za-z0-9]{{1,2}}|U[A-Za-z0-9]{{2,7}}|\*")]
 _Tags = Annotated[
     dict[Annotated[str, matching("[1-9][0-9]{0,8}")], Annotated[str, matching(_PRINTABLE)] | int],
     Meta(max_length=32, description='a table of up to 32 tag numbers with their values, such as { 9001 = "A" }'),
@@ -97,7 +110,7 @@ class Step(Table, frozen=True, kw_only=True):
     price: (
         Annotated[
             str,
-            matching(f"(limit *[+-] *)?{_NUMBER}", 'a price, or one relative to the order\'s such as "limit - 0.01"'),
+            matching(f"(limit *[+-] *|-)?{_NUMBER}", 'a price, or one relative to the order\'s such as "limit - 0.01"'),
             ACCEPTS_INTEGER,
         ]
         | None
@@ -107,6 +120,7 @@ class Step(Table, frozen=True, kw_only=True):
     tags: _Tags | None = None
     fill: Annotated[int, Meta(ge=1, description="the number of one of the order's fills, from 1")] | None = None
     seconds: Seconds | None = None
+    message: Annotated[str, Meta(description='a message in quotes, such as "35=B|148=Hello"')] | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         allowed = ("do", "after", *_KEYS_BY_ACTION.get(self.do, ()))
@@ -116,14 +130,18 @@ class Step(Table, frozen=True, kw_only=True):
         for key, value in (("after", self.after), ("seconds", self.seconds)):
             if float(value or 0) > MAX_DELAY_S:
                 yield not_allowed(key, value, f"0 to {MAX_DELAY_S} seconds")
-        for key, value in (("quantity", self.quantity), ("price", self.price)):
-            if value is not None and not value.strip("0.%"):
-                yield not_allowed(key, value, "a number above 0")
+        if self.quantity is not None and not self.quantity.strip("0.%"):
+            yield not_allowed("quantity", self.quantity, "a number above 0")
         for tag in self.tags or ():
             if tag.encode() in _NOT_IN_BODY:
                 yield not_allowed("tags", int(tag), "the tags of a message's body, except data fields")
         if self.do == "delay" and self.seconds is None:
             yield Problem("seconds", "missing; allowed: the seconds by which the next report is late")
+        if self.do == "send":
+            try:
+                parse_template(self.message or "")
+            except TemplateError as error:
+                yield Problem("message", str(error))
         if self.do == "correct" and self.quantity is None and self.price is None:
             yield Problem("price", "missing; a correction needs a price, a quantity or both")
 
@@ -131,7 +149,10 @@ class Step(Table, frozen=True, kw_only=True):
 class Condition(Table, frozen=True, kw_only=True):
     """The keys of a rule that select its requests. A request must match all that are given."""
 
-    message: Literal["order", "cancel", "replace", "status"] = "order"
+    message: Annotated[
+        _MessageType | tuple[_MessageType, ...],
+        Meta(description='"order", "cancel", "replace", "status", a MsgType such as "AB", "*", or a list of these'),
+    ] = "order"
     session: _Pattern | None = None
     symbol: _Pattern | None = None
     side: Literal["buy", "sell"] | None = None
@@ -140,16 +161,24 @@ class Condition(Table, frozen=True, kw_only=True):
     tags: _Tags | None = None
     nth: Annotated[int, Meta(ge=1, description="the number of the only matching request, from 1")] | None = None
 
+    def list_types(self) -> frozenset[bytes]:
+        """Return the MsgTypes of `message`."""
+        names = (self.message,) if isinstance(self.message, str) else self.message
+        return frozenset(_MSG_TYPES.get(name, name.encode()) for name in names)
+
+    def find_problems(self) -> Iterator[Problem]:
+        if not self.message or not ADMIN_MSG_TYPES.isdisjoint(self.list_types()):
+            yield not_allowed("message", self.message, "application messages, since the session answers the others")
+
     def matches(self, fields: Fields) -> bool:
-        """Return whether a request matches, apart from `nth`."""
+        """Return whether a request matches, apart from `message` and `nth`."""
         patterns = {tag.encode(): str(value) for tag, value in (self.tags or {}).items()}
         if self.session is not None:
             patterns[Tag.SENDER_COMP_ID] = self.session
         if self.symbol is not None:
             patterns[Tag.SYMBOL] = self.symbol
         return (
-            fields.get(Tag.MSG_TYPE) == _MSG_TYPES[self.message]
-            and all(tag in fields and fnmatchcase(fields[tag].decode("latin-1"), it) for tag, it in patterns.items())
+            all(tag in fields and fnmatchcase(fields[tag].decode("latin-1"), it) for tag, it in patterns.items())
             and (self.side is None or fields.get(Tag.SIDE) in _SIDES[self.side])
             and _satisfies(fields.get(Tag.ORDER_QTY, b""), self.quantity)
             and _satisfies(fields.get(Tag.PRICE, b""), self.price)
@@ -160,11 +189,17 @@ class Settings(Table, frozen=True, kw_only=True):
     """The keys that precede the rules."""
 
     market_price: Annotated[str, matching(f"(?!0*\\.?0*$){_NUMBER}", "a price above 0"), ACCEPTS_INTEGER] = "100"
-    omit_tags: Annotated[tuple[int, ...], Meta(description="the tags not to echo, in brackets, such as [100]")] = ()
+    omit_tags: Annotated[tuple[int, ...], Meta(description="the tags not to echo, in brackets, such as [453]")] = ()
+    echo_tags: Annotated[tuple[int, ...], Meta(description="further tags to echo, in brackets, such as [100]")] = ()
 
 
 ACCEPT = Step(do="accept")
-_DEFAULT_ORDER_STEPS = (ACCEPT, Step(do="fill"))
+
+
+class _Rule(NamedTuple):
+    types: frozenset[bytes]
+    condition: Condition
+    steps: tuple[Step, ...]
 
 
 class InvalidRulesError(ValueError):
@@ -176,7 +211,7 @@ class Rules:
 
     def __init__(self, text: str) -> None:
         self.text = text
-        self._rules: list[tuple[Condition, tuple[Step, ...]]] = []
+        self._rules: list[_Rule] = []
         self._matched: Counter[int] = Counter()
         """By index, the number of requests that each rule has matched."""
         tables = _parse_text(text)
@@ -197,19 +232,46 @@ class Rules:
             raise InvalidRulesError("\n".join(problems[:100]))
 
     def select_steps(self, fields: Fields) -> tuple[Step, ...]:
-        """Count a request, and return the steps of the first rule that applies to it, or the default ones."""
-        selected = None
-        for index, (condition, steps) in enumerate(self._rules):
-            if condition.matches(fields):
+        """Count a request, and return the steps of the first rule that applies to it, or else of the default rules.
+
+        For a message that is not about orders, `accept` stands for the default steps.
+        """
+        steps = self.find_steps(fields, _ANY_TYPE)
+        if steps and (fields[Tag.MSG_TYPE] in KINDS or all(step.do != "accept" for step in steps)):
+            return steps
+        defaults = _read_defaults().find_steps(fields, _ANY_TYPE)
+        expanded = ((Step(do="silent", after=it.after), *defaults) if it.do == "accept" else (it,) for it in steps)
+        return tuple(step for part in expanded for step in part) or defaults
+
+    def find_steps(self, fields: Fields, wildcard: bytes | None = None) -> tuple[Step, ...]:
+        """Count a request, and return the steps of the first rule that names its MsgType or `wildcard`, if any."""
+        selected: tuple[Step, ...] = ()
+        msg_type = fields[Tag.MSG_TYPE]
+        for index, (types, condition, steps) in enumerate(self._rules):
+            if (
+                (msg_type in types or wildcard in types)
+                and (not selected or condition.nth)
+                and condition.matches(fields)
+            ):
                 self._matched[index] += 1
-                if selected is None and condition.nth in (None, self._matched[index]):
+                if not selected and condition.nth in (None, self._matched[index]):
                     selected = steps
-        return selected or (_DEFAULT_ORDER_STEPS if fields.get(Tag.MSG_TYPE) == NEW_ORDER_SINGLE else (ACCEPT,))
+        return selected
 
 
 def load_example() -> str:
-    """Return the text of the rules that apply by default."""
+    """Return the text of the rules that a sandbox starts with."""
     return (files(__package__) / "example.toml").read_text()
+
+
+def load_defaults() -> str:
+    """Return the text of the rules for the messages that no other rule matches."""
+    return (files(__package__) / "defaults.toml").read_text()
+
+
+@cache
+def _read_defaults() -> Rules:
+    return Rules(load_defaults())
 
 
 def parse_json(text: str | bytes) -> Any:
@@ -233,23 +295,28 @@ def _is_json(text: str) -> bool:
     return text.lstrip().startswith("{")
 
 
-def _read_rule(table: dict[str, Any]) -> tuple[Condition, tuple[Step, ...]]:
+def _read_rule(table: dict[str, Any]) -> _Rule:
     listed = table.pop("steps", None)
     condition = read_table(Condition, table)
     if not isinstance(listed, list) or not 0 < len(listed) <= _MAX_STEPS:
         allowed = f'1 to {_MAX_STEPS} steps in brackets, such as ["accept", "fill"]'
         raise InvalidKeysError([Problem("steps", f"missing or empty; allowed: {allowed}")])
-    steps = []
+    steps, types = [], condition.list_types()
     for number, values in enumerate(listed, 1):
         try:
             step = read_table(Step, values if isinstance(values, dict) else {"do": values})
-            if condition.message == "status" and step.do in ("pending", "reject"):
-                raise InvalidKeysError([not_allowed("do", step.do, 'for a status request, "accept" or "silent"')])
+            if ORDER_STATUS_REQUEST in types and step.do in ("pending", "reject"):
+                raise InvalidKeysError(
+                    [not_allowed("do", step.do, 'for a status request, "accept", "send" or "silent"')]
+                )
+            if step.do == "accept" and not types.isdisjoint(SERVED_TYPES) and (step != ACCEPT or len(listed) > 1):
+                problem = "the venue answers a market data or mass request at once; make a plain accept the only step"
+                raise InvalidKeysError([Problem("do", problem)])
         except InvalidKeysError as error:
             problems = (Problem(f"steps[{number}].{problem.key}", problem.message) for problem in error.problems)
             raise InvalidKeysError(problems) from error
         steps.append(step)
-    return condition, tuple(steps)
+    return _Rule(types, condition, tuple(steps))
 
 
 def _describe(text: str, rule: int, problem: Problem) -> str:
@@ -265,7 +332,9 @@ def _describe(text: str, rule: int, problem: Problem) -> str:
 def _find_line(text: str, rule: int, key: str) -> int:
     """Return the line of a rule's key or step, or else that of the rule. tomllib keeps no positions."""
     # Comments and the contents of strings become spaces, so that the search finds only structure.
-    code = re.sub(r"""#.*|(["'])(?:\\.|(?!\1).)*\1""", lambda match: (match[1] or " ").ljust(len(match[0])), text)
+    code = re.sub(
+        r"""#.*|(["'])(?:\1\1(?s:.*?)\1\1|(?:\\.|(?!\1).)*)\1""", lambda it: (it[1] or " ").ljust(len(it[0])), text
+    )
     starts = [0, *(match.end() for match in re.finditer(r"\[\[ *rule *\]\]", code)), len(code)]
     start, end = starts[rule : rule + 2] if rule + 1 < len(starts) else (0, len(code))
     name, _, index = key.partition("]")[0].partition("[")

@@ -1,7 +1,9 @@
-"""Turns steps into the records that carry them out, following the order state matrices of FIX 4.4. Sans-I/O."""
+"""Turns steps into the records that carry them out, following the order state matrices of FIX 4.4."""
 
+import time
 from collections.abc import Iterator, Mapping
 from fractions import Fraction
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -10,12 +12,15 @@ from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
+    ChangeRequest,
     InvalidOrder,
     MemberRequest,
     NewOrder,
     OrdStatus,
     PossDupRequest,
     ReplaceOrder,
+    SessionRecord,
+    Side,
     StatusRequest,
     TimeInForce,
     set_options,
@@ -28,50 +33,94 @@ from ordinal.exchange.records.trading.scripts import (
     RestateOrder,
     ScriptStep,
 )
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.sandbox.orders import ClientOrder, Request, identify_trade
+from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
+from ordinal.gateway.fix.dictionary.tags import (
+    BUSINESS_ID_TAGS,
+    BUSINESS_MESSAGE_REJECT,
+    EXECUTION_REPORT,
+    LIST_CANCEL_REQUEST,
+    REJECT,
+    Tag,
+)
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.sandbox.envelope import MAX_MESSAGE_BYTES, Address, Envelope, apply_patch, build_carrier, new_id
+from ordinal.sandbox.groups import MEMBERS, Field
+from ordinal.sandbox.kept import KeptOrder, format_number, is_answer
+from ordinal.sandbox.kept_script import KeptScript, Report, count_quantity
+from ordinal.sandbox.orders import IDENTIFIER_TAGS, ClientOrder, Order, identify_trade
+from ordinal.sandbox.requests import Request
 from ordinal.sandbox.rules import ACCEPT, Settings, Step
-from ordinal.sandbox.wire import append_echo, encode_all, encode_echo, find_stand_ins
+from ordinal.sandbox.steps import (
+    ENDINGS,
+    OrderEndedError,
+    StepError,
+    choose_reason,
+    count_share,
+    list_changes,
+    select_fill,
+)
+from ordinal.sandbox.templates import parse_template
+from ordinal.sandbox.wire import (
+    Frame,
+    append_echo,
+    encode_all,
+    encode_echo,
+    find_obstacle,
+    index_fields,
+    to_fix_4_4,
+    translate_report,
+)
+from ordinal.times import UtcNs
 
 Records = Iterator[ScriptStep]
 """The records of one step. The consumer must have the outcome of each applied to the order before it takes the next."""
 
 AUTHOR = "sandbox"
-_ENDINGS = {
-    "cancel": OrdStatus.CANCELED,
-    "expire": OrdStatus.EXPIRED,
-    "reject": OrdStatus.REJECTED,
-    "done_for_day": OrdStatus.DONE_FOR_DAY,
-}
 _OVERNIGHT = (TimeInForce.GOOD_TILL_CANCEL, TimeInForce.GOOD_TILL_DATE)
-_BROKER_OPTION_FOR_ORDER, _BROKER_OPTION_FOR_CANCEL, _BROKER_OPTION_FOR_RESTATEMENT = 0, 2, 4
-"""The default values of tags 103, 102 and 378, which every FIX version has."""
-
-
-class StepError(Exception):
-    """A step cannot be carried out. The message gives the remedy."""
-
-
-class OrderEndedError(StepError):
-    """A step needs an open order, but that has ended or never existed."""
+_ANSWERS = ("accept", "match", "reject")
+_MILLISECONDS = len("YYYYMMDD-HH:MM:SS.sss")
 
 
 class Script:
-    """The steps for one request or, if that is None, for an order that has no unanswered request."""
+    """The steps for one request or, if that is None, for an order that has no unanswered request.
 
-    def __init__(self, request: Request | None, order: ClientOrder | None, settings: Settings) -> None:
+    `order` is the order unless the sandbox keeps it from the start. Without either, messages go `to` an address.
+    """
+
+    def __init__(
+        self, request: Request | None, order: Order | None, settings: Settings, to: Address | None = None
+    ) -> None:
         self.request = request
-        self.order = order
+        self.order = order if isinstance(order, ClientOrder) else None
+        self._kept = [order] if isinstance(order, KeptOrder) else request.kept if request else []
         self._settings = settings
+        self._to = to
         self._ended_as: OrdStatus | None = None
         """The status with which this script has ended the order. Only then may a fill follow the order's end."""
+        self._kept_scripts: dict[KeptOrder, KeptScript] = {}
+        self._order_ids: dict[bytes, bytes] = {}
+        """By ClOrdID, the value of {order_id} for an order that has no OrderID yet."""
+
+    @property
+    def kept(self) -> list[KeptOrder]:
+        """The orders of the script that the sandbox keeps."""
+        return [self.order.kept] if self.order is not None and self.order.kept is not None else self._kept
 
     def plan(self, step: Step) -> Records:
         """Yield the records of a step that is not a fault. Raises StepError."""
-        request = self.request if self.request is not None and not self.request.is_answered else None
+        request = self._find_unanswered()
         if step.do == "silent":
             return
-        if request is not None and step.do in ("accept", "match", "reject"):
+        if step.do == "send":
+            for message in self.render(step):
+                yield self._send(message)
+        elif step.do == "reject" and self.request is not None and self.request.is_free:
+            yield self._send(_build_business_reject(self.request, step))
+        elif self.kept:
+            yield from self._plan_kept(step)
+        elif self.exceeds_matcher(step):
+            yield from self._hand_over(step)
+        elif request is not None and step.do in _ANSWERS:
             yield from self._answer(request, step)
         elif request is not None and step.do == "pending":
             yield from self._mark_pending(request, step)
@@ -84,28 +133,152 @@ class Script:
         else:
             yield from self._change(step)
 
+    def choose_fallback(self, error: StepError) -> Step | None:
+        """Return the step that answers the request of a rule that has failed, if it still needs an answer."""
+        if self.request is not None and self.request.msg_type == LIST_CANCEL_REQUEST:
+            return Step(do="reject", text=f"the list cannot be canceled: {error}")
+        return None if self._find_unanswered() is None else ACCEPT  # which may find that it is too late
+
+    def _find_unanswered(self) -> Request | None:
+        request = self.request
+        return None if request is None or request.is_answered or request.is_free else request
+
+    def _find_market_price(self, fields: Fields) -> Fraction:
+        """Return the price at which an order with these fields is filled if it has no limit."""
+        return Fraction(self._settings.market_price)
+
     def release(self, request: Request, step: Step = ACCEPT, fields: Mapping[bytes, object] = {}) -> ReleaseRequest:
         """Return the record that executes or rejects a request. `fields` replace those of the report."""
-        order, subject = request.order, request.subject
+        order, subject, settings = request.order, request.subject, self._settings
         is_rejected, overrides = step.do == "reject", _encode_overrides(step, fields)
         status = None if order is None else order.find_status(without=request)
         position = None if order is None else order.position
+        if order is not None and request is not order.entry and not request.is_refused:
+            subject = _aim_at(order, request, is_rejected)
         if isinstance(subject, NewOrder | ReplaceOrder):
             options = order.attributes.options if order is not None else None
-            echo = encode_echo(request.message, self._settings.omit_tags, options.echo if options else b"")
+            echo = encode_echo(request.terms, settings.omit_tags, settings.echo_tags, options.echo if options else b"")
             subject = set_options(subject, echo=echo)
         elif isinstance(subject, InvalidOrder):
-            echo = encode_echo(request.message, self._settings.omit_tags)
+            echo = encode_echo(request.terms, settings.omit_tags, settings.echo_tags)
             subject = replace(subject, amounts=append_echo(subject.amounts, echo))
         if isinstance(subject, NewOrder) and not is_rejected:
             subject = set_options(subject, is_scripted=step.do != "match", overrides=overrides, status=status)
-        elif isinstance(subject, CancelOrder | ReplaceOrder) and is_rejected and position is not None:
-            subject = replace(subject, order_position=position)  # OrigClOrdID(41) may be that of a pending replace
         assert isinstance(subject, MemberRequest)
         record = replace(request.record, request=subject) if isinstance(request.record, PossDupRequest) else subject
         return ReleaseRequest(
             request.participant, position, overrides, status, request.session, request.position, record, is_rejected
         )
+
+    # --- any message
+
+    def render(self, step: Step) -> list[list[Field]]:
+        """Return the messages of a `send` step. A tag that the request lacks is taken from its order."""
+        order: Order | None = self.kept[0] if self.kept else self.order
+        terms = [*(self.request.terms if self.request else ()), *(order.terms if order else ())]
+        messages = parse_template(step.message or "").render(terms, self._look_up)
+        if (size := max(map(len, map(encode_all, messages)), default=0)) > MAX_MESSAGE_BYTES:
+            raise StepError(f"the message has {size} bytes; allowed: {MAX_MESSAGE_BYTES}")
+        return messages
+
+    def _look_up(self, name: str, fields: Fields) -> bytes:
+        if name in ("now", "today"):
+            return _format_now() if name == "now" else _format_now().partition(b"-")[0]
+        if name in ("bid", "ask"):
+            side = Side.SELL if name == "bid" else Side.BUY
+            return format_number(self._find_market_price(fields | {Tag.SIDE: b"%d" % side}))
+        if name == "id":
+            return new_id()
+        cl_ord_id = fields.get(Tag.CL_ORD_ID, b"")
+        order = self._find_reported(cl_ord_id) or (self.kept[0] if self.kept else self.order)
+        return (order and order.order_id) or self._order_ids.setdefault(cl_ord_id, new_id())
+
+    def _find_reported(self, cl_ord_id: bytes) -> Order | None:
+        """Return the order of the script that has a ClOrdID, or an unanswered cancel or replace with it."""
+        text = cl_ord_id.decode("latin-1")
+        orders: list[Order] = [*self.kept] or [*filter(None, [self.order])]
+        return next((it for it in orders if text in (it.cl_ord_id, *(each.cl_ord_id for each in it.changes))), None)
+
+    def _send(self, message: list[Field]) -> ScriptStep:
+        """Return the record that sends a message. If that answers the request, no later step does."""
+        report, request = index_fields(to_fix_4_4(message)), self._find_unanswered()
+        is_event = report[Tag.MSG_TYPE] == EXECUTION_REPORT and report.get(Tag.EXEC_TYPE) != b"I"
+        order = self._find_reported(report.get(Tag.CL_ORD_ID, b"")) if is_event else None
+        answered = request if request is not None and is_answer(report, request, order is not None) else None
+        if isinstance(order, ClientOrder) and order.entry.is_answered:
+            is_changed = answered is not None and order.is_scripted and order.is_open
+            order = order if is_changed else None  # any other report leaves the venue's order as it is
+        return self._carry(Envelope(message), order, answered)
+
+    def _carry(self, envelope: Envelope, order: Order | None, answered: Request | None) -> ScriptStep:
+        """Return the record that sends an envelope. If it reports an order, the sandbox keeps that from then on."""
+        if isinstance(order, ClientOrder) and order.entry.is_answered:
+            return EndOrder(order.entry.participant, order.position, envelope.seal(), OrdStatus.CANCELED)
+        source = answered or self.request or (self.order.entry if self.order else None)
+        if isinstance(order, KeptOrder) or (source is None and self.kept):
+            source = answered or (order or self.kept[0]).entry
+        to = self._to if source is None else source.sender
+        assert to is not None
+        if isinstance(order, KeptOrder) and answered is None:
+            to = to._replace(route=order.route)
+        return build_carrier(to, envelope, answered.position if answered else None, order.key if order else "")
+
+    # --- orders that the sandbox keeps
+
+    def _plan_kept(self, step: Step) -> Records:
+        request = self._find_unanswered()
+        if request is not None and request.kind == "order" and step.do == "match":
+            if not request.is_wrapped:
+                yield self.release(request, step)  # the venue gives its own reason
+                return
+            if (tag := find_obstacle(Frame(request.version, request.terms))) and tag not in request.fields:
+                yield self._send(_build_missing_tag_reject(request, tag))
+                return
+            step = Step(do="reject", text=getattr(request.subject, "detail", ""))
+        orders = [order for order in self.kept if order.is_open] if len(self.kept) > 1 else []
+        for order in self.kept if step.do in ("bust", "correct") else orders or self.kept[:1]:
+            if order not in self._kept_scripts:
+                self._kept_scripts[order] = self._open_script(order)
+            for report in self._kept_scripts[order].plan(self._find_change(), step):
+                yield self._carry_report(order, report)
+
+    def report_status(self, fields: Mapping[bytes, object]) -> ScriptStep:
+        """Return the record of a kept order's status report to the script's address, with further fields."""
+        (order,) = self.kept
+        assert self._to is not None
+        message = self._open_script(order).report_status(ACCEPT, fields).message
+        return build_carrier(self._to, Envelope(translate_report(order.entry.version, message)))
+
+    def _open_script(self, order: KeptOrder) -> KeptScript:
+        market_price = partial(self._find_market_price, index_fields(order.terms))
+        return KeptScript(order, self._settings, market_price, _format_now)
+
+    def _find_change(self) -> Request | None:
+        request = self._find_unanswered()
+        return None if request is None or request.kind == "order" else request
+
+    def _carry_report(self, order: Order, report: Report) -> ScriptStep:
+        envelope = Envelope(translate_report(order.entry.version, report.message), list_changes(report.step))
+        answered = report.answered or (None if order.entry.is_answered else order.entry)
+        return self._carry(envelope, order, answered)
+
+    def exceeds_matcher(self, step: Step) -> bool:
+        """Return whether a step gives a scripted order terms or a fill that the matcher cannot represent."""
+        order, request = self.order, self._find_unanswered()
+        if order is None or not order.is_scripted or not order.is_open:
+            return False
+        if step.do in ("accept", "match"):
+            return request is not None and request.kind == "replace" and not order.fits(request)
+        return step.do in ("fill", "restate") and bool(step.price) and self._measure_ticks(order, step.price or "") <= 0
+
+    def _hand_over(self, step: Step) -> Records:
+        """Yield the records of a step with which the matcher's order ends, and the sandbox's own continues."""
+        order = self._find_open_order()
+        first = next(self._open_script(order.convert()).plan(self._find_change(), step))
+        yield self._carry_report(order, first)
+        is_complete = first.answered is not None if step.do in _ANSWERS else first.step is step
+        if not is_complete:  # it has only acknowledged the order
+            yield from self.plan(step)
 
     # --- answers to the request
 
@@ -113,17 +286,14 @@ class Script:
         order, fields = request.order, dict[bytes, object]()
         was_open = order is not None and order.is_open
         if order is not None and request is not order.entry and not order.entry.is_answered:
-            if isinstance(request.subject, StatusRequest):
+            if request.kind == "status":
                 yield from self._mark_pending(order.entry, ACCEPT)
             else:
                 yield self.release(order.entry)
-        if _enters_book(request, step) and (terms := find_stand_ins(request.message)):
-            listed = b", ".join(map(b"=".join, terms)).decode()
-            step = Step(do="reject", text=f"the real book does not support {listed}")
-        if step.do == "reject" and isinstance(request.subject, NewOrder):
-            fields[Tag.ORD_REJ_REASON] = _choose_reason(step, _BROKER_OPTION_FOR_ORDER)
+        if step.do == "reject" and isinstance(request.subject, NewOrder | InvalidOrder):
+            fields[Tag.ORD_REJ_REASON] = choose_reason(step, Tag.ORD_REJ_REASON)
         elif step.do == "reject":
-            fields[Tag.CXL_REJ_REASON] = _choose_reason(step, _BROKER_OPTION_FOR_CANCEL)
+            fields[Tag.CXL_REJ_REASON] = choose_reason(step, Tag.CXL_REJ_REASON)
             if order is not None:
                 fields[Tag.ORIG_CL_ORD_ID] = order.cl_ord_id
         yield self.release(request, step, fields)
@@ -131,12 +301,12 @@ class Script:
             self._ended_as = OrdStatus.CANCELED
 
     def _mark_pending(self, request: Request, step: Step) -> Records:
-        order, subject = self._find_open_order(), request.subject
+        order = self._find_open_order()
         status, fields = OrdStatus.PENDING_NEW, dict[bytes, object]()
-        if isinstance(subject, CancelOrder | ReplaceOrder):
-            status = OrdStatus.PENDING_CANCEL if isinstance(subject, CancelOrder) else OrdStatus.PENDING_REPLACE
+        if request.kind in ("cancel", "replace"):
+            status = OrdStatus.PENDING_CANCEL if request.kind == "cancel" else OrdStatus.PENDING_REPLACE
             request.is_pending = True
-            fields = {Tag.CL_ORD_ID: subject.cl_ord_id, Tag.ORIG_CL_ORD_ID: order.cl_ord_id}
+            fields = {Tag.CL_ORD_ID: request.cl_ord_id, Tag.ORIG_CL_ORD_ID: order.cl_ord_id}
         fields[Tag.EXEC_TYPE] = f"{status:X}"
         if order.entry.is_answered:
             yield _report(order, step, fields)
@@ -179,7 +349,7 @@ class Script:
             yield _report(order, step, {Tag.EXEC_TYPE: f"{OrdStatus.DONE_FOR_DAY:X}"})
         else:
             yield _end(order, step)
-            self._ended_as = _ENDINGS[step.do]
+            self._ended_as = ENDINGS[step.do]
 
     def _fill(self, order: ClientOrder, step: Step, fields: Mapping[bytes, object]) -> FillOrder:
         leaves = order.attributes.quantity - order.cum_qty
@@ -197,7 +367,7 @@ class Script:
         )
 
     def _restate(self, order: ClientOrder, step: Step) -> RestateOrder:
-        reason = _choose_reason(step, _BROKER_OPTION_FOR_RESTATEMENT)
+        reason = choose_reason(step, Tag.EXEC_RESTATEMENT_REASON)
         return replace(
             _report(order, step, {Tag.EXEC_RESTATEMENT_REASON: reason}),
             quantity=step.quantity and _count_lots(order, step.quantity),
@@ -207,12 +377,11 @@ class Script:
     def _amend(self, step: Step) -> AmendFill:
         order = self.order
         fills = [] if order is None else order.fills
-        standing = [fill for fill in fills if getattr(fill, "quantity", None) != 0]
-        if order is None or not standing or (step.fill or 0) > len(fills):
-            raise StepError(f"the order has {len(fills)} fills, of which {len(standing)} stand; fill it first")
+        index = select_fill([getattr(fill, "quantity", None) != 0 for fill in fills], step)
+        assert order is not None
         price = step.price and price_text(self._count_ticks(order, step.price), order.units)
         quantity = step.quantity and quantity_text(_count_lots(order, step.quantity), order.units)
-        trade = identify_trade(standing[-1] if step.fill is None else fills[step.fill - 1])
+        trade = identify_trade(fills[index])
         amendment = AmendTrade(*trade, price, "0" if step.do == "bust" else quantity, AUTHOR, "")
         return AmendFill(order.entry.participant, order.position, b"", order.find_status(), amendment)
 
@@ -221,32 +390,84 @@ class Script:
             raise OrderEndedError("the order is not open")
         return self.order
 
-    def _count_ticks(self, order: ClientOrder, text: str) -> int:
+    def _measure_ticks(self, order: ClientOrder, text: str) -> Fraction:
         """Convert a step's price. The limit of an order without one is its stop price or the market price."""
         mantissa, decimals, _, _ = order.units
         tick, options = Fraction(mantissa, 10**decimals), order.attributes.options
         ticks = Fraction(text.removeprefix("limit").replace(" ", "")) / tick
         if text.startswith("limit"):
             own = order.attributes.price or (options and options.stop_price)
-            ticks += own or Fraction(self._settings.market_price) / tick
+            ticks += own or self._find_market_price(order.entry.fields) / tick
+        return ticks
+
+    def _count_ticks(self, order: ClientOrder, text: str) -> int:
+        ticks = self._measure_ticks(order, text)
         if ticks % 1 or not 0 < ticks <= MAX_INT:
             raise StepError(f"price {text}: not a multiple above 0 of the tick size {price_text(1, order.units)}")
         return int(ticks)
 
 
-def _enters_book(request: Request, step: Step) -> bool:
-    """Return whether a step would put the terms of an order or replace in the real book."""
-    if isinstance(request.subject, ReplaceOrder) and request.order is not None and step.do != "reject":
-        options = request.order.attributes.options
-        return options is None or not options.is_scripted
-    return isinstance(request.subject, NewOrder) and step.do == "match"
+def _aim_at(order: ClientOrder, request: Request, is_rejected: bool) -> SessionRecord:
+    """Return the record of a cancel, replace or status request so that the matcher finds its order.
+
+    Only an order in the real book needs a request that names it correctly.
+    """
+    subject, terms = request.subject, order.attributes
+    assert isinstance(subject, ChangeRequest | StatusRequest)
+    has_alias = bool(order.overridden_ids) and Tag.ORDER_ID in request.fields
+    if not (order.is_scripted or request.is_wrapped or has_alias or is_rejected):
+        return subject
+    if isinstance(subject, StatusRequest):
+        return replace(subject, order_position=order.position, symbol=terms.symbol, side=terms.side)
+    ids = subject.cl_ord_id, subject.orig_cl_ord_id or order.cl_ord_id, order.position, terms.symbol
+    head = subject.sequence_index, subject.msg_seq_num, subject.route, *ids
+    if request.kind == "cancel":
+        return CancelOrder(*head, terms.side)
+    if order.is_scripted and not order.fits(request):  # it is rejected, or too late, so its terms do not matter
+        return ReplaceOrder(*head, None, terms.side, terms.order_type, None, None, None, order.units)
+    return replace(subject, order_position=order.position, symbol=terms.symbol)
 
 
-def check_fill_quantity(order: ClientOrder, step: Step) -> None:
+def _build_business_reject(request: Request, step: Step) -> list[Field]:
+    fields = {
+        Tag.BUSINESS_REJECT_REF_ID: request.fields.get(BUSINESS_ID_TAGS.get(request.msg_type, b""), b""),
+        Tag.BUSINESS_REJECT_REASON: b"%d" % choose_reason(step, Tag.BUSINESS_REJECT_REASON),
+        Tag.TEXT: (step.text or "").encode("latin-1"),
+    }
+    return apply_patch(_build_reject(BUSINESS_MESSAGE_REJECT, request, fields), list_changes(step))
+
+
+def _build_missing_tag_reject(request: Request, tag: bytes) -> list[Field]:
+    code = SessionRejectReason.REQUIRED_TAG_MISSING
+    fields = {
+        Tag.REF_TAG_ID: tag,
+        Tag.SESSION_REJECT_REASON: b"%d" % code.reason,
+        Tag.TEXT: code.format().text.encode(),
+    }
+    return _build_reject(REJECT, request, fields)
+
+
+def _build_reject(msg_type: bytes, request: Request, fields: Mapping[bytes, bytes]) -> list[Field]:
+    head = {
+        Tag.MSG_TYPE: msg_type,
+        Tag.REF_SEQ_NUM: request.fields[Tag.MSG_SEQ_NUM],
+        Tag.REF_MSG_TYPE: request.msg_type,
+    }
+    return [field for field in {**head, **fields}.items() if field[1]]
+
+
+def _format_now() -> bytes:
+    """Return the time with milliseconds, which every FIX version allows."""
+    return timestamp_text(UtcNs(time.time_ns()))[:_MILLISECONDS]
+
+
+def check_fill_quantity(order: Order, step: Step) -> None:
     """Raise StepError for a manual fill of more than an open order has left. In a rule, such a step fills the rest."""
-    leaves = order.attributes.quantity - order.cum_qty
-    if step.do == "fill" and step.quantity and order.is_open and _count_lots(order, step.quantity) > leaves:
-        raise StepError(f"quantity {step.quantity}: only {quantity_text(leaves, order.units)} is left")
+    if step.do != "fill" or not step.quantity or not order.is_open:
+        return
+    kept = order if isinstance(order, KeptOrder) else order.convert()
+    if kept.quantity and count_quantity(kept, step.quantity) > (leaves := kept.quantity - kept.cum_qty):
+        raise StepError(f"quantity {step.quantity}: only {format_number(leaves).decode()} is left")
 
 
 def _count_lots(order: ClientOrder, text: str) -> int:
@@ -256,7 +477,7 @@ def _count_lots(order: ClientOrder, text: str) -> int:
     if text.endswith("%"):
         lots_per_unit = 1 / lot
         unit = int(lots_per_unit) if not lots_per_unit % 1 and not total % lots_per_unit else 1
-        lots = Fraction(max(1, total * Fraction(text[:-1]) // (100 * unit)) * unit)
+        lots = count_share(total, text, unit)
     else:
         lots = Fraction(text) / lot
     if lots % 1 or lots > MAX_INT:
@@ -273,21 +494,24 @@ def _report(order: ClientOrder, step: Step, fields: Mapping[bytes, object]) -> R
 
 
 def _end(order: ClientOrder, step: Step) -> EndOrder:
-    status = _ENDINGS[step.do]
+    status = ENDINGS[step.do]
     fields: dict[bytes, object] = {Tag.EXEC_TYPE: f"{status:X}", Tag.ORD_STATUS: f"{status:X}"}
     if status is OrdStatus.REJECTED:
-        fields[Tag.ORD_REJ_REASON] = _choose_reason(step, _BROKER_OPTION_FOR_ORDER)
+        fields[Tag.ORD_REJ_REASON] = choose_reason(step, Tag.ORD_REJ_REASON)
     elif step.reason is not None:
         fields[Tag.EXEC_RESTATEMENT_REASON] = step.reason
     return EndOrder(order.entry.participant, order.position, _encode_overrides(step, fields), status)
 
 
-def _choose_reason(step: Step, default: int) -> int:
-    return default if step.reason is None else step.reason
-
-
 def _encode_overrides(step: Step, fields: Mapping[bytes, object]) -> bytes:
-    """Encode `fields`, and the step's own text and tags, which take precedence."""
-    own = {tag.encode(): value for tag, value in (step.tags or {}).items()}
+    """Encode `fields`, and the step's own text and tags, which take precedence.
+
+    Groups and IDs travel in an envelope, because the venue can replace only single fields, and needs its own IDs.
+    """
+    if not fields and step.text is None and not step.tags:
+        return b""
+    changes = list_changes(step)
+    patch = [it for it in changes if len(it) > 1 or it[0][0] in MEMBERS or it[0][0] in IDENTIFIER_TAGS]
     text = {} if step.text is None else {Tag.TEXT: step.text}
-    return encode_all((tag, str(value).encode("latin-1")) for tag, value in {**fields, **text, **own}.items())
+    values = {tag: str(value).encode("latin-1") for tag, value in {**fields, **text}.items()}
+    return encode_all((values | dict(it[0] for it in changes if it not in patch)).items()) + Envelope((), patch).seal()

@@ -133,9 +133,9 @@ class SandboxVenue:
         await self._start(DECODER_SERVICE, "gateway")
         await self._start("monitor")  # last, so that its first health check finds the others ready
         first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
-        self.proxy = Proxy(self._gateway, first_use, self._wait_for_room)
+        self.proxy = Proxy(self._gateway, first_use)
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
-        self.driver = RuleDriver(client, self._rules, self.proxy)
+        self.driver = self.proxy.driver = RuleDriver(client, self._rules, self.proxy)
         client.start()
         self._watch(client.failed)
         self._stack.push_async_callback(client.close)
@@ -157,9 +157,6 @@ class SandboxVenue:
                 while self.proxy.has_unread_input():  # noqa: ASYNC110
                     await asyncio.sleep(_POLL_S)
                 await self.driver.wait_until_idle()
-
-    async def _wait_for_room(self, session: str) -> None:
-        await self.driver.wait_for_room(session)
 
     async def _start(self, *services: str) -> None:
         self._host.release(*services)

@@ -4,36 +4,49 @@ Only well-formed frames are changed. A garbled one passes as it is, so the sandb
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
 from operator import itemgetter
 from typing import NamedTuple
 
+from ordinal.exchange.records.trading.order_entry import SIDE_CODES, Side
 from ordinal.gateway.fix.codec.fields import Fields, encode_tags, parse_unsigned
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
 from ordinal.gateway.fix.dictionary.tags import (
+    ADMIN_MSG_TYPES,
     CREDENTIAL_TAGS,
     DATA_TAGS,
+    EXECUTION_REPORT,
     HEADER_TAGS,
     LOGON,
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
+    ORDER_MASS_CANCEL_REQUEST,
+    ORDER_MASS_STATUS_REQUEST,
     ORDER_STATUS_REQUEST,
     Tag,
 )
 from ordinal.gateway.fix.session.settings import Limits
 from ordinal.gateway.http.tokens import DEMO
-from ordinal.gateway.messages.dictionary.echo import ECHOED_TERMS, NOT_IN_REPORTS, REPORT_TAGS
-from ordinal.gateway.messages.dictionary.field_table import expand_ranges
-from ordinal.gateway.messages.dictionary.group_table import GROUPS
-from ordinal.gateway.messages.dictionary.inbound import ZERO, is_user_defined
+from ordinal.gateway.messages.dictionary.echo import NOT_IN_REPORTS, REPORT_TAGS
+from ordinal.gateway.messages.dictionary.field_table import FIELDS, expand_ranges
+from ordinal.gateway.messages.dictionary.inbound import is_user_defined
+from ordinal.gateway.messages.dictionary.translation import translate_message
+from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
+from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES
 from ordinal.history.messages import split_message
+from ordinal.sandbox.groups import Field as Field
+from ordinal.sandbox.groups import add_members
 
 VENUE_COMP_ID = "ORDINAL"
 MAX_REQUEST_BYTES = 16_384
 """Maximum size of an order, cancel, replace or status request. A longer order is rejected."""
 
-Field = tuple[bytes, bytes]
+ENVELOPE_TAG = b"%d" % 39_999
+"""The private tag with which a report carries another message; see ordinal.sandbox.envelope."""
+WRAPPER_ID = b"SANDBOX-WRAPPER"
+"""The ClOrdID of an OrderStatusRequest that only takes another message through the gateway."""
 
 _TRAILER = re.compile(rb"\x0110=[0-9]{3}\x01")
 _FRAME = re.compile(rb"8=(FIX[^\x01]*)\x019=0*([0-9]{1,9})\x01(35=.*\x01)(10=[0-9]{3}\x01)", re.DOTALL)
@@ -42,7 +55,7 @@ _TAG_OF = itemgetter(0)
 _SECRET = re.compile(rb"(\x01(?:%b)=)[^\x01]+" % b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME}))
 _MAX_FRAME_BYTES = 128 * 1024
 """Input without a CheckSum is forwarded once it is this long."""
-_NO_SYMBOL = b"[N/A]"
+NO_SYMBOL = b"[N/A]"
 
 _IDENTIFYING_TAGS = frozenset((
     Tag.CL_ORD_ID, Tag.ORIG_CL_ORD_ID, Tag.ORDER_ID, Tag.ACCOUNT, Tag.SYMBOL, Tag.SIDE,
@@ -59,22 +72,38 @@ _VENUE_TAGS = {
     ORDER_STATUS_REQUEST: _IDENTIFYING_TAGS - {Tag.ORIG_CL_ORD_ID} | {Tag.ORD_STATUS_REQ_ID},
 }
 """By MsgType, the tags of a request that the venue acts on."""
+_MASS_REQUESTS = (ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST)
+_REQUIRED_TAGS = {
+    NEW_ORDER_SINGLE: (Tag.SIDE, Tag.TRANSACT_TIME, Tag.ORD_TYPE),
+    ORDER_CANCEL_REPLACE_REQUEST: (Tag.SIDE, Tag.TRANSACT_TIME, Tag.ORD_TYPE),
+    ORDER_CANCEL_REQUEST: (Tag.SIDE, Tag.TRANSACT_TIME),
+    ORDER_STATUS_REQUEST: (Tag.CL_ORD_ID, Tag.SIDE),
+}
+"""By MsgType, the tags without which only the rules can answer a request."""
+_READABLE_VALUES = {
+    Tag.SIDE: frozenset(SIDE_CODES.values()),
+    **{tag: frozenset(map(str.encode, FIELDS[tag].values)) for tag in (Tag.ORD_TYPE, Tag.TIME_IN_FORCE)},
+}
 _DATA_FIELD_TAGS = frozenset((*DATA_TAGS, *DATA_TAGS.values()))
-_NEVER_ECHOED = REPORT_TAGS.union(NOT_IN_REPORTS, HEADER_TAGS, CREDENTIAL_TAGS, _DATA_FIELD_TAGS)
+_NEVER_ECHOED = REPORT_TAGS.union(
+    HEADER_TAGS, CREDENTIAL_TAGS, _DATA_FIELD_TAGS, (Tag.SELF_MATCH_PREVENTION_INSTRUCTION, ENVELOPE_TAG)
+)
+_AFTER_LEG_ORDER_QTY = frozenset(expand_ranges(["564-565", "587-588", "654", "683", "690", "1366"]))
+"""The tags of a leg that precede LegOrderQty(685) in an order of QuickFIX/J, and must follow it in a report."""
+_EXEC_TYPES_OF_FIX_4_2 = {b"%d" % code: exec_type for code, exec_type in enumerate((b"H", b"G", b"I"), 1)}
+"""By ExecTransType(20), the ExecType(150) of later versions."""
+_FILLS_OF_FIX_4_2 = (b"%d" % 1, b"%d" % 2)
 _IGNORED_IN_LOGON = CREDENTIAL_TAGS.union(_DATA_FIELD_TAGS, [Tag.TEST_MESSAGE_INDICATOR])
 _ONLY_IN_FIX_4_2 = "47 76 109 205 439 440"
 _FOREIGN_TAGS = {
     begin_string: frozenset(expand_ranges(tags.split())) - REPORT_TAGS
     for begin_string, tags in (
-        (b"FIX.4.2", "209 218 220-222 224-229 232-236 239-247 255 256 305-318 423 435 436"),
-        (b"FIX.4.4", f"{_ONLY_IN_FIX_4_2} 209 522 768-771 957-4999"),
+        (b"FIX.4.2", "209 218 220-222 224-229 232-236 239-257 305-318 423 435 436"),
+        (b"FIX.4.4", f"{_ONLY_IN_FIX_4_2} 209 522 685 768-771 957-4999"),
         (b"FIXT.1.1", _ONLY_IN_FIX_4_2),
     )
 }
 """By version, the echoed tags of other versions that its ExecutionReport lacks, and that the venue does not remove."""
-_OTHER_ORDER_TYPES = b"6 7 8 9 A C D E F G H I J L M P Q".split()
-_OTHER_TIMES_IN_FORCE = b"5 8 9 A B C".split()
-"""The standard values of OrdType(40) and TimeInForce(59) that the venue lacks."""
 
 
 class Frame(NamedTuple):
@@ -135,22 +164,27 @@ def parse_frame(data: bytes) -> Frame | None:
 
 def list_symbols(frame: Frame) -> list[bytes]:
     """Return the symbols that a message names. A request without one is about its SecurityID(48)."""
-    symbols = [value for tag, value in frame.fields if tag == Tag.SYMBOL and value not in (b"", _NO_SYMBOL)]
+    symbols = [value for tag, value in frame.fields if tag == Tag.SYMBOL and value not in (b"", NO_SYMBOL)]
     if not symbols and frame.msg_type in _VENUE_TAGS and (security_id := frame.find(Tag.SECURITY_ID)):
         return [security_id]
     return symbols
 
 
-def find_stand_ins(message: bytes) -> dict[Field, bytes]:
-    """Return the terms of a request that the venue lacks, each with the value that it gets instead, or with none."""
-    fields, stand_ins = dict(split_fields(message)), {}
-    if (order_type := fields.get(Tag.ORD_TYPE, b"")) in _OTHER_ORDER_TYPES:
-        stand_ins[Tag.ORD_TYPE, order_type] = b"1" if ZERO.fullmatch(fields.get(Tag.PRICE, b"0")) else b"2"
-    if (time_in_force := fields.get(Tag.TIME_IN_FORCE, b"")) in _OTHER_TIMES_IN_FORCE:
-        stand_ins[Tag.TIME_IN_FORCE, time_in_force] = b"0"
-    if ZERO.fullmatch(max_floor := fields.get(Tag.MAX_FLOOR, b"")):  # a hidden order
-        stand_ins[Tag.MAX_FLOOR, max_floor] = b""
-    return stand_ins
+def find_obstacle(frame: Frame) -> bytes:
+    """Return a tag for whose absence or value the gateway would reject a well-formed request, or else nothing."""
+    if frame.msg_type not in _VENUE_TAGS:
+        return Tag.MSG_TYPE
+    fields = dict(frame.fields)
+    for tag in _REQUIRED_TAGS[frame.msg_type]:
+        if tag not in fields:
+            return tag
+    for tag, values in _READABLE_VALUES.items():
+        if tag in fields and fields[tag] not in values:
+            return tag
+    for tag in (Tag.CL_ORD_ID, Tag.ORIG_CL_ORD_ID, Tag.ORDER_ID, Tag.ACCOUNT):
+        if len(fields.get(tag, b"")) > IDENTIFIER_BYTES:
+            return tag
+    return b"" if fields.get(Tag.SYMBOL, NO_SYMBOL) != NO_SYMBOL or Tag.SECURITY_ID in fields else Tag.SYMBOL
 
 
 def find_logon_stand_ins(logon: Frame) -> dict[Field, bytes]:
@@ -164,23 +198,42 @@ def find_logon_stand_ins(logon: Frame) -> dict[Field, bytes]:
     return stand_ins
 
 
-def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes]) -> Frame:
+def is_well_formed(frame: Frame) -> bool:
+    """Return whether each field has a tag number and a value."""
+    return all(tag.isdigit() and value and not tag.startswith(b"0") for tag, value in frame.fields)
+
+
+def keep_header(frame: Frame, msg_type: bytes, body: Sequence[Field] = ()) -> Frame:
+    """Return another message with the header of a frame, and so with its place in the sequence."""
+    header = (field for field in frame.fields[1:] if field[0] in HEADER_TAGS and field[0] not in _DATA_FIELD_TAGS)
+    return Frame(frame.begin_string, [(Tag.MSG_TYPE, msg_type), *header, *body])
+
+
+def encode_original(frame: Frame) -> bytes:
+    """Encode a client's message for the rules, which can also select its BeginString(8)."""
+    return encode_all([*frame.fields, (Tag.BEGIN_STRING, frame.begin_string)])
+
+
+def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bool) -> Frame:
     """Return a client's message as the venue accepts it. `renamed` has the venue's value for CompIDs and symbols.
 
-    A request keeps only the tags that the venue acts on, and carries the whole original in XmlData(213).
+    A request keeps only the tags that the venue acts on, and carries the whole original in XmlData(213). A message that
+    `is_for_rules` reaches them even if the gateway cannot read it, because a status request then takes its place.
     """
-    fields = list(frame.fields)
+    fields, original = list(frame.fields), encode_original(frame)
+    carried = (Tag.XML_DATA_LEN, b"%d" % len(original)), (Tag.XML_DATA, original)
+    if is_for_rules and frame.msg_type not in ADMIN_MSG_TYPES and find_obstacle(frame) and is_well_formed(frame):
+        body = *carried, (Tag.CL_ORD_ID, WRAPPER_ID), (Tag.SYMBOL, NO_SYMBOL), (Tag.SIDE, b"%d" % Side.BUY)
+        return rename(keep_header(frame, ORDER_STATUS_REQUEST, body), renamed)
     if frame.msg_type in _VENUE_TAGS:
-        original, symbols = encode_all(fields), list_symbols(frame)
-        stand_ins = find_stand_ins(original)
-        fields = [field for field in fields if not _is_extra(frame, field) and stand_ins.get(field) != b""]
-        renamed = {**renamed, **stand_ins}
-        if symbols and frame.find(Tag.SYMBOL) in (b"", _NO_SYMBOL):
+        fields = [field for field in fields if not _is_extra(frame, field)]
+        if frame.find(Tag.SYMBOL) in (b"", NO_SYMBOL) and (symbols := list_symbols(frame)):
             fields = [*(field for field in fields if field[0] != Tag.SYMBOL), (Tag.SYMBOL, symbols[0])]
-        if len(original) <= MAX_REQUEST_BYTES:
-            fields[1:1] = (Tag.XML_DATA_LEN, b"%d" % len(original)), (Tag.XML_DATA, original)
     else:
         fields = [field for field in fields if field[0] == Tag.CANCEL_ON_DISCONNECT or not is_user_defined(field[0])]
+    is_held = frame.msg_type in _VENUE_TAGS or frame.msg_type in _MASS_REQUESTS
+    if is_held and len(original) <= MAX_REQUEST_BYTES and all(tag != Tag.XML_DATA for tag, _ in fields):
+        fields[1:1] = carried
     if frame.msg_type == LOGON:
         fields = [*(field for field in fields if field[0] not in _IGNORED_IN_LOGON), (Tag.PASSWORD, DEMO.encode())]
     return rename(Frame(frame.begin_string, fields), renamed)
@@ -211,43 +264,79 @@ def _is_extra(frame: Frame, field: Field) -> bool:
     return tag in _DATA_FIELD_TAGS or not (tag in HEADER_TAGS or tag in _VENUE_TAGS[frame.msg_type])
 
 
-def parse_request(message: bytes) -> Fields:
-    """Return the first value of each tag of a request's original message, with the symbol that it is about."""
-    frame = Frame(b"", split_fields(message))
-    symbols = list_symbols(frame) if message else []
-    return dict(reversed(frame.fields)) | ({Tag.SYMBOL: symbols[0]} if symbols else {})
+def index_fields(fields: Sequence[Field]) -> Fields:
+    """Return the first value of each tag. A message without a Symbol(55) is about its SecurityID(48)."""
+    values = dict(reversed(fields))
+    if Tag.SECURITY_ID in values and values.get(Tag.SYMBOL, NO_SYMBOL) == NO_SYMBOL:
+        values[Tag.SYMBOL] = values[Tag.SECURITY_ID]
+    return values
 
 
-def encode_echo(message: bytes, omitted: Iterable[int], previous: bytes = b"") -> bytes:
-    """Encode the fields of an order's original message that the venue would not report, in their original order.
+def to_fix_4_4(message: Sequence[Field]) -> Sequence[Field]:
+    """Return an ExecutionReport of FIX 4.2 with the ExecType(150) of later versions, and any other message as it is."""
+    values = dict(message)
+    if values[Tag.MSG_TYPE] != EXECUTION_REPORT or Tag.EXEC_TYPE not in values:
+        return message
+    exec_type = b"F" if values[Tag.EXEC_TYPE] in _FILLS_OF_FIX_4_2 else values[Tag.EXEC_TYPE]
+    exec_type = _EXEC_TYPES_OF_FIX_4_2.get(values.get(Tag.EXEC_TRANS_TYPE, b""), exec_type)
+    return [(tag, exec_type if tag == Tag.EXEC_TYPE else value) for tag, value in message if tag != Tag.EXEC_TRANS_TYPE]
 
-    For a replace, `previous` is the order's echo. A term in it must be echoed again, or it would outlast the replace.
-    Its other fields are kept unless the replace has their tags.
+
+def translate_report(begin_string: bytes, message: Sequence[Field]) -> list[Field]:
+    """Return a report of FIX 4.4 in another version, as the venue would translate its own."""
+    wire_format = select_wire_format(begin_string.decode(), Dialect.STRICT.value, None)
+    fields = (field for field in message[1:] if field[0] not in _DATA_FIELD_TAGS)
+    _, body = translate_message(wire_format, message[0][1], encode_all(fields))
+    return [message[0], *split_fields(body)]
+
+
+def list_echoed(terms: Sequence[Field], omitted: tuple[int, ...], added: tuple[int, ...]) -> list[Field]:
+    """Return the fields of an order that the venue would not report, in their original order.
+
+    `omitted` and `added` are the settings `omit_tags` and `echo_tags`.
     """
-    terms = {tag for tag, _ in (*find_stand_ins(message), *split_message(previous)) if tag in ECHOED_TERMS}
-    frame = Frame(b"", split_fields(message))
-    echoed = _list_echoed(frame, _add_members(encode_tags(omitted)), {*terms, Tag.SELF_MATCH_PREVENTION_ID})
-    replaced = _add_members([tag for tag, _ in frame.fields]).union(ECHOED_TERMS, [Tag.PRICE])
-    return encode_all([*echoed, *(field for field in split_message(previous) if field[0] not in replaced)])
+    excluded = _list_excluded(omitted, added)
+    echoed: list[Field] = []
+    for field in terms:
+        if field[0] not in excluded:
+            at = len(echoed)
+            while field[0] == Tag.LEG_ORDER_QTY and at and echoed[at - 1][0] in _AFTER_LEG_ORDER_QTY:
+                at -= 1
+            echoed.insert(at, field)
+    return echoed
+
+
+@lru_cache(maxsize=8)
+def _list_excluded(omitted: tuple[int, ...], added: tuple[int, ...]) -> frozenset[bytes]:
+    return _NEVER_ECHOED.union(NOT_IN_REPORTS - add_members(encode_tags(added)), add_members(encode_tags(omitted)))
+
+
+def encode_echo(
+    terms: Sequence[Field], omitted: tuple[int, ...], added: tuple[int, ...], previous: bytes = b""
+) -> bytes:
+    """Encode what the matcher's reports of an order must repeat; see `list_echoed`.
+
+    For a replace, `previous` is the order's echo. Its fields are kept unless the replace has their tags. An
+    ExecInst(18) in it must be echoed again, or it would outlast the replace.
+    """
+    frame, before = Frame(b"", terms), split_fields(previous)
+    unreported = [
+        field
+        for field in terms
+        if field[0] in (Tag.EXEC_INST, Tag.PRICE)
+        and int(field[0]) not in omitted
+        and (_is_extra(frame, field) or (field[0] == Tag.EXEC_INST and Tag.EXEC_INST in dict(before)))
+    ]
+    if before:
+        replaced = add_members(tag for tag, _ in terms).union((Tag.EXEC_INST, Tag.PRICE))
+        before = [field for field in before if field[0] not in replaced]
+    return encode_all([*unreported, *list_echoed(terms, omitted, added), *before])
 
 
 def append_echo(fields: bytes, echo: bytes) -> bytes:
     """Return encoded fields, followed by those of `echo` whose tags they lack."""
     present = dict(split_message(fields))
     return fields + encode_all(field for field in split_message(echo) if field[0] not in present)
-
-
-def _add_members(tags: Collection[bytes]) -> set[bytes]:
-    """Return the tags, with the members of each repeating group that one of them counts."""
-    return set(tags).union(*(_add_members(GROUPS[tag].tags) for tag in tags if tag in GROUPS))
-
-
-def _list_echoed(frame: Frame, omitted: set[bytes], included: set[bytes]) -> Iterator[Field]:
-    for field in frame.fields:
-        tag = field[0]
-        is_unreported = tag in (Tag.EXEC_INST, Tag.PRICE) or tag not in _NEVER_ECHOED
-        if tag not in omitted and (tag in included or (is_unreported and _is_extra(frame, field))):
-            yield field
 
 
 def mask_credentials(data: bytes) -> bytes:

@@ -127,6 +127,13 @@ class TemporaryVenue:
         after: dict[str, Any] = self._call("POST", f"/orders/{quote(order, safe='')}/{quote(do, safe='')}", keys)
         return after
 
+    def send(self, session: str, message: str) -> None:
+        """Send any message to a client, as in `send("ACME-1", "35=B|148=Hello")`, or the lines of a FIX log.
+
+        Raises ValueError if the message is invalid or the session does not exist.
+        """
+        self._call("POST", f"/sessions/{quote(session, safe='')}/send", {"message": message})
+
     def list_open_orders(self) -> list[dict[str, Any]]:
         """Return the clients' open orders, oldest first."""
         return list(self._call("GET", "/orders")["orders"])

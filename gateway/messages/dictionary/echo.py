@@ -30,9 +30,13 @@ REPORT_TAGS: Final = frozenset(
 ECHOED_TERMS: Final = (Tag.EXEC_INST, Tag.ORD_TYPE, Tag.TIME_IN_FORCE, Tag.MAX_FLOOR)
 """The tags that a sandbox may echo in place of the venue's own values."""
 
-_ORDER_ONLY_TAGS = "23 70 78-81 114 117 121 140 203 204 336 386 467 524 525 538 539 545 586 625 640 661 736 804 805"
+_ORDER_ONLY_TAGS = """
+23 67-70 73 78-81 100 114 117 121 140 160 203 204 336 352 353 386 390 391 394 401 414 415 433 467 524 525 538 539 545
+550 552 563 586 625 640 659 661 670-675 736 756-760 765-767 804-807 893 948-954 962 1069 1080 1081 1116-1122 1133 1367
+1377 1378 1385 1690 1829 2388 2401 2493-2514 2829 2953
+"""
 NOT_IN_REPORTS: Final = frozenset(expand_ranges(_ORDER_ONLY_TAGS.split()))
-"""The standard tags of an order that would make an ExecutionReport invalid, except ExDestination(100)."""
+"""The standard tags of an order, also in a list, a cross or with legs, that would make an ExecutionReport invalid."""
 
 _NOT_IN_FIX_4_4: Final = re.compile(
     rb"\x01(?:2362=|2376=|447=(?![1-9A-I]\x01)|452=(?!(?!23\x01)(?:[1-9]|[12]\d|3[0-8])\x01)"

@@ -66,7 +66,7 @@ async def test_unknown_tags_are_echoed_in_their_order(sandbox: RunningSandbox, v
     echoed = "167=OPT|200=202703|201=1|202=150|15=USD|100=XLON|526=S|453=2|448=A|452=1|448=B|452=3|847=1|"
     echoed += "957=1|958=Pace|960=5|9001=2|9002=a|9002=b|2362=me|"
     copies = await sandbox.log_on("RISK", "drop_copy")
-    client = await sandbox.start(version=version)
+    client = await sandbox.start("echo_tags = [100]", version=version)
     await client.order(terms=f"38=1|40=2|44=5|18=G|386=2|336=A|336=B|58=note|354=3|355=a|b|{echoed[:-1]}")
     for frame in await client.fix.frames(2):
         assert (f"|{echoed}" in frame, rows([frame], 18, 386, 58)) == (True, ["G - -"])
@@ -74,7 +74,7 @@ async def test_unknown_tags_are_echoed_in_their_order(sandbox: RunningSandbox, v
     if version != "FIX.4.4":
         copied = copied.replace("957=1|958=Pace|960=5|", "")
     assert [copied in frame for frame in await copies.frames(2)] == [True, True]
-    sandbox.set_rules("omit_tags = [100]\n" + rule('"reject"'))
+    sandbox.set_rules(rule('"reject"'))
     await client.order("R", "38=1|40=2|44=5|100=XLON|9001=x")
     assert await client.read(1, 150, 100, 9001) == ["8 - x"]
 
@@ -185,7 +185,7 @@ async def test_fault_steps_affect_the_reports_that_follow_them(sandbox: RunningS
 
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_order_that_the_gateway_rejects_keeps_its_tags(sandbox: RunningSandbox, version: str) -> None:
-    client = await sandbox.start(version=version)
+    client = await sandbox.start(rule('"match"'), version=version)
     await client.order(terms="38=1|40=2|44=0.0000000001|2362=7|9001=VWAP|15=USD")
     (reject,) = await client.fix.frames(1)
     assert [values([reject], tag) for tag in (150, 38, 2362, 9001, 15)] == [["8"], ["1"], ["7"], ["VWAP"], ["USD"]]
@@ -246,10 +246,10 @@ async def test_real_book_rejects_the_terms_that_it_lacks(sandbox: RunningSandbox
     await client.order("P", "38=1|40=P|44=5")
     await client.order()
     await client.send("G", f"11=Y|41=X|60={utc_now()}|38=1|40=2|44=5|59=5")
-    assert await client.read(3, 35, 39, 58) == [
-        "8 8 the real book does not support 40=P",
+    assert [row.partition(":")[0] for row in await client.read(3, 35, 39, 58)] == [
+        "8 8 UNSUPPORTED_ORDER_TYPE",
         "8 0 -",
-        "9 0 the real book does not support 59=5",
+        "9 0 UNSUPPORTED_TIME_IN_FORCE",
     ]
 
 

@@ -84,7 +84,7 @@ async def test_invalid_rules_leave_the_old_ones(sandbox: RunningSandbox, tmp_pat
     ("path", "body", "code"),
     [
         ("/orders/X/fill", {"quantity": "0.000000001"}, "conflict"),
-        ("/orders/X/fill", {"price": -1}, "invalid_request"),
+        ("/orders/X/fill", {"price": "x"}, "invalid_request"),
         ("/orders/X/bust", {}, "conflict"),
         ("/orders/X/steal", {}, "invalid_request"),
         ("/orders/Q/fill", {}, "not_found"),

@@ -5,14 +5,14 @@ import re
 import pytest
 
 from ordinal.sandbox.rules import InvalidRulesError, Rules, load_example
-from ordinal.sandbox.wire import parse_request
+from ordinal.sandbox.wire import index_fields, split_fields
 from tests.tidy.sources import ROOT
 
 ORDER = "35=D|49=OMS-1|55=VOD LN|54=5|38=100|44=9.50|9001=GAP|"
 
 
 def select(rules: Rules, message: str = ORDER) -> list[str]:
-    return [step.do for step in rules.select_steps(parse_request(message.replace("|", "\x01").encode()))]
+    return [step.do for step in rules.select_steps(index_fields(split_fields(message.replace("|", "\x01").encode())))]
 
 
 @pytest.mark.parametrize(

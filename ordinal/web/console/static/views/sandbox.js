@@ -1,4 +1,4 @@
-// Sandbox: the clients' open orders and fills with steps to run by hand, the FIX messages, and the rules.
+// Sandbox: the clients' open orders and fills with steps to run by hand, the FIX messages, a form to send one, and the rules.
 
 import { attempt, get, poll, send } from "../api.js";
 import { el, patch } from "../dom.js";
@@ -8,6 +8,7 @@ import { errorNotice, field, form, notice, panel, scroller, table } from "../wid
 const ACTIONS = ["accept", "fill", "reject", "cancel"];
 const FILL_ACTIONS = ["bust", "correct"];
 const SHOWN_FILLS = 100;
+const SAMPLE_MESSAGE = "35=B|148=Closing early|33=1|58=At noon, or lines of a FIX log";
 const HIDDEN_TAGS = ["8", "9", "10", "35", "49", "52", "56"];
 const DIRECTIONS = { in: "From client", out: "To client", event: "Event" };
 
@@ -58,7 +59,10 @@ export function showSandbox(root, _query, signal) {
   const [quantity, price, text] = ["the rest", "the limit", "none"].map((placeholder) => el("input", { placeholder }));
   const [newQuantity, newPrice] = [0, 1].map(() => el("input", { placeholder: "unchanged" }));
   const rules = el("textarea", { rows: 16, spellcheck: "false", "aria-label": "Rules in TOML" });
-  const [stepResult, fillResult, rulesResult] = [0, 1, 2].map(() => el("p.result", { role: "status" }));
+  const session = el("input", { placeholder: "as in the messages", required: true });
+  const message = el("textarea", { rows: 3, spellcheck: "false", placeholder: SAMPLE_MESSAGE, "aria-label": "Message" });
+  const [stepResult, fillResult, sendResult, rulesResult] = [0, 1, 2, 3].map(() => el("p.result", { role: "status" }));
+  const sendButton = el("button.primary", "Send");
   const resetButton = el("button.secondary", "Reset everything");
 
   const run = (result, task) =>
@@ -72,6 +76,11 @@ export function showSandbox(root, _query, signal) {
     );
   const loadRules = async () => void (rules.value = (await get("sandbox/rules", {}, signal)).text);
   const saveRules = () => run(rulesResult, async () => toLabel((await send("PUT", "sandbox/rules", rules.value)).message));
+  const sendMessage = () =>
+    run(sendResult, async () => {
+      const path = `sandbox/sessions/${encodeURIComponent(session.value.trim())}/send`;
+      return (await send("POST", path, JSON.stringify({ message: message.value }))).message;
+    });
 
   async function refresh() {
     const [{ orders: open, total }, standing, { messages: entries, omitted }] = await Promise.all([
@@ -115,6 +124,7 @@ export function showSandbox(root, _query, signal) {
     panel("open-orders", "Open orders", [terms, stepResult, orders], resetButton),
     panel("sandbox-fills", "Fills", [corrections, fillResult, fills]),
     panel("fix-messages", "FIX messages, newest first", messages),
+    panel("send-message", "Send a message", form(sendMessage, field("Session", session), message, sendButton, sendResult)),
     panel("rules", "Rules", form(saveRules, rules, el("button.primary", "Apply rules"), rulesResult)),
   );
   attempt(loadRules, () => {}, signal);

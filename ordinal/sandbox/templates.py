@@ -1,0 +1,180 @@
+"""The text of a message to send: a template with placeholders, or a line of a FIX log. Sans-I/O."""
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from ordinal.gateway.fix.dictionary.tags import (
+    ADMIN_MSG_TYPES,
+    LOGON,
+    NEW_ORDER_LIST,
+    NEW_ORDER_MULTILEG,
+    NEW_ORDER_SINGLE,
+    ORDER_CANCEL_REPLACE_REQUEST,
+    ORDER_CANCEL_REQUEST,
+    REJECT,
+    Tag,
+)
+from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
+from ordinal.sandbox.wire import ENVELOPE_TAG, Frame, split_fields
+
+NAMES = ("id", "order_id", "now", "today", "bid", "ask")
+"""The placeholders that are not tags of the request."""
+LookUp = Callable[[str, dict[bytes, bytes]], bytes]
+"""Gives the value of one of NAMES each time that it occurs, from the fields of the request or of an entry."""
+_MAX_DEPTH = 4
+_CLIENT_TYPES = (NEW_ORDER_SINGLE, NEW_ORDER_MULTILEG, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST)
+
+_LOGGED = re.compile(r"8=FIXT?\.\d\.\d(.{1,8}?)9=\d+\1(.*?)(?:\1(?:10=\d{3}\b.*)?)?$")
+"""A message in a line of a log. The groups are its separator, and its fields from MsgType(35) on."""
+_PLACEHOLDER = re.compile(rb"\{(\w+)(?::([^{}]*))?\}")
+_DIRECTIVE = re.compile(rb"\{(each|group) ([1-9]\d{0,8})\}")
+_TAG = re.compile(rb"[1-9]\d{0,8}")
+_WRITTEN_BY_SANDBOX = frozenset((
+    Tag.BEGIN_STRING, Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID, Tag.MSG_SEQ_NUM,
+    Tag.SENDING_TIME,
+))  # fmt: skip
+_OF_LOGGED_SESSION = _WRITTEN_BY_SANDBOX.union((
+    Tag.POSS_DUP_FLAG, Tag.ORIG_SENDING_TIME, Tag.LAST_MSG_SEQ_NUM_PROCESSED, Tag.SENDER_SUB_ID, Tag.TARGET_SUB_ID,
+    Tag.SENDER_LOCATION_ID, Tag.TARGET_LOCATION_ID,
+))  # fmt: skip
+"""The header fields of a logged message that would be wrong in another session."""
+
+
+class TemplateError(ValueError):
+    """A text is not a message. The error gives the remedy."""
+
+
+class _Group(NamedTuple):
+    """A group of the request. `entry` has the parts to send for each of its entries; None copies it."""
+
+    count_tag: bytes
+    entry: "list[Field | _Group] | None"
+
+
+class Template:
+    """Messages whose fields are separated by `|`, SOH or a line break, or a FIX log. Raises TemplateError.
+
+    Each MsgType(35) starts a message. Of a log with several messages, only those count that a broker sent to its
+    client, apart from session-level ones.
+    """
+
+    def __init__(self, text: str) -> None:
+        self.refers_to_request = False
+        logged = [_split(match[2], match[1]) for line in text.split("\n") if (match := _LOGGED.search(line.strip()))]
+        self._is_logged = bool(logged)
+        if logged:
+            fields = [field for message in _select_logged(logged) for field in message]
+        else:
+            separator = "\x01" if "\x01" in text else "|"
+            fields = _split(separator.join(line.strip() for line in text.split("\n")), separator)
+        omitted = _OF_LOGGED_SESSION if logged else _WRITTEN_BY_SANDBOX
+        fields = [field for field in fields if field[0] not in omitted]
+        self._parts = self._parse(iter(fields), depth=0)
+        first = next((tag for tag, _ in fields if not tag.startswith(b"{each")), b"")
+        if first != Tag.MSG_TYPE or not all(value.isalnum() for tag, value in fields if tag == Tag.MSG_TYPE):
+            raise TemplateError('a message must start with its MsgType(35), as in "35=B|148=Hello"')
+
+    def _parse(self, fields: Iterator[Field], depth: int) -> list[Field | _Group]:
+        parts: list[Field | _Group] = []
+        for tag, value in fields:
+            if tag == b"{end}" and depth:
+                return parts
+            if directive := _DIRECTIVE.fullmatch(tag):
+                parts.append(self._parse_group(directive[1], directive[2], fields, depth))
+            elif _TAG.fullmatch(tag) and tag != ENVELOPE_TAG:
+                self._check_placeholders(value)
+                parts.append((tag, value))
+            else:
+                shown = tag[:40].decode("latin-1")
+                raise TemplateError(f'"{shown}" is not a field; allowed: TAG=VALUE, {{group TAG}}, {{each TAG}}')
+        if depth:
+            raise TemplateError("an {each} has no end; add the field {end}")
+        return parts
+
+    def _parse_group(self, kind: bytes, count: bytes, fields: Iterator[Field], depth: int) -> _Group:
+        self.refers_to_request = True
+        if kind == b"each" and depth < _MAX_DEPTH:
+            return _Group(count, self._parse(fields, depth + 1))
+        if kind == b"each":
+            raise TemplateError(f"{{each}} is nested too deeply; allowed: {_MAX_DEPTH} levels")
+        if count not in MEMBERS:
+            raise TemplateError(f"{{group {count.decode()}}}: the sandbox does not know that group; use {{each}}")
+        return _Group(count, None)
+
+    def _check_placeholders(self, value: bytes) -> None:
+        for name, _ in _PLACEHOLDER.findall(value):
+            if name.isdigit():
+                self.refers_to_request = True
+            elif name.decode() not in NAMES and not self._is_logged:
+                raise TemplateError(f"{{{name.decode()}}} is not a placeholder; allowed: a tag, {', '.join(NAMES)}")
+
+    def render(self, request: Sequence[Field], look_up: LookUp) -> list[list[Field]]:
+        """Return the messages that answer a request."""
+        messages: list[list[Field]] = []
+        for field in _render(self._parts, request, look_up):
+            if field[0] == Tag.MSG_TYPE:
+                messages.append([])
+            if messages:
+                messages[-1].append(field)
+        return messages
+
+
+parse_template = lru_cache(maxsize=256)(Template)
+
+
+def _split(text: str, separator: str) -> list[Field]:
+    try:
+        data = text.replace(separator, "\x01").encode("latin-1")
+    except UnicodeError as error:
+        raise TemplateError("the message has a character that Latin-1 lacks; remove it") from error
+    return [field for field in split_fields(data + b"\x01") if field != (b"", b"")]
+
+
+def _select_logged(messages: list[list[Field]]) -> list[list[Field]]:
+    """Return the application messages and Rejects to the client. It is whoever has sent an order or the first Logon."""
+    if len(messages) == 1:
+        return messages
+    frames = [Frame(b"", message) for message in messages if message]
+    if len({frame.find(Tag.SENDER_COMP_ID) for frame in frames}) > 1:
+        clues = [it for it in frames if it.msg_type in _CLIENT_TYPES] or [it for it in frames if it.msg_type == LOGON]
+        if not clues:
+            raise TemplateError("the log has several senders, but no order or Logon; paste the lines of only one")
+        frames = [it for it in frames if it.find(Tag.SENDER_COMP_ID) != clues[0].find(Tag.SENDER_COMP_ID)]
+    selected = [list(it.fields) for it in frames if it.msg_type not in ADMIN_MSG_TYPES or it.msg_type == REJECT]
+    if not selected:
+        raise TemplateError("the log has no application message to the client; paste a single line to send any other")
+    return selected
+
+
+def _render(parts: Sequence[Field | _Group], request: Sequence[Field], look_up: LookUp) -> Iterator[Field]:
+    values = dict(reversed(request))
+    for part in parts:
+        if not isinstance(part, _Group):
+            if (value := _substitute(part[1], values, look_up)) is not None:
+                yield part[0], value
+        elif part.entry is None:
+            yield from join_group(part.count_tag, split_group(request, part.count_tag)[0])
+        else:
+            is_list = (values.get(Tag.MSG_TYPE), part.count_tag) == (NEW_ORDER_LIST, Tag.NO_ORDERS)
+            entries, others = split_group(request, part.count_tag, is_list)
+            for entry in entries:
+                yield from _render(part.entry, [*entry, *others], look_up)
+
+
+def _substitute(text: bytes, values: dict[bytes, bytes], look_up: LookUp) -> bytes | None:
+    """Return a value with its placeholders replaced, or None if it needs a tag that the request lacks."""
+    pieces: list[bytes] = []
+    at = 0
+    for match in _PLACEHOLDER.finditer(text):
+        name, default = match.groups()
+        if name.isdigit():
+            value = values.get(name, default)
+        else:
+            value = look_up(name.decode(), values) if name.decode() in NAMES else match[0]
+        if value is None:
+            return None
+        pieces += text[at : match.start()], value
+        at = match.end()
+    return b"".join(pieces) + text[at:]
