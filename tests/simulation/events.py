@@ -31,6 +31,7 @@ _NAMED_REJECTS = (
     RejectReason.CREDIT_CHECK_REQUIRED,
     RejectReason.POSITION_LIMIT,
     RejectReason.PRICE_ABOVE_MAXIMUM,
+    RejectReason.CONTRACT_CLOSED,
 )
 
 
@@ -78,6 +79,8 @@ def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 yield "cancel for INSUFFICIENT_CREDIT"
             case tape.OrderReplaced() if record.attributes.symbol in evidence.max_prices:
                 yield "collateralized replace"
+            case tape.TermsSet() if record.terms.announced_price is not None:
+                yield "announced result"
             case tape.OrderRejected() if record.reject_reason in _NAMED_REJECTS:
                 yield f"reject for {record.reject_reason.name}"
 

@@ -88,6 +88,8 @@ class LedgerUser:
         await self._submit(list(map(self._add_reference, self._draw_setup())), WaitLevel.COMMITTED)
         while not self.quiet:
             batch = [self._draw_submission() for _ in range(rng.choice((1, 2, 6)))]
+            if self._intervenes and rng.random() < 0.05:
+                batch = [*map(self._add_reference, self._draw_short_freeze())]
             await self._submit(batch, rng.choice(list(WaitLevel)))
             if rng.random() < 0.3:
                 await self._read(rng.choice(ACCOUNTS))
@@ -205,6 +207,11 @@ class LedgerUser:
     def _draw_freeze(self) -> op.FreezeAccount | op.UnfreezeAccount:
         account, self._frozen = self._frozen, None if self._frozen else self._rng.choice(ACCOUNTS)
         return op.UnfreezeAccount(account) if account else op.FreezeAccount(self._frozen)
+
+    def _draw_short_freeze(self) -> list[op.Operation]:
+        """Draw a freeze that ends before a matcher can hear of it, and a withdrawal of what it may have revoked."""
+        account, amount = self._rng.choice(TRADERS), self._rng.choice((5_000, 20_000, 50_000))
+        return [op.FreezeAccount(account), op.UnfreezeAccount(account), op.Withdrawal(account, QUOTE, amount)]
 
     def _draw_operation(self) -> op.ChainableOperation:
         rng = self._rng

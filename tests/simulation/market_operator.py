@@ -24,6 +24,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.times import UtcNs
 from tests.simulation.checkers.evidence import ObservedRecord
 from tests.simulation.hosting import CONTRACT, FRACTIONAL, QUOTE, TRADERS
 
@@ -41,7 +42,7 @@ _TAKER_FEES = ("0.1", "0.777", "30")
 _SETTLEMENT_PRICES = ("0", "9.99375", "10.5", "60")
 _MAX_PRICES = ("10.10", "20", "130")
 """Members trade at 10.00, so with the first a buyer's price and fee can exceed it. Colluders trade at up to 120.00."""
-COLLATERAL_PROBABILITY = 0.5
+COLLATERAL_PROBABILITY = 0.75
 """The share of the runs with terms in which contracts are collateralized."""
 
 Change = Callable[[VenueState], Wanted]
@@ -62,7 +63,7 @@ def draw_terms(rng: random.Random, venue: Venue) -> Venue:
     participants = (
         structs.replace(
             each,
-            credit_check=each.credit_check or rng.random() < (0.9 if contracts else 0.3),
+            credit_check=each.credit_check or rng.random() < (0.95 if contracts else 0.3),
             opening_balances={QUOTE: rng.choice(("0.01", "300"))},
             **_draw_lines(rng, [it for it in symbols if it not in contracts]) | _draw_overrides(rng, symbols),
         )
@@ -76,8 +77,8 @@ def draw_terms(rng: random.Random, venue: Venue) -> Venue:
 
 def _draw_instrument(rng: random.Random, instrument: Instrument, is_collateralized: bool) -> Instrument:
     keys = {"cash_settled": True, "max_price": rng.choice(_MAX_PRICES)} if is_collateralized else {}
-    max_position = rng.choice((None, None, "12", "40"))
-    if is_collateralized and max_position == "60":
+    max_position = rng.choice((None, None, "20", "40"))
+    if is_collateralized and rng.random() < 0.25:
         keys["closes_at"] = _CLOSES_AT
     return structs.replace(instrument, max_position=max_position, **keys | _draw_rates(rng))
 
@@ -101,12 +102,15 @@ def draw_change(rng: random.Random, symbols: Sequence[str], collateralized: Sequ
     return change
 
 
-def draw_settlement(rng: random.Random) -> Change:
-    """Draw the settlement of the contract. Its price is at most any `max_price`."""
+def draw_settlement(rng: random.Random, settles_at: UtcNs | None) -> Change:
+    """Draw the settlement of the contract or, with `settles_at`, an announcement. Its price is at most `max_price`."""
     price = rng.choice(_SETTLEMENT_PRICES)
-    return lambda state: Wanted(
-        settled={CONTRACT: min(price, state.last_settings[CONTRACT].max_price or price, key=Decimal)}
-    )
+
+    def change(state: VenueState) -> Wanted:
+        highest = state.last_settings[CONTRACT].max_price or price
+        return Wanted(settled={CONTRACT: min(price, highest, key=Decimal)}, settles_at=settles_at)
+
+    return change
 
 
 def _draw_rates(rng: random.Random) -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """The simulated load: members that send requests and track the responses."""
 
 import asyncio
+from collections.abc import Sequence
 
 from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
@@ -19,7 +20,8 @@ class Member(FixClient):
     """The client side of an order-entry session.
 
     `desk`, if not empty, is sent as SenderSubID on every request. `cancel_on_disconnect` is requested at logon.
-    Orders are for a random one of `symbols`, which may have repeats.
+    Orders are for a random one of `symbols`, which may have repeats. If the last is one of `contracts`, half
+    of the requests are orders in it that are likely to trade.
     `early_fills` lists fills that arrived before their order's acknowledgement.
 
     Requests are tracked by ID: `requested` are in the current store, `forgotten` were sent before the store was lost,
@@ -29,7 +31,13 @@ class Member(FixClient):
     REPORTS = frozenset((b"8", b"9", b"B", b"j", b"r"))
 
     def __init__(
-        self, name: str, venue: str, process: SimulatedProcess, port: tuple[str, int], symbols: list[str]
+        self,
+        name: str,
+        venue: str,
+        process: SimulatedProcess,
+        port: tuple[str, int],
+        symbols: list[str],
+        contracts: Sequence[str] = (),
     ) -> None:
         rng = process.world.rng
         self.early_fills: list[ReportBody] = []
@@ -40,10 +48,14 @@ class Member(FixClient):
         self.cancel_on_disconnect = rng.random() < 0.5
         self.desk = rng.choice((b"", b"", b"DESK-%b" % name.encode()))
         self._symbols = symbols
+        self._trades_contract = symbols[-1] in contracts
         self._account_rate = 0.5 if name.startswith("ACME") else 0.05
         """The share of orders with ACME's account, which is rejected in those of other participants."""
         self._pause_ms = rng.choice((40, 100, 300))
+        if self._trades_contract:
+            self._pause_ms = rng.choice((60, 150, 300))  # trades take more work than rejects
         self._spread = rng.choice((2, 6))
+        self._side = rng.choice((1, 2))
         self._is_aggressive = rng.random() < 0.5
         self._mass_request_rate = rng.choice((2, 2, 10))
         """Mass requests per 40 requests."""
@@ -128,6 +140,8 @@ class Member(FixClient):
         awaited = cl_ord_id
         if draw < self._mass_request_rate:
             msg_type, body = self._mass_request(cl_ord_id)
+        elif draw % 2 and self._trades_contract:
+            msg_type, body = b"D", self._crossing_order(cl_ord_id)
         elif draw < 24 or not self._live:
             msg_type, body = b"D", self._order(cl_ord_id)
         else:
@@ -166,6 +180,19 @@ class Member(FixClient):
         return b"%b11=%b\x01%b%b60=%b\x01%b" % (
             poss_resend, cl_ord_id, account, _instrument(symbol, side), self._time(), terms,
         )  # fmt: skip
+
+    def _crossing_order(self, cl_ord_id: bytes) -> bytes:
+        """Build a small limit order in the busiest instrument that crosses the others of its kind.
+
+        Most of a member's are on one side for a while, so that its position grows to a limit and is then closed.
+        """
+        rng, symbol = self._rng, self._symbols[-1]
+        if rng.random() < 0.15:
+            self._side = 3 - self._side
+        self._live.append((cl_ord_id, symbol, self._side))
+        price = rng.choice((b"10.00", b"10.01" if self._side == 1 else b"9.99"))
+        fields = cl_ord_id, _instrument(symbol, self._side), self._time(), rng.randrange(1, 9), price
+        return b"11=%b\x01%b60=%b\x0138=%d\x0140=2\x0144=%b\x01" % fields
 
     def _add_timing(self, terms: bytes, side: int) -> bytes:
         """Make an order a market, stop, at-the-opening, at-the-close or GTD order. Some phases reject it."""

@@ -54,6 +54,8 @@ MARKET_COMMANDS = (0, 5, 15)
 """Alternative numbers of times in a run that the operator changes phases or amends trades."""
 TERM_CHANGES = (0, 4, 10)
 """The same for changes of fees and credit."""
+ANNOUNCEMENTS = (0, 0, 1, 2)
+"""The same for announcements of a result before its settlement."""
 TRADING_AFTER_NS = 100 * MILLISECOND
 LONGEST_FAULT_NS = 750 * MILLISECOND
 """All freezes and stalls end within this time after the faults are cleared."""
@@ -185,6 +187,8 @@ def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
         world.later(rng.randrange(CHAOS_NS // 3, CHAOS_NS + TRADING_AFTER_NS), venue.change_terms)
     if rng.random() < 0.5:
         settles_at = rng.randrange(CHAOS_NS // 2, CHAOS_NS - 200 * MILLISECOND)
+        for _ in range(rng.choice(ANNOUNCEMENTS)):
+            world.later(settles_at - rng.randrange(1, 200) * MILLISECOND, venue.announce)
         world.later(settles_at, venue.settle)
         for time in (settles_at - 100 * MILLISECOND, settles_at + 100 * MILLISECOND, CHAOS_NS + LONGEST_FAULT_NS - 1):
             world.later(time, venue.command_market, CONTRACT)

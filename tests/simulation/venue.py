@@ -68,6 +68,7 @@ DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
 """Alternative pairs of (extra committers, settle level)."""
 COLLUSION_PROBABILITY = 0.4
 """The share of runs in which two participants collude. In half of those, the operator only changes phases."""
+_FAR_FUTURE = 2**62
 
 
 class SimulatedVenue:
@@ -100,7 +101,7 @@ class SimulatedVenue:
         self.symbols = {entry.symbol: entry.partition for entry in self._venue.instruments}
         self._contracts = [each.symbol for each in terms.instruments if each.max_price is not None]
         """Those that are collateralized."""
-        self._weighted_symbols = [*self.symbols, *[rng.choice([*self.symbols, CONTRACT, *self._contracts * 4])] * 6]
+        self._weighted_symbols = [*self.symbols, *[rng.choice([*self.symbols, CONTRACT, *self._contracts * 12])] * 6]
         """Most orders and commands are for one instrument, so that even a short auction has orders to cross."""
         plot = Plot(rng, self._weighted_symbols[-1], self.symbols) if has_plot else None
         outside = Machine(world, "outside")
@@ -128,7 +129,7 @@ class SimulatedVenue:
         connection = process.name, self._venue.comp_id, process, self._port("order_entry")
         if plot is not None and process.name.startswith(COLLUDERS):
             return Colluder(*connection, plot)
-        return Member(*connection, self._weighted_symbols)
+        return Member(*connection, self._weighted_symbols, self._contracts)
 
     def _port(self, purpose: str) -> tuple[str, int]:
         """Return the address that the gateways share for sessions of this purpose."""
@@ -197,7 +198,11 @@ class SimulatedVenue:
 
     def settle(self) -> None:
         """Queue the settlement of the contract."""
-        self._queue_change(draw_settlement(self.world.rng))
+        self._queue_change(draw_settlement(self.world.rng, None))
+
+    def announce(self) -> None:
+        """Queue the announcement of the contract's result. No monitor runs, so it is paid only by `settle`."""
+        self._queue_change(draw_settlement(self.world.rng, _FAR_FUTURE))
 
     def _queue_change(self, change: Change) -> None:
         self._operator_tasks.append(partial(_apply_change, self._venue, change))

@@ -1,6 +1,6 @@
 """Checks properties of trades that hold under any auction or expiry rules, and that all readers follow amendments.
 
-A trade respects its phase, its closing time and both orders' limits and expiry. The fills and fees that stand in each
+A trade respects its phase, its contract's end and both orders' limits and expiry. The fills and fees that stand in each
 member's FIX reports and the trades of the public feed are those that stand on the tape.
 """
 
@@ -10,7 +10,7 @@ from fractions import Fraction
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.records.trading.order_entry import Side, TimeInForce
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
+from ordinal.exchange.records.trading.reference_data import InstrumentSet, ResultAnnounced, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import read_fee, read_quantity
@@ -45,8 +45,11 @@ def _check_tape(evidence: Evidence, partition: str) -> tuple[_Standing, dict[str
     closing_times = {
         it.instrument.symbol: it.instrument.closing_time for it in refdata if isinstance(it, InstrumentSet)
     }
-    for _, record in evidence.tape(partition):
-        if isinstance(record, InstrumentStateChanged):
+    announced: set[str] = set()
+    for _, record in evidence.list_events(partition):
+        if isinstance(record, ResultAnnounced):
+            announced.add(record.symbol)
+        elif isinstance(record, InstrumentStateChanged):
             phases[record.symbol] = record.phase
             uncross_prices.pop(record.symbol, None)
         elif isinstance(record, Trade):
@@ -55,6 +58,7 @@ def _check_tape(evidence: Evidence, partition: str) -> tuple[_Standing, dict[str
             assert is_continuous != record.is_auction, f"in phase {phases.get(record.symbol)}: {record}"
             if not is_continuous:
                 assert uncross_prices.setdefault(record.symbol, record.price) == record.price, f"two prices: {record}"
+            assert record.symbol not in announced, f"after the result was announced: {record}"
             closes_at = closing_times[record.symbol]
             assert closes_at is None or record.transact_time < closes_at, f"after the closing time: {record}"
             _check_orders(record)
