@@ -14,12 +14,11 @@ from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.market_data.marks import Marks
 from ordinal.exchange.market_data.standing_trades import StandingTrades
 from ordinal.exchange.market_data.state import (
-    STATE_PART,
     DisplayedLevel,
     InstrumentState,
     MarketState,
-    decode_state,
-    encode_state,
+    restore_state,
+    snapshot_state,
 )
 from ordinal.exchange.matching.shared_values import LARGE_ORDERS, create_sharer
 from ordinal.exchange.matching.trading_day import TradingDay
@@ -194,14 +193,14 @@ class MarketDataDecoder:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the public state, which readers also restore, the resting orders, the trades and the marks."""
-        yield Part(STATE_PART, False, lambda: encode_state(self.state))
+        yield from snapshot_state(self.state)
         yield Part(_PRIVATE_PART, False, lambda: msgspec.msgpack.encode(self._private))
         yield from self._trades.snapshot()
         yield from self._marks.snapshot()
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore the state from a snapshot. Raises ValueError if it is malformed."""
-        self._state = decode_state(parts[STATE_PART])
+        self._state = restore_state(parts)
         saved = _decode_saved_state(parts[_PRIVATE_PART])
         resting = {position: self._share(_decode_resting_order(order)) for position, order in saved.resting.items()}
         self._private = _PrivateState(saved.day, resting, saved.last_day_end, saved.tick_interval_ms, saved.rules)

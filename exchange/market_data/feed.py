@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from ordinal.exchange.decoding.checkpoints.restore import restore_latest_part
-from ordinal.exchange.market_data.state import STATE_PART, InstrumentState, MarketState, decode_state
+from ordinal.exchange.decoding.checkpoints.restore import restore_latest_parts
+from ordinal.exchange.market_data.state import STATE_PARTS, InstrumentState, MarketState, restore_state
 from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.positions import End, Position, StreamEnd
@@ -76,7 +76,7 @@ class MarketDataFeed:
         Waits while a sequencer is unreachable. Their instruments are announced to the listeners as new.
         """
         for partition in partitions:
-            restore = partial(restore_latest_part, self._clients, DECODER, partition, STATE_PART, decode_state)
+            restore = partial(restore_latest_parts, self._clients, DECODER, partition, STATE_PARTS, restore_state)
             state, cut = await retry_until_connected(restore)
             reader = _PartitionReader(state or MarketState(partition), cut.emitted.get((partition, STREAM), 0))
             self._readers[partition] = reader

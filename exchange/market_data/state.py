@@ -5,10 +5,12 @@ ticks, and quantities in lots.
 """
 
 from bisect import bisect_left, insort
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
+from msgspec import structs
 
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.market_data.summary import Candle, TradeSummary
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.records.trading.market_data import (
@@ -34,8 +36,8 @@ from ordinal.times import UtcNs
 
 FULL_DEPTH = 0
 """The depth that selects every price level, as in MarketDepth(264)."""
-STATE_PART = "market"
-"""The name of the snapshot part that holds a MarketState."""
+_MARKET_PART, _TIME_PART = STATE_PARTS = "market", "time"
+"""The snapshot parts that hold a MarketState. Its time is apart, so that an idle market is not written again."""
 
 _BUY = Side.BUY  # looking up an enum member is slow
 
@@ -173,9 +175,9 @@ class MarketState(msgspec.Struct):
         elif isinstance(record, IndicationChanged):
             self._advance(record).indication = None if record.price is None else record
         elif isinstance(record, TermsChanged):
-            self._count(record).terms = record.terms
+            self._note_change(record).terms = record.terms
         elif isinstance(record, OpenInterestChanged):
-            self._count(record).open_interest = record.quantity
+            self._note_change(record).open_interest = record.quantity
         elif isinstance(record, PublicTradeAmended):
             self._advance(record).summary.amend(record)
         elif isinstance(record, InstrumentDefined):
@@ -203,7 +205,7 @@ class MarketState(msgspec.Struct):
             self.time = record.time
         self.is_mid_event = not record.ends_event
 
-    def _count(self, record: TermsChanged | OpenInterestChanged) -> InstrumentState:
+    def _note_change(self, record: TermsChanged | OpenInterestChanged) -> InstrumentState:
         """Note a record that says nothing of how far the books are complete."""
         instrument = self.instruments[record.symbol]
         instrument.sequence += 1
@@ -221,11 +223,15 @@ class MarketState(msgspec.Struct):
         return instrument
 
 
-def encode_state(state: MarketState) -> bytes:
-    """Encode the snapshot part. It is JSON, because a total quantity can exceed the 64 bits of MessagePack."""
-    return msgspec.json.encode(state)
+def snapshot_state(state: MarketState) -> Iterator[Part]:
+    """Yield the snapshot parts. They are JSON, because a total quantity can exceed the 64 bits of MessagePack."""
+    yield Part(_MARKET_PART, False, lambda: msgspec.json.encode(structs.replace(state, time=0)))
+    yield Part(_TIME_PART, False, lambda: msgspec.json.encode(state.time))
 
 
-def decode_state(part: bytes) -> MarketState:
-    """Decode the snapshot part. Raises ValueError if it is malformed."""
-    return msgspec.json.decode(part, type=MarketState)
+def restore_state(parts: Mapping[str, bytes]) -> MarketState:
+    """Decode the STATE_PARTS of a snapshot. Raises ValueError if they are malformed."""
+    state = msgspec.json.decode(parts[_MARKET_PART], type=MarketState)
+    if _TIME_PART in parts:  # release 1.0 wrote the time in the other part
+        state.time = msgspec.json.decode(parts[_TIME_PART], type=int)
+    return state

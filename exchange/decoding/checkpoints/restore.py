@@ -129,10 +129,14 @@ def _read_parts(log: History, checkpoint_record: Checkpoint) -> Mapping[str, byt
     return decompress_parts({part.name: read_part(part, payloads(part.at, part.pieces)) for part in contents})
 
 
-async def restore_latest_part(
-    clients: Mapping[str, StreamClient], kind: str, partition: str, part: str, restore: Callable[[bytes], _State]
+async def restore_latest_parts(
+    clients: Mapping[str, StreamClient],
+    kind: str,
+    partition: str,
+    names: Container[str],
+    restore: Callable[[Mapping[str, bytes]], _State],
 ) -> tuple[_State | None, Cut]:
-    """Pass one part of a decoder's latest usable checkpoint to `restore`. Return its result and the checkpoint's cut.
+    """Pass some parts of a decoder's latest usable checkpoint to `restore`. Return its result and the cut.
 
     If `restore` raises ValueError, the previous checkpoint of either replica is tried. Without a usable one, the result
     is None and the initial cut. Raises ConnectionError if a sequencer is unreachable.
@@ -145,8 +149,8 @@ async def restore_latest_part(
     for checkpoint in sorted(checkpoints, key=lambda checkpoint: -checkpoint.input_end):
         reader = SnapshotReader(clients[STATE], snapshot_stream(kind, partition, checkpoint.tag))
         try:
-            _, parts = await reader.read_parts(checkpoint, only=(part,))
-            return restore(decompress_parts(parts)[part]), cut_of(checkpoint)
+            _, parts = await reader.read_parts(checkpoint, only=names)
+            return restore(decompress_parts(parts)), cut_of(checkpoint)
         except ValueError as error:
             log.warning("checkpoint rejected", position=checkpoint.input_end, reason=reason_of(error))
     return None, Cut(End(0), {})

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from ordinal.exchange.decoding.checkpoints.restore import restore_latest_part, restore_nearest
+from ordinal.exchange.decoding.checkpoints.restore import restore_latest_parts, restore_nearest
 from ordinal.exchange.ledger.state import STATE_PART, LedgerState, restore_state
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction, next_transaction_id
@@ -67,9 +67,7 @@ async def restore_view(view: LedgerView, clients: Mapping[str, StreamClient]) ->
     That position is the checkpoint's input end. It misses no transaction, because each follows its input.
     Raises ConnectionError if a sequencer is unreachable.
     """
-    _, cut = await restore_latest_part(
-        clients, TRANSACTOR, CLEARING, STATE_PART, lambda part: view.restore({STATE_PART: part})
-    )
+    _, cut = await restore_latest_parts(clients, TRANSACTOR, CLEARING, (STATE_PART,), view.restore)
     return Position(cut.end)
 
 

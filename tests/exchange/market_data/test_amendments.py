@@ -11,7 +11,7 @@ from msgspec.structs import astuple
 
 from ordinal.exchange.decoding import trade_window
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.market_data.state import STATE_PART, decode_state
+from ordinal.exchange.market_data.state import restore_state
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
 from ordinal.exchange.records.codec import MAX_INT, encode
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
@@ -72,7 +72,7 @@ class Venue(Market):
         self.decoder = MarketDataDecoder("sym-1")
         self.decoder.restore(decode_snapshot(snapshot))
         assert encode_snapshot(self.decoder.snapshot()) == snapshot
-        self.state = decode_state(decode_snapshot(snapshot)[STATE_PART])
+        self.state = restore_state(decode_snapshot(snapshot))
 
     def summary(self, symbol: str = "ALFA") -> TradeSummary:
         self.publish()

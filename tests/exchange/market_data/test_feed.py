@@ -85,7 +85,7 @@ async def test_staleness_survives_a_wrong_clock(
     clock = Mock(monotonic=lambda: 0.0, monotonic_ns=lambda: 0)
     monkeypatch.setattr("ordinal.exchange.market_data.feed.time", clock)
     no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_part", no_checkpoint)
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_parts", no_checkpoint)
     feed = MarketDataFeed({"sym-1": Mock(subscribe=subscribe)}, MarketDataLimits())
     await feed.follow(["sym-1"])
     feed.close()
@@ -100,7 +100,7 @@ async def test_slow_listeners_lengthen_the_conflation_interval(
     client.subscribe.side_effect = lambda _, reader, *__: (reader.on_subscribed({}), reader.on_level(0))
     monkeypatch.setattr("ordinal.exchange.market_data.feed.time", clock)
     no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_part", no_checkpoint)
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_parts", no_checkpoint)
     feed = MarketDataFeed({"sym-1": client}, MarketDataLimits())
     with monkeypatch.context() as patch:
         patch.setattr(asyncio.get_running_loop(), "call_later", call_later := Mock())

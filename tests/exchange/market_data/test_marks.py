@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.market_data.state import STATE_PART, decode_state
+from ordinal.exchange.market_data.state import restore_state
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.market_data import MarkChanged
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed, PhaseSet
@@ -58,7 +58,7 @@ class Venue(Market):
         self.decoder.restore(snapshot)
         self.wait(1)
         self.publish()
-        assert self.state == decode_state(decode_snapshot(encode_snapshot(self.decoder.snapshot()))[STATE_PART])
+        assert self.state == restore_state(decode_snapshot(encode_snapshot(self.decoder.snapshot())))
         mark = self.state.instruments["ALFA"].mark
         return mark and mark.price
 
@@ -159,3 +159,13 @@ def test_marks_begin_with_the_new_rules_from_the_public_trades() -> None:
     assert venue.read_mark() == "9.00"
     venue.amend(own, quantity="0")
     assert venue.read_mark() == "7.00"
+
+
+def test_an_idle_tick_changes_only_the_time_in_a_snapshot() -> None:
+    venue = Venue()
+    venue.trade(1, 100)
+    snapshots = []
+    for _ in range(2):
+        venue.read_mark()
+        snapshots.append({(part.name, part.encode()) for part in venue.decoder.snapshot()})
+    assert [name for name, _ in snapshots[1] - snapshots[0]] == ["time"]
