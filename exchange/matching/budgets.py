@@ -117,7 +117,7 @@ class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
     parked_stops: dict[int, ParkedStop] = {}
     is_suspended: bool = False
     blocked_through: int = -1
-    confirmed: dict[str, None] = {}
+    granted_since_block: dict[str, None] = {}
 
 
 class Credit:
@@ -127,9 +127,9 @@ class Credit:
         "_ids",
         "blocked_through",
         "budgets",
-        "confirmed",
         "estimates",
         "exposures",
+        "granted_since_block",
         "is_suspended",
         "parked",
         "parked_stops",
@@ -155,7 +155,7 @@ class Credit:
         """Whether the budgets may differ from the ledger's account of them, and so are not used."""
         self.blocked_through = -1
         """The `request` of the last BlockOrders."""
-        self.confirmed: dict[str, None] = {}
+        self.granted_since_block: dict[str, None] = {}
         """The assets that the ledger has granted for a later request, which shows that the account is not blocked."""
 
     def open_budget(self, asset: str) -> Budget:
@@ -195,7 +195,7 @@ class Credit:
             self.parked_stops,
             self.is_suspended,
             self.blocked_through,
-            self.confirmed,
+            self.granted_since_block,
         )
 
     @classmethod
@@ -205,7 +205,7 @@ class Credit:
         credit.budgets = {asset: Budget(int(saved[0]), 0, *saved[1:]) for asset, saved in state.budgets.items()}
         credit.estimates, credit.parked_stops = state.estimates, state.parked_stops
         credit.is_suspended = state.is_suspended
-        credit.blocked_through, credit.confirmed = state.blocked_through, state.confirmed
+        credit.blocked_through, credit.granted_since_block = state.blocked_through, state.granted_since_block
         for parked in state.parked:
             credit.park(parked)
         return credit

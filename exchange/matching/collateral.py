@@ -29,7 +29,7 @@ from collections.abc import Mapping
 from ordinal.exchange.matching.budgets import Claim, Credit, Exposure
 from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_book import ABOVE_ALL_PRICES, BELOW_ALL_PRICES, Order
 from ordinal.exchange.matching.positions import Positions
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
@@ -58,10 +58,15 @@ class Collateral:
         """Return what `lots` of an order add to the two sums. Without a price, they may fill at the worst one."""
         instrument, is_buy = self._instruments[attributes.symbol], attributes.side is Side.BUY
         assert instrument.max_price is not None
-        value = _find_value(instrument, price or (instrument.max_price if is_buy else 0), lots)
+        worst_price = instrument.max_price if is_buy else 0
+        value = _find_value(instrument, worst_price if price is None else price, lots)
         payout = _find_value(instrument, instrument.max_price, lots)
         fee = value * max(0, *self._fees.find(participant, instrument)) // _WHOLE
         return Claim(value + fee, max(0, value + fee - payout)) if is_buy else Claim(0, payout - value + fee)
+
+    def find_claim_at_limit(self, order: Order, lots: int) -> Claim:
+        """Return the claim of `lots` of an accepted order at its limit or its price bound, if it has one."""
+        return self.find_claim(order.participant, order.attributes, order.price or None, lots)
 
     def find_need(self, participant: str, symbol: str, claim: Claim, replaced: Order | None = None) -> int:
         """Return what a claim adds to the reservation of a participant's other orders, which exclude `replaced`."""
@@ -74,30 +79,41 @@ class Collateral:
         exposure = self._find_exposure(participant, symbol)
         return exposure.reserved - exposure.find_reservation(self._find_payout(participant, symbol), order)
 
+    def is_affordable(self, order: Order, price: int | None, lots: int) -> bool:
+        """Return whether the unused budget covers `lots` of an incoming order at `price`, or at any if that is None."""
+        participant, attributes = order.participant, order.attributes
+        unused = self._credit[participant].open_budget(self._instruments[attributes.symbol].quote_asset).unused
+        claim = self.find_claim(participant, attributes, price, lots)
+        return self.find_need(participant, attributes.symbol, claim) <= unused
+
     def count_affordable(self, order: Order, price: int, wanted: int) -> int:
         """Return how many of `wanted` lots of an incoming order its participant's unused budget covers at `price`."""
-        if self._is_affordable(order, price, wanted):
+        if self.is_affordable(order, price, wanted):
             return wanted
-        return bisect_left(range(1, wanted), True, key=lambda lots: not self._is_affordable(order, price, lots))
+        return bisect_left(range(1, wanted), True, key=lambda lots: not self.is_affordable(order, price, lots))
 
     def find_affordable_limit(self, order: Order, limit: int | None, lots: int) -> int:
         """Return the worst price, within `limit`, at which the budget covers `lots` of an incoming order.
 
-        If there is none, the result is a price that no resting order has.
+        If there is none, return a limit at which the order cannot trade.
         """
         highest = self._instruments[order.attributes.symbol].max_price
         assert highest is not None
-        if order.attributes.side is Side.BUY:
-            prices = range(1, (highest if limit is None else min(limit, highest)) + 1)
-            return bisect_left(prices, True, key=lambda price: not self._is_affordable(order, price, lots))
-        prices = range(limit or 1, highest + 1)
-        return prices.start + bisect_left(prices, True, key=lambda price: self._is_affordable(order, price, lots))
+        is_buy = order.attributes.side is Side.BUY
+        if is_buy:
+            worst_first = range(highest if limit is None else min(limit, highest), 0, -1)
+        else:
+            worst_first = range(1 if limit is None else limit, highest + 1)
+        index = bisect_left(worst_first, True, key=lambda price: self.is_affordable(order, price, lots))
+        if index < len(worst_first):
+            return worst_first[index]
+        return BELOW_ALL_PRICES if is_buy else ABOVE_ALL_PRICES
 
     def reserve(self, order: Order, lots: int) -> None:
         """Make a live order claim the present cost of `lots`, in place of what it has claimed."""
         participant, attributes = order.participant, order.attributes
         exposure = self._credit[participant].exposures.setdefault(attributes.symbol, Exposure())
-        exposure.set_claim(order, self.find_claim(participant, attributes, order.price, lots) if lots else None)
+        exposure.set_claim(order, self.find_claim_at_limit(order, lots) if lots else None)
         self.follow_position(participant, attributes.symbol)
 
     def follow_position(self, participant: str, symbol: str) -> None:
@@ -116,10 +132,8 @@ class Collateral:
     def spend(self, order: Order, price: int, lots: int, fee: int) -> None:
         """Apply a fill to the budget, after it has changed the position. `fee` is not negative."""
         participant, instrument = order.participant, self._instruments[order.attributes.symbol]
-        earlier_payout = self._find_payout(participant, instrument.symbol) - _find_payout_change(
-            instrument, order, lots
-        )
-        change = _find_budget_change(instrument, order, earlier_payout, price, lots) - fee
+        payout_after = self._find_payout(participant, instrument.symbol)
+        change = _find_budget_change(instrument, order, price, lots, payout_after) - fee
         self._credit[participant].open_budget(instrument.quote_asset).amount += change
         self.follow_position(participant, instrument.symbol)
 
@@ -130,16 +144,10 @@ class Collateral:
         """
         participant, instrument = order.participant, self._instruments[order.attributes.symbol]
         exposure = self._find_exposure(participant, instrument.symbol)
-        payout = self._find_payout(participant, instrument.symbol)
-        reserved = exposure.find_reservation(payout + _find_payout_change(instrument, order, lots), order, rest)
-        unused = self._credit[participant].open_budget(instrument.quote_asset).unused
-        return unused + _find_budget_change(instrument, order, payout, price, lots) - fee + exposure.reserved - reserved
-
-    def _is_affordable(self, order: Order, price: int, lots: int) -> bool:
-        participant, attributes = order.participant, order.attributes
-        unused = self._credit[participant].open_budget(self._instruments[attributes.symbol].quote_asset).unused
-        claim = self.find_claim(participant, attributes, price, lots)
-        return self.find_need(participant, attributes.symbol, claim) <= unused
+        payout_after = self._find_payout(participant, instrument.symbol) + _find_payout_change(instrument, order, lots)
+        freed = exposure.reserved - exposure.find_reservation(payout_after, order, rest)
+        change = _find_budget_change(instrument, order, price, lots, payout_after) - fee
+        return self._credit[participant].open_budget(instrument.quote_asset).unused + change + freed
 
     def _find_exposure(self, participant: str, symbol: str) -> Exposure:
         return self._credit[participant].exposures.get(symbol) or Exposure()
@@ -164,8 +172,9 @@ def _find_payout_change(instrument: TradedInstrument, order: Order, lots: int) -
     return _find_value(instrument, instrument.max_price, lots if order.attributes.side is Side.BUY else -lots)
 
 
-def _find_budget_change(instrument: TradedInstrument, order: Order, payout: int, price: int, lots: int) -> int:
-    """Return what a fill adds to the cash outside the collateral, without its fee. `payout` is that before the fill."""
-    cash = _find_value(instrument, price, -lots if order.attributes.side is Side.BUY else lots)
-    released = max(0, -payout) - max(0, -payout - _find_payout_change(instrument, order, lots))
-    return cash + released
+def _find_budget_change(instrument: TradedInstrument, order: Order, price: int, lots: int, payout_after: int) -> int:
+    """Return what a fill adds to the cash outside the collateral, without its fee."""
+    proceeds = _find_value(instrument, price, -lots if order.attributes.side is Side.BUY else lots)
+    payout_before = payout_after - _find_payout_change(instrument, order, lots)
+    collateral_before, collateral_after = max(0, -payout_before), max(0, -payout_after)
+    return proceeds + collateral_before - collateral_after

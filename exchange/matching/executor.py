@@ -333,11 +333,7 @@ class Executor:
         if not may_start_auction(self._market, instrument, taker, self._tape.now):
             self._live.cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
             return False
-        # With a bound it would rest like a limit order. Without one, its funds are checked again at the uncross.
-        price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
-        if limit is None and instrument.max_price is not None:  # it would reserve its worst case instead
-            price, lots = instrument.max_price if taker.attributes.side is _BUY else 0, taker.leaves
-        if is_limited and self._market.funds.count_affordable(taker, price, lots) < lots:
+        if is_limited and not self._can_fund_auction(instrument, taker, maker, limit):
             self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
             return False
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
@@ -353,6 +349,15 @@ class Executor:
                     return False
         start_auction(self._market, instrument, taker, maker, self._tape)
         return True
+
+    def _can_fund_auction(self, instrument: TradedInstrument, taker: Order, maker: Order, limit: int | None) -> bool:
+        """Return whether a market order that has met `maker` has the funds to wait in an auction."""
+        funds = self._market.funds
+        if instrument.max_price is not None:
+            return funds.collateral.is_affordable(taker, limit, taker.leaves)
+        # With a bound it would rest like a limit order. Without one, its funds are checked again at the uncross.
+        price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
+        return funds.count_affordable(taker, price, lots) == lots
 
     def _prevent_self_trade(self, taker: Order, maker: Order, mode: SelfTradeMode) -> bool:
         """Cancel or decrement the orders, the resting one first. Return whether the incoming order remains."""

@@ -166,7 +166,7 @@ def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: i
     collateral, attributes = market.funds.collateral, order.attributes
     is_live = order.position in market.participants[order.participant].live_positions
     if is_live or attributes.order_type != MARKET:
-        rest = collateral.find_claim(order.participant, attributes, order.price, order.leaves)
+        rest = collateral.find_claim_at_limit(order, order.leaves)
         return collateral.find_spare(order, price, lots, fee, rest)
     if order.leaves and order.cum_qty < find_minimum(attributes):
         return 0  # the budget was found to cover the minimum, with nothing to spare for certain

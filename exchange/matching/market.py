@@ -141,7 +141,7 @@ class Market:
         self.fees = FeeRates()
         self.positions = Positions()
         self.open_lots: dict[str, OpenLots] = {}
-        """By symbol, for the instruments with `max_position`. They follow from the orders, so snapshots omit them."""
+        """By symbol, for the instruments that need them. They follow from the orders, so snapshots omit them."""
         self.funds = Funds(self.instruments, self.fees, self.positions)
         self.credit = self.funds.credit
         """By participant, for those with credit checks."""
@@ -234,8 +234,11 @@ class Market:
         return order.level.side is self.instruments[order.attributes.symbol].waiting.parked
 
     def count_open_lots(self, instrument: TradedInstrument) -> None:
-        """Start or stop counting the open lots of an instrument, whose `max_position` may have changed."""
-        if instrument.max_position is None:
+        """Start or stop counting the open lots of an instrument, whose settings may have changed.
+
+        `max_position` needs them, and so does the exemption of closing orders from a contract's `min_notional`.
+        """
+        if instrument.max_position is None and (instrument.max_price is None or instrument.min_notional is None):
             self.open_lots.pop(instrument.symbol, None)
         elif instrument.symbol not in self.open_lots:
             self.open_lots[instrument.symbol] = OpenLots(it for it in instrument.orders() if not self.is_parked(it))

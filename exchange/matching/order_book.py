@@ -19,6 +19,7 @@ from itertools import chain, islice
 
 from msgspec import structs
 
+from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.order_entry import (
     OrderAttributes,
     OrderOptions,
@@ -30,6 +31,9 @@ from ordinal.exchange.records.trading.order_entry import (
 
 MAX_RUN_LENGTH = 512
 """The maximum number of prices in a ladder run before it is split. Bounds the cost of an insertion."""
+
+BELOW_ALL_PRICES, ABOVE_ALL_PRICES = 0, MAX_INT + 1
+"""Limits in ticks at which a buy and a sell reach no resting order."""
 
 
 class Order:

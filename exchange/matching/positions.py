@@ -109,7 +109,7 @@ def _unpack(tables: Mapping[str, Mapping[str, Amount]]) -> dict[str, dict[str, i
 
 
 class OpenLots:
-    """The open lots of each participant in an instrument with `max_position`. They follow from the live orders."""
+    """The open lots of each participant in one instrument. They follow from the live orders."""
 
     def __init__(self, orders: Iterable[Order]) -> None:
         self._by_order: dict[int, int] = {}

@@ -2,7 +2,7 @@
 
 from ordinal.exchange.matching.instrument import Auction, Starter, TradedInstrument
 from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_book import BookSide, Order
+from ordinal.exchange.matching.order_book import ABOVE_ALL_PRICES, BELOW_ALL_PRICES, BookSide, Order
 from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import MAX_INT
@@ -15,7 +15,7 @@ def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: in
     best, lowest, highest = opposite.best(), instrument.lowest_price, instrument.highest_price
     is_buy = opposite is instrument.book.asks
     if best is not None and not lowest <= best <= highest:
-        return 0 if is_buy else MAX_INT + 1  # no order has such a price
+        return BELOW_ALL_PRICES if is_buy else ABOVE_ALL_PRICES
     return min(limit or highest, highest) if is_buy else max(limit or lowest, lowest)
 
 

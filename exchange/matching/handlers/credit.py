@@ -91,7 +91,8 @@ class CreditHandler:
         if instrument.max_price is not None:
             least, wanted = self._find_needs(participant, attributes, lots, replaced)
             available = budget.unused + (0 if replaced is None else self._funds.collateral.find_share(replaced))
-            if asset not in credit.confirmed:  # a closing order needs no funds, but a blocked account may not trade
+            # A closing order needs no funds, so only a grant shows that the account is not blocked.
+            if asset not in credit.granted_since_block:
                 self._request(participant, asset, max(0, wanted - available))
                 return MUST_WAIT
         else:
@@ -329,10 +330,10 @@ class CreditHandler:
         elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
                 if record.request > credit.blocked_through and self._market.rules >= Rules.RELEASE_1_1:
-                    credit.confirmed[record.asset] = None
+                    credit.granted_since_block[record.asset] = None
                 self._apply_grant(record, credit.open_budget(record.asset))
             elif isinstance(record, BlockOrders):
-                credit.blocked_through, credit.confirmed = record.request, {}
+                credit.blocked_through, credit.granted_since_block = record.request, {}
                 self._cancel_open_orders(record.account, CancelReason.INSUFFICIENT_CREDIT)
             else:
                 credit.open_budget(record.asset).amount -= int(record.amount)

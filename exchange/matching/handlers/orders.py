@@ -60,6 +60,7 @@ from ordinal.exchange.records.trading.order_entry import (
     OrderOptions,
     PossDupRequest,
     ReplaceOrder,
+    Side,
     StatusRequest,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -361,7 +362,11 @@ class OrderHandler:
             reason = validate_halt_and_band(price, instrument)
         if reason is not None:
             return build_reject(reason, instrument, quantity, price)
-        if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
+        if (
+            instrument.min_notional is not None
+            and (reject := check_min_notional(attributes, instrument))
+            and not self._closes_position(source.participant, attributes, quantity)
+        ):
             return reject
         max_open_orders = self._market.max_open_orders
         if self._market.limits and (limits := self._market.limits.get(source.participant)):
@@ -386,6 +391,18 @@ class OrderHandler:
         lots = market.open_lots[symbol].count(participant, attributes.side) + added_lots
         position = market.positions.net[symbol].get(participant, 0)
         return check_max_position(market.instruments[symbol], attributes, position, lots)
+
+    def _closes_position(self, participant: str, attributes: OrderAttributes, added_lots: int) -> bool:
+        """Return whether a request makes the open orders on its side close a collateralized position exactly.
+
+        It is then exempt from `min_notional`, which would otherwise leave the holder of a small position no way out.
+        """
+        market, instrument = self._market, self._market.instruments[attributes.symbol]
+        if instrument.max_price is None or find_peak(attributes) < attributes.quantity:
+            return False
+        lots = market.open_lots[instrument.symbol].count(participant, attributes.side) + added_lots
+        position = market.positions.net[instrument.symbol].get(participant, 0)
+        return lots * instrument.lot_quantity == (-position if attributes.side is Side.BUY else position)
 
     def _check_options(
         self, attributes: OrderAttributes, named: OrderOptions | None, is_replace: bool = False
@@ -424,7 +441,8 @@ class OrderHandler:
         if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
             old = order.attributes
             is_reduced = attributes.quantity < old.quantity or find_peak(attributes) < find_peak(old)
-            if (is_reduced and order.cum_qty < attributes.quantity) or not order.keeps_priority(attributes):
+            applies = (is_reduced and order.cum_qty < attributes.quantity) or not order.keeps_priority(attributes)
+            if applies and not self._closes_position(order.participant, attributes, attributes.quantity - old.quantity):
                 return reject
         limits = self._market.limits.get(order.participant)
         reject = None if limits is None else check_max_notional(limits, attributes, instrument)

@@ -112,14 +112,7 @@ _MOMENT = re.compile(
     rf"(2[01][0-9]{{2}}-[0-9]{{2}}-[0-9]{{2}})[Tt ]({_CLOCK}:[0-5][0-9])(?:\.([0-9]{{1,9}}))?(?:[Zz]|([+-])({_CLOCK}))"
 )
 _MOMENT_TEXT = 'an RFC 3339 time with its offset from UTC, such as "2027-03-01T17:00:00Z", from 2000 to 2199'
-_Moment = Annotated[
-    str,
-    matching(
-        _MOMENT.pattern,
-        _MOMENT_TEXT,
-    ),
-    ACCEPTS_DATE_TIME,
-]
+_Moment = Annotated[str, matching(_MOMENT.pattern, _MOMENT_TEXT), ACCEPTS_DATE_TIME]
 _SymbolPartition = Annotated[str, matching(_NAME, "the name of a symbol partition")]
 _CompId = Annotated[str, matching(f"{_NAME}(@{_NAME})?", "1 to 32 of A-Z a-z 0-9 _ . - in quotes")]
 """Only the sessions of member tokens have the second part (`name_token_session`)."""

@@ -521,7 +521,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         elif instruction.account in self.checked and instruction.request >= self.checked[instruction.account].since:
             if isinstance(instruction, BlockOrders):
                 account = self.checked[instruction.account]
-                account.blocked_through, account.confirmed = instruction.request, set()
+                account.blocked_through, account.granted_since_block = instruction.request, set()
                 return self.on_block(instruction.account) + self.release(instruction.account, instruction.request)
             if isinstance(instruction, RevokeBudget):
                 self.on_revocation(instruction)
@@ -953,7 +953,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.CONTRACT_CLOSED
         yield from validate_phase(draft, instrument.phase)
         yield from self.validate_prices(draft)
-        yield from self.validate_minimum(draft)
+        yield from self.validate_minimum(draft, draft.quantity)
         yield from self.validate_limits(draft, is_new=self.released is None)
         yield from self.validate_position(draft, draft.quantity)
         yield from self.validate_credit(draft)
@@ -1019,12 +1019,12 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             if self.loses_priority(order, new):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)
-                yield from self.validate_minimum(new)
+                yield from self.validate_minimum(new, new.quantity - order.quantity)
                 yield from self.validate_limits(new, is_new=False)
                 yield from self.validate_position(new, new.quantity - order.quantity)
                 yield from self.validate_credit(new, order)
             elif new.leaves > 0 and (new.quantity < order.quantity or largest_peak(new) < largest_peak(order)):
-                yield from self.validate_minimum(new)
+                yield from self.validate_minimum(new, new.quantity - order.quantity)
 
     def choose_reject_reason(
         self, participant: str, request: InvalidOrder | InvalidCancel | InvalidReplace

@@ -72,7 +72,7 @@ class SlowAccount:
     since: int
     budgets: defaultdict[str, SlowBudget] = field(default_factory=lambda: defaultdict(SlowBudget))
     blocked_through: int = -1
-    confirmed: set[str] = field(default_factory=set)
+    granted_since_block: set[str] = field(default_factory=set)
     """The assets that the ledger has granted since it last blocked the account."""
 
 
@@ -380,7 +380,7 @@ class SlowCredit(SlowLimits):
                 yield RejectReason.CREDIT_CHECK_REQUIRED
             return
         if self.is_collateralized(order):
-            if self.spent_asset(order) not in self.checked[order.participant].confirmed:
+            if self.spent_asset(order) not in self.checked[order.participant].granted_since_block:
                 yield MUST_WAIT
             required, wanted = self.find_needs_in_contract(order, replaced)
             self.reached["order that needs no cash"] += not wanted
@@ -460,7 +460,7 @@ class SlowCredit(SlowLimits):
         budget, tape = self.checked[grant.account].budgets[grant.asset], []
         budget.amount, budget.last_grant = budget.amount + Fraction(int(grant.amount), EXACT), grant
         if grant.request > self.checked[grant.account].blocked_through:
-            self.checked[grant.account].confirmed.add(grant.asset)
+            self.checked[grant.account].granted_since_block.add(grant.asset)
         if grant.is_short:
             budget.refused_through = grant.request
             for order in reversed(self.reserving(grant.account, grant.asset)):

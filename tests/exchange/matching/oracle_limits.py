@@ -82,8 +82,10 @@ class SlowLimits(SlowBooks):
         is_continuous = self.instruments[order.symbol].phase == TradingPhase.CONTINUOUS
         return order.order_type in (STOP, STOP_LIMIT) or order.time_in_force == AT_THE_CLOSE or not is_continuous
 
-    def validate_minimum(self, order: SlowOrder) -> Iterator[RejectReason]:
+    def validate_minimum(self, order: SlowOrder, added_lots: int) -> Iterator[RejectReason]:
         instrument = self.instruments[order.symbol]
+        if instrument.max_price and largest_peak(order) == order.quantity and not self.reach(order, added_lots):
+            return
         best = [maker.price for maker in self.opposite(order)[:1] if not self.waits(order)]
         prices = [order.price or (order.terms.stop_price if order.order_type == STOP else None)]
         if order.side == BUY or not prices[0]:
@@ -129,11 +131,14 @@ class SlowLimits(SlowBooks):
     def validate_position(self, order: SlowOrder, added_lots: int) -> Iterator[RejectReason]:
         """Check that the position stays within its limit if all open orders on this side fill, and `added_lots` too."""
         limit = self.instruments[order.symbol].options.max_position
-        if limit is not None and added_lots > 0:
-            lots = sum(it.leaves for it in self.open_orders(order.participant) if book_of(it) == book_of(order))
-            position = -sign(order.side) * self.position_in(order.symbol, order.participant)
-            if position + quantity_of(order.units, lots + added_lots) > Fraction(limit):
-                yield RejectReason.POSITION_LIMIT
+        if limit is not None and added_lots > 0 and self.reach(order, added_lots) > Fraction(limit):
+            yield RejectReason.POSITION_LIMIT
+
+    def reach(self, order: SlowOrder, added_lots: int) -> Fraction:
+        """Return the position, in the direction of an order, if all open orders on its side and `added_lots` filled."""
+        lots = sum(it.leaves for it in self.open_orders(order.participant) if book_of(it) == book_of(order))
+        position = -sign(order.side) * self.position_in(order.symbol, order.participant)
+        return position + quantity_of(order.units, lots + added_lots)
 
 
 def quantity_of(units: Units, lots: int) -> Fraction:

@@ -6,6 +6,7 @@ The same code generates long programs from a seed, and short shrinkable ones und
 import random
 from datetime import date, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from typing import Any
 
 from msgspec import structs
@@ -152,6 +153,7 @@ class RandomProgram:
             self.first_price = min(100, self.first_price)
             highest = self.first_price + choice.choice((4, 6, self.first_price))
             self.max_prices = {"ALFA": f"{highest / 100:.2f}"} | ({"BETA": "60"} if self.one_in(2) else {})
+            self.steps[self.plan_short_sale] = 2
         self.has_closings = self.steps[self.change_listing] > 2
         """A closed instrument trades again only after another change, so this needs many of those."""
         self.has_position_limits = self.one_in(3)
@@ -616,6 +618,30 @@ class RandomProgram:
             *(self.request_step("CRUX-1", order) for order in (*sells, buy)),
         ]
         return self.request_step("BOLT-1", stop)
+
+    def plan_short_sale(self) -> Step:
+        """Sell more of a contract than the cash covers, take away the cash of a bid, and end the check of a bidder."""
+        price, position = self.first_price - self.spread, self.position
+        lot_cost = int((Fraction(self.max_prices["ALFA"]) - Fraction(price, 100)) * EXACT)
+
+        def order(name: str, side: int, order_type: int, limit: int | None) -> NewOrder:
+            return new_order(SEQ_INDEX, position, f"{name}{position}", None, "ALFA", side, order_type, DAY, 9, limit)
+
+        def grant(account: str, amount: int) -> Step:
+            return 0, "credit", GrantBudget(account, "USD", "sym-1", position + 9, str(amount), SCALES["USD"], True)
+
+        endings = (
+            [(0, "credit", RevokeBudget("ACME", "USD", "sym-1", position, str(100 * EXACT))), grant("ACME", 1)],
+            [(0, "refdata", participant_set("ACME", credit_check=is_checked)) for is_checked in (False, True)],
+        )
+        self.planned = [
+            self.request_step("ACME-1", order("B", BUY, LIMIT, price)),
+            (0, "credit", RecallBudget("BOLT", "USD", "sym-1", position)),
+            grant("BOLT", 3 * lot_cost),
+            self.request_step("BOLT-1", order("S", SELL, MARKET, None)),
+            *self.choice.choice(endings),
+        ]
+        return grant("ACME", 100 * EXACT)
 
     def carry_positions(self) -> Step:
         """Return the positions that a move brings, or that a bust in an earlier partition has changed."""

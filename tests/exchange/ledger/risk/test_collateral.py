@@ -264,6 +264,25 @@ def test_max_position_counts_the_position_and_the_open_orders_of_each_side() -> 
     ]
 
 
+@pytest.mark.parametrize(("opening", "closing"), [(BUY, SELL), (SELL, BUY)])
+def test_min_notional_does_not_keep_a_member_from_closing_its_position(opening: int, closing: int) -> None:
+    venue = open_venue(10**6, 10**6, min_notional="5")
+    venue.send("DUNE", opening, 20, 40)
+    venue.send("FORD", closing, 20, 40)
+    assert venue.read_reports() == ["20 at 40"]
+    venue.send("DUNE", closing, 17, 50)
+    for side, lots in ((closing, 2), (closing, 4), (opening, 3)):
+        venue.send("DUNE", side, lots, 50)
+    venue.send("DUNE", closing, 3, 50, max_floor=1)
+    assert [report[:18] for report in venue.read_reports()] == ["NOTIONAL_TOO_SMALL"] * 4
+    replace(venue, "DUNE", venue.send("DUNE", closing, 3, 49), 3, 50)
+    assert venue.read_reports() == []
+    venue.send("DUNE", closing, 3, 50)
+    venue.run()
+    venue.send("FORD", opening, 20, 50)
+    assert venue.read_reports() == ["NOTIONAL_TOO_SMALL: value 1.50 USD, limit 5 USD", "17 at 50", "3 at 50"]
+
+
 def test_a_new_max_position_counts_earlier_trades_and_orders_of_any_instrument() -> None:
     venue = open_venue(0, 0)
     venue.submit(Deposit("DUNE", "BETA", 30))
