@@ -28,6 +28,7 @@ from ordinal.admin.overdrafts import (
     check_announcement,
     check_settlement,
     find_checks_in_use,
+    find_early_moves,
     find_lines_in_use,
     guard_overdrafts,
 )
@@ -169,7 +170,10 @@ async def _plan(context: Context, peer: OperatorPeer, wanted: Wanted, why: str) 
     """Plan a change, and check it against the halts and the ledger. Raises InvalidKeysError."""
     if problems := await find_checks_in_use(context, peer, wanted.entities.participants):
         raise InvalidKeysError(problems)
-    return await context.writer.plan_with_halts(peer, wanted, context.who, why)
+    plan = await context.writer.plan_with_halts(peer, wanted, context.who, why)
+    if problems := await find_early_moves(context, peer, plan):
+        raise InvalidKeysError(problems)
+    return plan
 
 
 async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str, outcome: str) -> Result:

@@ -13,6 +13,7 @@ from typing import TypeVar
 from ordinal.admin.context import Context
 from ordinal.admin.ledger_accounts import read_available
 from ordinal.admin.operator_peer import OperatorPeer, repeat_until_timeout
+from ordinal.admin.plan import Plan
 from ordinal.admin.replays import FindOverdrafts, TryAmendment
 from ordinal.errors import CommandError
 from ordinal.exchange.ledger.transactor.transactor import Transactor
@@ -127,6 +128,30 @@ async def find_checks_in_use(
         Problem(f"participant[{name}].credit_check", f"false is not allowed while {reason}", is_conflict=True)
         for name, reason in reasons.items()
     ]
+
+
+async def find_early_moves(context: Context, peer: OperatorPeer, plan: Plan) -> list[Problem]:
+    """Return a problem for each collateralized contract that a plan moves while the ledger may lack some of its trades.
+
+    The ledger could otherwise book trades of the new partition, or the settlement, before them. It would then lock and
+    pay for positions that nobody has. The plan has locked the contract's halt, so no further trade can follow.
+    """
+    listed = context.writer.log.state.last_settings
+    keys = [
+        change.key
+        for symbol, _, changes in plan.interruptions
+        for change in changes
+        if listed[symbol].max_price is not None and change.key.endswith(".partition")
+    ]
+    if keys:
+        try:
+            await _wait_for_ledger(peer)
+        except (ApiError, CommandError, LogError):
+            message = (
+                "cannot change while the ledger is not current, because it must book the trades first; retry later"
+            )
+            return [Problem(key, message, is_conflict=True) for key in keys]
+    return []
 
 
 async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mapping[str, list[str]]) -> list[Problem]:

@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.partitions import COMMAND, PartitionKind
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
@@ -39,13 +40,15 @@ from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
 from ordinal.polling import INTERVAL_S, PollResult, StatusPoller, list_supervisors, select_statuses
-from ordinal.times import MonotonicSeconds, UtcNs
+from ordinal.times import SECOND_NS, MonotonicSeconds, UtcNs
 
 log = logger()
 
 _RETRY_S = 5.0
 _TRANSITION_S = 30.0
 """How long a start or an orderly stop may affect health before that is logged."""
+_OVERDUE_S = 10
+"""How long after its time an announced result may be unpaid before that affects health."""
 _TOKENS_UNREAD = Check("tokens", False, False, False, 0.0, "the monitor has not read the plan log yet")
 
 
@@ -96,6 +99,7 @@ class Monitor:
         self.describe_member_outage: Callable[[], str] = str
         """Returns why the member API's orders cannot reach a gateway, or "". The web server sets it."""
         self._has_member_tokens = False
+        self._overdue = ""
         self.on_tokens: list[Callable[[], None]] = []
         """Called whenever `tokens` may have changed."""
         self.plan_committed = asyncio.Event()
@@ -159,6 +163,7 @@ class Monitor:
     def _observe(self) -> None:
         now = time.monotonic()
         self._evaluated = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
+        self._overdue = _describe_overdue(self.entities, self.venue_time)
         health = self.health
         supervisors = select_statuses(self.polled, NodeStatus)
         self._health_log.observe(health, {name for name, status in supervisors.items() if not status.open}, now)
@@ -192,8 +197,9 @@ class Monitor:
             health = Health(FAILED, checks, health.state_differences)
         if self.has_earlier_rules:
             reason = self.rules_reason or f"the rules of release {self.entities.rules.release} still apply"
-            checks = (*health.checks, Check("rules", True, True, False, 0.0, reason))
-            return Health(DEGRADED if health.status == OK else health.status, checks, health.state_differences)
+            health = _degrade(health, "rules", reason)
+        if self._overdue:
+            health = _degrade(health, "settlements", self._overdue)
         return health
 
     @property
@@ -222,3 +228,19 @@ class Monitor:
             lines = generate_latest(self._registry).splitlines(keepends=True)
             self._metrics[has_sessions] = b"".join(line for line in lines if has_sessions or b'session="' not in line)
         return self._metrics[has_sessions]
+
+
+def _describe_overdue(entities: VenueState, now: UtcNs) -> str:
+    """Return the reason of the check `settlements`, or "" if no payment is overdue."""
+    overdue = [it for it in entities.announced.values() if it.settles_at + _OVERDUE_S * SECOND_NS <= now]
+    if not overdue:
+        return ""
+    first = min(overdue, key=lambda result: result.settles_at)
+    others = f" and {len(overdue) - 1} more" if len(overdue) > 1 else ""
+    problem = f"the payment of {first.symbol}{others} has been due since {time_text(first.settles_at)}"
+    return f"{problem}; the monitor's log has the cause"
+
+
+def _degrade(health: Health, name: str, reason: str) -> Health:
+    checks = (*health.checks, Check(name, True, True, False, 0.0, reason))
+    return Health(DEGRADED if health.status == OK else health.status, checks, health.state_differences)

@@ -369,6 +369,25 @@ async def test_collateralized_contract_keeps_its_terms_and_follows_a_move_and_a_
     assert (await seller.get_balances())["USD"].collateral == 0
 
 
+async def test_collateralized_contract_moves_only_after_its_trades_are_booked(
+    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    coin, rain = await desk.add_instrument(), await desk.add_instrument(cash_settled=True, max_price="1")
+    monkeypatch.setattr(overdrafts, "LEDGER_WAIT_S", 0.3)
+    admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
+    for symbol in (coin, rain):
+        await admin.halt(symbol)
+
+    with venue.paused(*venue.find_all("clearer:sym-1:a", "clearer:sym-1:b")):
+        assert await find_refusal(admin.change_instrument(rain, {"partition": "sym-2"})) == (
+            "conflict",
+            f"instrument[{rain}].partition: cannot change while the ledger is not current, "
+            "because it must book the trades first; retry later",
+        )
+        await admin.change_instrument(coin, {"partition": "sym-2"})
+    await desk.admin.change_instrument(rain, {"partition": "sym-2"})
+
+
 async def wait_for_terms(desk: Desk, symbol: str, **expected: object) -> None:
     """Wait until the public API shows these values for an instrument."""
     async with aiohttp.ClientSession() as http, asyncio.timeout(DEADLINE_S):

@@ -9,6 +9,7 @@ from msgspec.json import encode
 
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.operating_system import listen_unix
+from ordinal.exchange.records.trading.reference_data import ResultAnnounced
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.public_api.server import PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
@@ -50,6 +51,20 @@ async def test_invalid_status_fails_health_with_a_reason(tmp_path: Path, documen
         assert (await ready.json())["checks"][0] == {
             "name": "sym-1", "connected": False, "caught_up": False, "current": False, "age_s": 0.0, "reason": reason,
         }  # fmt: skip
+
+
+@pytest.mark.parametrize(("now_s", "is_overdue"), [(109, False), (110, True)])
+async def test_an_overdue_payment_shows_in_health(tmp_path: Path, now_s: int, is_overdue: bool) -> None:
+    class StoppedClock(Monitor):
+        venue_time = now_s * 10**9
+
+    monitor = StoppedClock(monitor_config(), StatusClient(tmp_path), dict)
+    monitor.tokens = {}
+    for symbol, due_s in (("SNOW", 3_600), ("RAIN", 100)):
+        monitor.entities.apply(ResultAnnounced(symbol, "1", due_s * 10**9))
+    await monitor.poll_once()
+    reason = "the payment of RAIN has been due since 1970-01-01T00:01:40.000000Z; the monitor's log has the cause"
+    assert [it.reason for it in monitor.health.checks if it.name == "settlements"] == [reason] * is_overdue
 
 
 async def test_the_monitor_is_not_ready_before_it_has_read_the_tokens(tmp_path: Path) -> None:
