@@ -68,6 +68,7 @@ class Key(NamedTuple):
     allowed: str
     accepts_integer: bool
     accepts_date_time: bool
+    has_text: bool
     is_list: bool
     is_map: bool
     nested: type[Table] | None
@@ -88,11 +89,12 @@ def list_keys(model: type[Table]) -> Mapping[str, Key]:
         allowed = next(filter(None, map(_describe, parts)))
         accepts_integer = any(part is ACCEPTS_INTEGER for part in parts)
         accepts_date_time = any(part is ACCEPTS_DATE_TIME for part in parts)
+        has_text = any(part is str or get_origin(part) is Literal for part in parts)
         is_list = any(get_origin(part) is tuple for part in parts)
         is_map = any(get_origin(part) is dict for part in parts)
         default = {} if is_map else field.default
         keys[field.name] = Key(
-            field.type, default, allowed, accepts_integer, accepts_date_time, is_list, is_map, nested
+            field.type, default, allowed, accepts_integer, accepts_date_time, has_text, is_list, is_map, nested
         )
     return keys
 

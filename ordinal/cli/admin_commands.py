@@ -1,5 +1,6 @@
 """The `ordinal admin CONFIG ...` commands, which parse arguments and call the operator API."""
 
+import json
 import tomllib
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -36,7 +37,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import UsageError
-from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
+from ordinal.exchange.records.tables import InvalidKeysError, Table, list_keys, read_table
 from ordinal.exchange.records.trading.entities import (
     DEFAULT_SYMBOL_PARTITION,
     DEFAULT_USER_PARTITION,
@@ -63,7 +64,7 @@ Scope = Annotated[
 ScopeName = Annotated[str, typer.Argument(metavar="NAME", help="The session or participant.", show_default=False)]
 
 _Assignments = Annotated[
-    list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="A key in config syntax. Repeatable.")
+    list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="A config key. Text needs no quotes. Repeatable.")
 ]
 _Removals = Annotated[
     list[str] | None, typer.Option("--unset", metavar="KEY", help="A key to reset to its default. Repeatable.")
@@ -142,7 +143,7 @@ async def change_instrument(
     admin: AdminClient, symbol: Symbol, options: _Assignments = None, unset: _Removals = None, why: Why = ""
 ) -> Result:
     """Change some of an instrument's keys, and keep the others. A new tick, lot or partition needs a halt."""
-    patch, replaced = _build_patch(options or (), unset or ())
+    patch, replaced = _build_patch(Instrument, options or (), unset or ())
     return await admin.change_instrument(symbol, patch, why, replaced)
 
 
@@ -235,7 +236,7 @@ async def add_participant(
         "name": name, "user_partition": user_partition, "max_notional": max_notional,
         "max_open_orders": max_open_orders, "self_trade_prevention": self_trade_prevention,
         **({"credit_check": True} if credit_check else {}),
-    } | _parse_assignments(options or ())  # fmt: skip
+    } | _parse_assignments(Participant, options or ())  # fmt: skip
     _read_table(Participant, f"participant[{name}]", table)
     return await admin.add_participant(name, table | ({"confirm": True} if confirm else {}), why)
 
@@ -250,7 +251,7 @@ async def change_participant(
     why: Why = "",
 ) -> Result:
     """Change some of a participant's keys, and keep the others. A later `ordinal apply` sets them as in its file."""
-    patch, replaced = _build_patch(options or (), unset or ())
+    patch, replaced = _build_patch(Participant, options or (), unset or ())
     patch |= {"allow_overdraft": True} if allow_overdraft else {}
     return await admin.change_participant(name, patch, why, replaced)
 
@@ -269,7 +270,7 @@ async def add_session(
     why: Why = "",
 ) -> Result:
     """Add a FIX session. Prompts for the password or reads it from a pipe, and stores only its argon2 hash."""
-    table = _parse_assignments(options or ()) | {
+    table = _parse_assignments(Session, options or ()) | {
         "comp_id": comp_id, "participant": participant, "purpose": purpose, "home_partition": home_partition,
     }  # fmt: skip
     session = _read_table(Session, f"session[{comp_id}]", table)
@@ -282,16 +283,18 @@ async def change_session(
     admin: AdminClient, comp_id: CompId, options: _Assignments = None, unset: _Removals = None, why: Why = ""
 ) -> Result:
     """Change some of a FIX session's keys, and keep the others. Most apply from its next Logon."""
-    patch, replaced = _build_patch(options or (), unset or ())
+    patch, replaced = _build_patch(Session, options or (), unset or ())
     return await admin.change_session(comp_id, patch, why, replaced)
 
 
-def _build_patch(assignments: Sequence[str], removals: Sequence[str]) -> tuple[dict[str, Any], list[str]]:
+def _build_patch(
+    model: type[Table], assignments: Sequence[str], removals: Sequence[str]
+) -> tuple[dict[str, Any], list[str]]:
     """Return the merge patch of `--set` and `--unset`, and the maps that `KEY={...}` replaces as a whole."""
     if not assignments and not removals:
         raise UsageError("--set: missing; give at least one --set KEY=VALUE or --unset KEY")
-    patch = _parse_assignments(assignments)
-    whole = [key for it in assignments if not _sets_entry(it) for key in _parse_assignments([it])]
+    patch = _parse_assignments(model, assignments)
+    whole = [key for it in assignments if not _sets_entry(it) for key in _parse_assignments(model, [it])]
     replaced = [key for key in dict.fromkeys(whole) if isinstance(patch[key], dict)]
     for removal in removals:
         key, _, entry = removal.partition(".")
@@ -306,18 +309,31 @@ def _sets_entry(assignment: str) -> bool:
     return "." in assignment.partition("=")[0]
 
 
-def _parse_assignments(assignments: Iterable[str]) -> dict[str, Any]:
+def _parse_assignments(model: type[Table], assignments: Iterable[str]) -> dict[str, Any]:
     """Return the table of the `--set` values, which are lines of TOML. `KEY.NAME=VALUE` sets one entry of a map."""
     options: dict[str, Any] = {}
     for assignment in assignments:
         try:
-            for key, value in tomllib.loads(assignment).items():
+            for key, value in tomllib.loads(_quote_text(model, assignment), parse_float=str).items():
                 is_entry = _sets_entry(assignment) and isinstance(options.get(key), dict)
                 options[key] = options[key] | value if is_entry else value
         except tomllib.TOMLDecodeError as error:
-            message = f"--set: {assignment} is not valid TOML; expected KEY=VALUE, with strings in quotes"
+            message = (
+                f"--set: {assignment} is not valid TOML; expected KEY=VALUE, with quotes around the strings of a list"
+            )
             raise UsageError(message) from error
     return options
+
+
+def _quote_text(model: type[Table], assignment: str) -> str:
+    """Put quotes around a value that must be text and has none, as after a shell has removed them."""
+    name, _, value = (part.strip() for part in assignment.partition("="))
+    key = list_keys(model).get(name.partition(".")[0])
+    if key is None or key.is_list or key.accepts_date_time or not value or value[0] in "\"'{":
+        return assignment
+    is_text = _sets_entry(assignment) if key.is_map or key.nested else key.has_text
+    is_integer = key.accepts_integer and value.replace("_", "").isdecimal()
+    return f"{name}={json.dumps(value, ensure_ascii=False)}" if is_text and not is_integer else assignment
 
 
 @api_command(_session, "remove", 'DUNE-1 --why "password lost"')

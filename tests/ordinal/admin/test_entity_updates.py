@@ -196,6 +196,26 @@ async def test_change_commands_set_unset_and_replace(demo: Api) -> None:
     assert (await demo.expect("GET sessions/CRUX-DC"))["feed_heartbeat_s"] == 7
 
 
+async def test_text_needs_no_quotes_on_the_command_line(demo: Api) -> None:
+    await demo.expect("PUT instruments/BARE", {"tick": "0.01", "lot": "1", "largest_order": "5"})
+    await demo.expect("PUT participants/BARE", {})
+    for entity, assignment, expected in (
+        ("instrument", "taker_fee=1", "1"),
+        ("instrument", "maker_fee=-0.10", "-0.10"),
+        ("instrument", 'maker_fee="0.2"', "0.2"),
+        ("instrument", "largest_order=1_000", "1000"),
+        ("instrument", 'description=It "rains" = 1', 'It "rains" = 1'),
+        ("instrument", "identifiers.isin=US0378331005", {"isin": "US0378331005"}),
+        ("participant", "self_trade_prevention=decrement", "decrement"),
+        ("participant", "taker_fees.BARE=2", {"BARE": "2"}),
+        ("participant", "credit_lines={USD=0.50}", {"USD": "0.50"}),
+    ):
+        code, text = admin(demo.venue, entity, "change", "BARE", "--set", assignment)
+        assert code == 0, text
+        key = assignment.partition("=")[0].partition(".")[0]
+        assert (await demo.expect(f"GET {entity}s/BARE"))[key] == expected
+
+
 async def test_concurrent_changes_all_take_effect(demo: Api) -> None:
     await demo.expect("PUT participants/RACE", {})
     command = partial(asyncio.to_thread, admin, demo.venue, "participant", "change", "RACE", "--set")
