@@ -19,6 +19,7 @@ _REVERSION_S = 1800
 _IMPACT_SIZES = 20
 """A fill of this many typical sizes moves the fair value all the way to the fill's price."""
 _PAUSE_S = 2.0
+_ENDED_PAUSE_S = 15.0
 
 
 class BotInstrument(Struct, frozen=True):
@@ -149,9 +150,9 @@ class MarketModel:
         if not self.is_paused:
             self.instrument = structs.replace(self.instrument, size=max(1, self.instrument.size // 2))
 
-    def stop(self) -> None:
-        """Stop trading until the process starts again."""
-        self._pause_s = math.inf
+    def on_contract_end(self) -> None:
+        """Pause for longer than usual. The end is mostly final, but the operator may postpone or move the contract."""
+        self._pause_s = _ENDED_PAUSE_S
 
     def pause(self) -> None:
         """Stop trading briefly. The first orders after the pause show whether continuous trading has resumed."""

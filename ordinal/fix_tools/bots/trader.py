@@ -152,7 +152,7 @@ def _learn_from_reject(market: MarketModel, code: str, text: str) -> None:
     elif code.startswith("INSUFFICIENT_CREDIT") and instrument.max_price:
         market.on_lack_of_cash()
     elif code == "CONTRACT_CLOSED" or (code == "INSTRUMENT_DELISTED" and instrument.max_price):
-        market.stop()
+        market.on_contract_end()
     elif code in ("PRICE_OFF_TICK", "QUANTITY_OFF_LOT") and (unit := _UNIT.search(text)):
         size, units = (int(unit[2] + unit[3]), len(unit[3])), instrument.units
         market.on_units((*size, *units[2:]) if unit[1] == "tick" else (*units[:2], *size))

@@ -198,12 +198,14 @@ def test_a_reject_reveals_the_position_of_an_earlier_run() -> None:
     assert (bot.trader.positions["RAIN"], bot.market.instrument.position_limit) == (-385, 400)
 
 
-def test_a_lack_of_cash_halves_the_size_and_the_end_of_a_contract_stops_the_bots() -> None:
+def test_a_lack_of_cash_halves_the_size_and_the_end_of_a_contract_pauses_the_bots() -> None:
     bot = trade_contract()
     first, second, third, *_ = bot.step()
     for order in (first, second):
         reject(bot, order, "INSUFFICIENT_CREDIT: no funds")
     assert bot.market.instrument.size == 5
     reject(bot, third, "CONTRACT_CLOSED: trading has ended")
-    bot.market.advance(10**6)
+    bot.market.advance(14)
     assert bot.market.is_paused
+    bot.market.advance(1)
+    assert not bot.market.is_paused
