@@ -24,6 +24,8 @@ export class Member extends EventTarget {
   settlements = [];
   /** The positions and PnL, or the ApiError of the request for them. */
   valuation = null;
+  /** The orders of the latest events, newest first. */
+  #orderEvents = [];
   #signal;
   #redraw = null;
   #booking = null;
@@ -38,6 +40,11 @@ export class Member extends EventTarget {
     memberToken.set(secret);
     dispatchEvent(new Event("userchange"));
     this.#follow();
+  }
+
+  /** Return an order as its latest event showed it, if that was recent. */
+  findLatest(orderId) {
+    return this.#orderEvents.find((order) => order.order_id === orderId);
   }
 
   #changed() {
@@ -90,6 +97,7 @@ export class Member extends EventTarget {
     if (type === "authenticated") this.isLive = true;
     if (order && Number(order.open_quantity)) this.orders.set(order.order_id, order);
     else if (order) this.orders.delete(order.order_id);
+    if (order) this.#orderEvents = [order, ...this.#orderEvents.slice(0, KEPT_FILLS - 1)];
     if (fill) this.fills = [fill, ...this.fills.slice(0, KEPT_FILLS - 1)];
     if (settlement) {
       this.settlements = [settlement, ...this.settlements.slice(0, KEPT_FILLS - 1)];

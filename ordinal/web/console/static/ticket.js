@@ -15,6 +15,7 @@ const CANCEL_REASONS = {
   IMMEDIATE_REMAINDER: "Nothing more was available at the price",
   FILL_OR_KILL: "The whole quantity was not available",
   SELF_TRADE: "It would have traded with your own order",
+  CONTRACT_CLOSED: "Trading in the contract has ended",
 };
 const DEFAULT_LOTS = 10;
 const DOUBLE_CLICK_MS = 600; // the ticket stays locked for this long, even if the venue answers sooner
@@ -37,6 +38,8 @@ export class Ticket {
   #isTimeInForceChosen = false;
   /** For READ_MS after the ticket has set the price: {earlier}, the price that it replaced, if there was one. */
   #unread = null;
+  /** While the report is about an order that was open: {id, note}. */
+  #reported = null;
   #instrument = null;
   #inputs = {
     symbol: textInput({ name: "symbol", required: "", maxlength: 64 }),
@@ -141,6 +144,7 @@ export class Ticket {
 
   /** Show the outcome of a cancel or an amendment. */
   report(content) {
+    this.#reported = null;
     patch(
       this.#report,
       content,
@@ -253,7 +257,14 @@ export class Ticket {
     return this.#isUnreadable ? "the price has only just appeared. Read it, and press the button again." : null;
   }
 
+  /** Replace "Accepted" once the order has ended, for example because the contract has closed. */
+  #followReportedOrder() {
+    const latest = this.#reported && this.#member.findLatest(this.#reported.id);
+    if (latest && !Number(latest.open_quantity)) this.report([describeOutcome(latest, null), this.#reported.note]);
+  }
+
   #render() {
+    this.#followReportedOrder();
     const unanswered = this.#unanswered;
     const heldBack = this.#followMarket();
     patch(this.#moved, heldBack && [`The market is now at ${grouped(heldBack)}.`, actionButton("follow", "Use it")]);
@@ -288,10 +299,11 @@ export class Ticket {
     sessionStorage.setItem(UNANSWERED_KEY, JSON.stringify({ token: memberToken.get(), order }));
     const lock = sleep(DOUBLE_CLICK_MS);
     this.#isSending = true;
-    patch(this.#report, "Sending…");
+    this.report("Sending…");
     this.#render();
     try {
       const outcome = await sendUntilAnswered("POST", "orders", JSON.stringify(order));
+      if (Number(outcome.open_quantity)) this.#reported = { id: outcome.order_id, note };
       this.#finish([describeOutcome(outcome, this.#instrument?.tick), note]);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;

@@ -649,8 +649,13 @@ async def test_contract_is_listed_sold_short_and_settled(page: Page, traded: Tra
     await page.get_by_role("link", name="Ledger").click()
     await expect(page.locator("tr", has_text="SHORT")).to_contain_text("100.00 USD of that is collateral")
 
+    await expect(phone.locator(".report")).to_have_text("Filled: Sell 100 RAIN at 0.40. 100 filled at 0.40.")
+    await phone.get_by_role("button", name="Buy 100 RAIN at 0.40").click()
+    await expect(phone.locator(".report")).to_have_text("Accepted: Buy 100 RAIN at 0.40.")
     async with connect_admin(traded.url, "demo") as staff:
         await staff.change_instrument("RAIN", {"closes_at": "2020-01-01T00:00:00Z"})
+    canceled = "Canceled: Buy 100 RAIN at 0.40. Trading in the contract has ended."
+    await expect(phone.locator(".report")).to_have_text(canceled)
     await expect(need).to_have_text("Trading has ended.")
 
     await page.get_by_role("link", name="Operator").click()
