@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from datetime import datetime
 from decimal import Decimal
 from http import HTTPStatus
 from typing import NamedTuple
@@ -29,7 +30,8 @@ class Level(NamedTuple):
 class Book(NamedTuple):
     """An order book, best prices first. `last` is the price of the day's last trade, and `status` the trading phase.
 
-    A `stale` book may be out of date.
+    A `stale` book may be out of date. The later fields are those of a contract: `announced_price` will be paid at
+    `settles_at` unless the operator replaces it, and `settlement_price` has been paid.
     """
 
     symbol: str
@@ -38,6 +40,11 @@ class Book(NamedTuple):
     last: Decimal | None
     status: messages.Status
     stale: bool
+    closes_at: datetime | None = None
+    open_interest: Decimal | None = None
+    announced_price: Decimal | None = None
+    settles_at: datetime | None = None
+    settlement_price: Decimal | None = None
 
 
 class _LocalBook:
@@ -60,8 +67,27 @@ class _LocalBook:
     def present(self) -> Book:
         latest = self._latest
         bids, asks = ([Level(*level) for level in sorted(levels.items())] for levels in self._sides.values())
-        last = None if latest.statistics is None else Decimal(latest.statistics.last)
-        return Book(latest.symbol, bids[::-1], asks, last, latest.status, self.is_stale)
+        return Book(
+            symbol=latest.symbol,
+            bids=bids[::-1],
+            asks=asks,
+            last=None if latest.statistics is None else Decimal(latest.statistics.last),
+            status=latest.status,
+            stale=self.is_stale,
+            closes_at=_read_time(latest.closes_at),
+            open_interest=_read_number(latest.open_interest),
+            announced_price=_read_number(latest.announced_price),
+            settles_at=_read_time(latest.settles_at),
+            settlement_price=_read_number(latest.settlement_price),
+        )
+
+
+def _read_number(text: str | None) -> Decimal | None:
+    return None if text is None else Decimal(text)
+
+
+def _read_time(text: str | None) -> datetime | None:
+    return None if text is None else datetime.fromisoformat(text)
 
 
 class BookFeed:

@@ -32,8 +32,8 @@ from ordinal.gateway.http.errors import REJECTED, TEMPORARY_CODES, ApiError, Err
 from ordinal.gateway.public_api.messages import Side
 
 __all__ = [
-    "ApiError", "AsyncClient", "Balance", "Book", "Client", "Fill", "Level", "MemberIdentity", "Order", "OrderEvent",
-    "Position", "Positions", "RejectError", "Settlement",
+    "ApiError", "AsyncClient", "Balance", "Book", "Client", "Fill", "Instrument", "Level", "MemberIdentity", "Order",
+    "OrderEvent", "Position", "Positions", "RejectError", "Settlement",
 ]  # fmt: skip
 
 Number = Decimal | int | str | float
@@ -104,6 +104,25 @@ class Positions(msgspec.Struct, frozen=True):
     net_deposits: Decimal
     pnl: Decimal
     positions: list[Position]
+
+
+class Instrument(msgspec.Struct, frozen=True):
+    """An instrument's terms. `max_price` is the most that one unit of a collateralized contract can pay."""
+
+    symbol: str
+    base: str
+    quote: str
+    tick: Decimal
+    lot: Decimal
+    min_notional: Decimal | None
+    cash_settled: bool = False
+    description: str | None = None
+    max_price: Decimal | None = None
+    max_position: Decimal | None = None
+
+
+class _Instruments(msgspec.Struct):
+    instruments: list[Instrument]
 
 
 class _Balances(msgspec.Struct):
@@ -227,6 +246,13 @@ class AsyncClient:
     async def get_identity(self) -> MemberIdentity:
         """Return the token's participant, and whether the token may trade."""
         return await self._call("GET", "member", MemberIdentity)
+
+    async def get_instrument(self, symbol: str) -> Instrument:
+        """Return an instrument's terms."""
+        found = (await self._call("GET", "instruments", _Instruments, search=symbol, limit="1")).instruments
+        if not found or found[0].symbol != symbol:
+            raise ApiError("unknown_symbol", f"no instrument has the symbol {symbol!r}")
+        return found[0]
 
     async def get_book(self, symbol: str) -> Book:
         """Return an order book. The first call subscribes to the public feed, and later ones make no request."""
@@ -405,6 +431,7 @@ class Client:
     get_balances = _block(AsyncClient.get_balances)
     get_positions = _block(AsyncClient.get_positions)
     get_identity = _block(AsyncClient.get_identity)
+    get_instrument = _block(AsyncClient.get_instrument)
     get_book = _block(AsyncClient.get_book)
     get_cursor = _block(AsyncClient.get_cursor)
 

@@ -16,6 +16,7 @@ import pytest
 
 from ordinal import ApiError, AsyncClient, Client, RejectError
 from tests.kit.configs import CONFIGS
+from tests.kit.operations import admin
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 
@@ -169,6 +170,31 @@ def test_the_market_maker_quotes_against_its_position(url: str, bolt_client: Cli
         finally:
             maker.kill()
     wait_for(read_quotes, [])
+
+
+def test_the_market_maker_quotes_a_contract_and_the_book_shows_its_result(venue: RunningVenue, url: str) -> None:
+    terms = "--tick 0.01 --lot 1 --largest-order 100 --cash-settled --max-price 1 --closes-at 2199-01-01T00:00:00Z"
+    assert admin(venue, "instrument", "add", "RAIN", *terms.split())[0] == 0
+    assert admin(venue, "participant", "add", "MAKER", "--credit-check", "--set", "credit_lines.USD=10")[0] == 0
+    code, text = admin(venue, "token", "add", "maker", "--role", "trader", "--participant", "MAKER")
+    assert code == 0, text
+    (token,) = re.findall(r"ordinal_\S+", text)
+    with Client(url, token) as client:
+        wait_for(lambda: "RAIN" in venue.http("/api/v1/instruments")[1], True)
+        assert client.get_instrument("RAIN").max_price == 1
+        with pytest.raises(ApiError, match="no instrument has the symbol 'RAI'"):
+            client.get_instrument("RAI")
+        with subprocess.Popen([sys.executable, ROOT / "examples/market_maker.py", url, token, "RAIN"]) as maker:
+            try:
+                wait_for(lambda: sorted(str(order.price) for order in client.list_orders("RAIN")), ["0.45", "0.55"])
+            finally:
+                maker.kill()
+        assert client.get_book("RAIN").announced_price is None
+        assert admin(venue, "instrument", "settle", "RAIN", "--price", "0", "--after", "3600")[0] == 0
+        wait_for(lambda: client.get_book("RAIN").announced_price, 0)
+        book = client.get_book("RAIN")
+    assert (str(book.closes_at), book.open_interest, book.settlement_price) == ("2199-01-01 00:00:00+00:00", 0, None)
+    assert book.settles_at < book.closes_at
 
 
 def test_the_default_limit_of_fills_is_reported_once(
