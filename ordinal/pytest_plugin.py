@@ -12,13 +12,14 @@ if TYPE_CHECKING:
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker."""
     config.addinivalue_line(
-        "markers", "ordinal(instruments=, sessions=, book=, rules=): configures the ordinal_venue fixture"
+        "markers",
+        "ordinal(instruments=, sessions=, book=, rules=, keep_sessions=): configures ordinal_venue",
     )
 
 
 @pytest.fixture(scope="session")
-def _ordinal_sandbox(tmp_path_factory: pytest.TempPathFactory) -> Iterator["TemporaryVenue"]:
-    """Run the sandbox that the tests of one pytest process use in turn."""
+def ordinal_sandbox(tmp_path_factory: pytest.TempPathFactory) -> Iterator["TemporaryVenue"]:
+    """Run the sandbox that the tests of one pytest process use in turn. It is not reset."""
     from ordinal.testing import TemporaryVenue
 
     with TemporaryVenue(directory=tmp_path_factory.mktemp("ordinal")) as venue:
@@ -26,9 +27,12 @@ def _ordinal_sandbox(tmp_path_factory: pytest.TempPathFactory) -> Iterator["Temp
 
 
 @pytest.fixture
-def ordinal_venue(request: pytest.FixtureRequest, _ordinal_sandbox: "TemporaryVenue") -> "TemporaryVenue":
-    """Return an Ordinal venue that has just been reset. The `ordinal` marker takes the arguments of its `reset`."""
+def ordinal_venue(request: pytest.FixtureRequest, ordinal_sandbox: "TemporaryVenue") -> "TemporaryVenue":
+    """Return an Ordinal venue that has just been reset, with its sessions kept.
+
+    The `ordinal` marker takes the arguments of its `reset`.
+    """
     marker = request.node.get_closest_marker("ordinal")
     arguments, keywords = (marker.args, marker.kwargs) if marker else ((), {})
-    _ordinal_sandbox.reset(*arguments, **keywords)
-    return _ordinal_sandbox
+    ordinal_sandbox.reset(*arguments, **{"keep_sessions": True, **keywords})
+    return ordinal_sandbox

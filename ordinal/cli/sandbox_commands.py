@@ -309,12 +309,39 @@ def rules(
 
 
 @sandbox_app.command()
-def reset(port_base: _PortBase = None, url: _Url = None) -> None:
-    """Disconnect all clients, forget all sessions and orders, and return to the rules of the start.
+def numbers(
+    session: Annotated[str, typer.Argument(metavar="SESSION", help="Its name in the message log.")],
+    next_in: Annotated[
+        int | None, typer.Option(min=1, help="The MsgSeqNum(34) that the client must send next.")
+    ] = None,
+    next_out: Annotated[int | None, typer.Option(min=1, help="The MsgSeqNum(34) that the client gets next.")] = None,
+    port_base: _PortBase = None,
+    url: _Url = None,
+    as_json: Json = False,
+) -> None:
+    """Show or set the sequence numbers of a session. Its client is not told, and need not be logged on.
 
-    Example: ordinal sandbox reset
+    Example: ordinal sandbox numbers OMS --next-out 500
     """
-    print(_call(url, port_base, "POST", "/reset")["message"])
+    path, body = f"/sessions/{quote(session, safe='')}/numbers", {"next_in": next_in, "next_out": next_out}
+    now = _call(url, port_base, "PUT", path, body) if next_in or next_out else _call(url, port_base, "GET", path)
+    texts = (f"{key} {now.get(key) or 'follows from its first Logon'}" for key in body)
+    print(json.dumps(now) if as_json else printable(f"{session}: {', '.join(texts)}"))
+
+
+@sandbox_app.command()
+def reset(
+    keep_sessions: Annotated[
+        bool, typer.Option("--keep-sessions", help="Leave the clients connected, with their sequence numbers.")
+    ] = False,
+    port_base: _PortBase = None,
+    url: _Url = None,
+) -> None:
+    """Forget all orders, and return to the rules of the start. By default, all clients are disconnected.
+
+    Example: ordinal sandbox reset --keep-sessions
+    """
+    print(_call(url, port_base, "POST", "/reset", {"keep_sessions": True} if keep_sessions else None)["message"])
 
 
 def run_command(arguments: list[str]) -> int:

@@ -11,7 +11,7 @@ from ordinal.exchange.records.codec import Payload, encode, try_decode
 from ordinal.exchange.records.positions import End, Position, Record, skip_lost
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.ids import format_order_id
+from ordinal.exchange.records.trading.ids import format_order_id, remove_run_suffix
 from ordinal.exchange.records.trading.order_entry import InvalidOrder, NewOrder, PossDupRequest, unwrap
 from ordinal.exchange.records.trading.scripts import ReleaseRequest
 from ordinal.exchange.records.trading.trade_tape import (
@@ -58,8 +58,9 @@ def find_orders(
     ends = {
         name: settled.get(name, log.partitions[name].end) for name in venue.symbol_partitions if name in log.partitions
     }
+    venue_id = remove_run_suffix(venue.name, identifier)
     for partition, end in ends.items():
-        parts = _VENUE_ID.fullmatch(identifier, len(partition)) if identifier.startswith(partition) else None
+        parts = _VENUE_ID.fullmatch(venue_id, len(partition)) if venue_id.startswith(partition) else None
         if parts is not None and int(parts[1]) < end:
             position = Position(int(parts[1]))
             if skip_lost(log.partitions[partition].lost_ranges, position) > position:

@@ -17,7 +17,7 @@ from ordinal.exchange.hosting.status_client import NODE, StatusClient, open_stat
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.ids import split_order_id, split_trade_id
+from ordinal.exchange.records.trading.ids import remove_run_suffix, split_order_id, split_trade_id
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
 from ordinal.exchange.reference.venue_state import VenueState
@@ -44,6 +44,10 @@ class VenueLayout(Protocol):
     @property
     def file(self) -> Path | str:
         """The name of the venue in error messages."""
+
+    @property
+    def name(self) -> str:
+        """The venue's own name."""
 
     @property
     def symbol_partitions(self) -> tuple[str, ...]:
@@ -182,7 +186,7 @@ def check_symbol_partitions(venue: VenueLayout, log: History) -> None:
 
 def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
     """Split an OrderID(37) into symbol partition and position. Raise UsageError if it is invalid for this venue."""
-    partition, position = split_order_id(order_id)
+    partition, position = split_order_id(remove_run_suffix(venue.name, order_id))
     if partition not in venue.symbol_partitions or position == NO_ORDER:
         partitions = ", ".join(venue.symbol_partitions)
         raise UsageError(f"{order_id} is not an OrderID; expected PARTITION-POSITION with one of {partitions}")
@@ -191,7 +195,7 @@ def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
 
 def parse_trade_id(venue: VenueLayout, trade_id: str) -> tuple[str, Position, int]:
     """Split a trade ID into symbol partition, position and number. Raise UsageError if it is invalid for this venue."""
-    parts = split_trade_id(trade_id)
+    parts = split_trade_id(remove_run_suffix(venue.name, trade_id))
     if parts is None or parts[0] not in venue.symbol_partitions:
         expected = (
             f"PARTITION-POSITION-TNUMBER, as in SecondaryExecID(527), with one of {', '.join(venue.symbol_partitions)}"

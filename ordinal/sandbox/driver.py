@@ -246,8 +246,8 @@ class RuleDriver:
         await self._wait_for_outcomes()
 
     async def wait_for_room(self, session: str) -> None:
-        """Wait until a session has fewer than MAX_QUEUED_REQUESTS."""
-        await self._wait_until(lambda: len(self._lanes[session].received) < MAX_QUEUED_REQUESTS)
+        """Wait until a session has fewer than MAX_QUEUED_REQUESTS, or the driver has stopped."""
+        await self._wait_until(lambda: len(self._lanes[session].received) < MAX_QUEUED_REQUESTS or not self._tasks)
 
     async def _read_to_end(self) -> None:
         end = (await self._client.state(_PARTITION, ())).end
@@ -265,6 +265,7 @@ class RuleDriver:
                 await asyncio.Event().wait()
             finally:
                 self._tasks = None
+                self._progress.set()
 
     def _enqueue(self, session: str, work: Request | Order) -> None:
         lane = self._lanes[session]

@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 import itertools
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -41,6 +41,8 @@ class Identity(NamedTuple):
     begin_string: str
     sender_comp_id: str
     target_comp_id: str
+    sub_ids: tuple[str, ...] | None = None
+    """The values of SUB_ID_TAGS. They are None in the file of release 1.0, and then match any."""
 
 
 class FirstUse:
@@ -55,54 +57,54 @@ class FirstUse:
         self._turn = asyncio.Lock()
         self._listed: dict[bytes, bytes] = {}
         stored = msgspec.json.decode(file.read_bytes(), type=dict[str, Identity]) if file.exists() else {}
-        self._names = {identity: name for name, identity in stored.items()}
+        self.names = {identity: name for name, identity in stored.items()}
         self.versions = {name.encode(): identity.begin_string.encode() for name, identity in stored.items()}
         """The BeginString(8) of each session."""
 
-    async def open_session(self, identity: Identity) -> str:
-        """Return the name of a client's session, which then exists. Raises ApiError or CommandError."""
+    async def open_sessions(self, clients: Mapping[Identity, str]) -> None:
+        """Create the sessions of clients, with the given names if they are free. Raises ApiError or CommandError."""
         async with self._turn:
             state = await self._operator.read_state()
             for record in state.instruments.values():  # a report of an earlier run may have an alias
                 self._note_alias(record.instrument)
-            name = self._names.get(identity) or self._choose_name(state, identity)
-            if name not in state.sessions and len(state.sessions) >= MAX_SESSIONS:
-                raise ApiError("too_large", f"the sandbox has {MAX_SESSIONS} sessions; reset it")
-            if identity not in self._names:
-                self._names[identity] = name
+            sessions: dict[str, Session] = {}
+            for identity, wanted in clients.items():
+                name = self._find_name(identity) or self._choose_name(state, identity, wanted)
+                if name not in state.sessions and len(state.sessions.keys() | sessions) >= MAX_SESSIONS:
+                    raise ApiError("too_large", f"the sandbox has {MAX_SESSIONS} sessions; reset it")
+                self.names[identity] = name
                 self.versions[name.encode()] = identity.begin_string.encode()
-                write_private_file(
-                    self._file, msgspec.json.encode({it: key for key, it in self._names.items()}).decode()
-                )
-            session = _describe_session(state, identity, name, self.dialect)
-            wanted = [session, *self._widen_drop_copies(state, session)]
-            changed = [it for it in wanted if not _is_current(state, it)]
-            if changed:
-                participants = [] if session.participant in state.participants else [Participant(name=name)]
-                await self._apply(participant=participants, session=list({it.comp_id: it for it in changed}.values()))
-            return name
+                sessions[name] = _describe_session(state, identity, name, self.dialect)
+            sessions |= {it.comp_id: it for it in self._widen_drop_copies(state, sessions)}
+            write_private_file(self._file, msgspec.json.encode({it: key for key, it in self.names.items()}).decode())
+            if changed := [it for it in sessions.values() if not _is_current(state, it)]:
+                new = dict.fromkeys(it.participant for it in changed if it.participant not in state.participants)
+                await self._apply(participant=[Participant(name=name) for name in new], session=changed)
 
-    def _choose_name(self, state: VenueState, identity: Identity) -> str:
-        """Return the SenderCompID if possible. Another client with the same one gets a suffix, as in `ACME.2`."""
-        base = re.sub(r"[^A-Za-z0-9_.-]", "_", identity.sender_comp_id).lstrip("_.-") or "CLIENT"
-        taken = {COUNTERPARTY, *self._names.values()}
+    def _find_name(self, identity: Identity) -> str | None:
+        return self.names.get(identity) or self.names.pop(identity._replace(sub_ids=None), None)
+
+    def _choose_name(self, state: VenueState, identity: Identity, wanted: str) -> str:
+        """Return the wanted name if possible. Another client with the same one gets a suffix, as in `ACME.2`."""
+        base = re.sub(r"[^A-Za-z0-9_.-]", "_", wanted).lstrip("_.-") or "CLIENT"
+        taken = {COUNTERPARTY, *self.names.values()}
         taken |= {name for name, record in state.sessions.items() if record.session.purpose != identity.purpose}
         suffixed = (f"{base[:_NAME_LENGTH]}.{number}" for number in itertools.count(2))
         return next(name for name in itertools.chain([base[:32]], suffixed) if name not in taken)
 
-    def _widen_drop_copies(self, state: VenueState, newest: Session) -> list[Session]:
+    def _widen_drop_copies(self, state: VenueState, newest: dict[str, Session]) -> list[Session]:
         """Return each drop copy that was created on first use, with every participant that trades in its scope."""
-        sessions = {name: record.session for name, record in state.sessions.items()} | {newest.comp_id: newest}
+        sessions = {name: record.session for name, record in state.sessions.items()} | newest
         trading = tuple(dict.fromkeys(it.participant for it in sessions.values() if it.purpose == "order_entry"))
         own = (
             sessions[name]
-            for identity, name in self._names.items()
+            for identity, name in self.names.items()
             if identity.purpose == "drop_copy" and name in sessions
         )
         return [replace(it, scope_participants=trading) for it in own if it.participant == it.comp_id]
 
     async def list_instruments(self, symbols: Iterable[bytes]) -> dict[Field, bytes]:
-        """List the symbols that are new, and return the venue's value for each field. Raises as `open_session` does."""
+        """List the symbols that are new, and return the venue's value for each field. Raises like `open_sessions`."""
         if new := [symbol for symbol in dict.fromkeys(symbols) if symbol not in self._listed]:
             async with self._turn:
                 state = await self._operator.read_state()

@@ -5,7 +5,7 @@ import socket
 import time
 from collections import OrderedDict, defaultdict
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 from ordinal.errors import CommandError
@@ -14,7 +14,7 @@ from ordinal.exchange.records.trading.entities import Purpose
 from ordinal.exchange.records.trading.scripts import ReleaseRequest, ScriptStep
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.fields import SEQ_NUM_DIGITS, parse_unsigned
+from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.messages import encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
@@ -34,12 +34,23 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.sandbox.client_session import SUB_ID_TAGS, ClientSession
 from ordinal.sandbox.driver import RuleDriver
 from ordinal.sandbox.engines import find_remedy, refuse_version
 from ordinal.sandbox.envelope import Address, open_envelope, unload
 from ordinal.sandbox.faults import Fault, FaultScript
 from ordinal.sandbox.first_use import MAX_SESSIONS, FirstUse, Identity
+from ordinal.sandbox.numbers import (
+    NextLogons,
+    NumberedApplication,
+    Numbers,
+    find_expected_number,
+    read_number,
+    renumber,
+)
+from ordinal.sandbox.outbox import Outbox
 from ordinal.sandbox.rules import SERVED_TYPES, Step
+from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.steps import StepError
 from ordinal.sandbox.wire import (
     ENVELOPE_TAG,
@@ -64,8 +75,6 @@ MAX_CONNECTIONS = 1_000
 _BEGIN = b"8=FIX"
 _COMP_ID_BYTES = 256
 _READ_BYTES = 65_536
-_QUEUED_BYTES = 1024 * 1024
-"""Output that may wait for a client. The proxy then stops reading from the venue."""
 _SERVED_ON_OTHER_PORTS = frozenset((*REQUEST_ID_TAGS, TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST))
 """The requests of market data and drop copy sessions that a rule can take."""
 _RECENT_REPORTS = 256
@@ -73,15 +82,17 @@ _REPORT_WAIT_S = 2.0
 """How long a fault waits for the report that precedes it, which a client that does not read can hold up."""
 _LOGOUT_WAIT_S = 2.0
 """How long a sandbox that stops waits for its clients to answer their Logouts."""
+_INPUT_WAIT_S, _OUTPUT_WAIT_S = 5.0, 1.0
+"""How long a reset waits for the end of a client's burst, and then for the old venue's last messages."""
+_POLL_S = 0.002
 log = logger()
 
 
-class _Delivery(NamedTuple):
-    """Messages for a client, and the time of the event loop before which it must not get them."""
+class Handover(NamedTuple):
+    """What a reset keeps: the connections that are logged on, and the numbers of the clients that are not."""
 
-    due: float
-    frames: list[bytes]
-    is_garbled: bool = False
+    relays: "list[_Relay]"
+    earlier_numbers: dict[Identity, Numbers]
 
 
 class Proxy:
@@ -89,7 +100,11 @@ class Proxy:
 
     driver: RuleDriver
 
-    def __init__(self, gateway: Gateway, first_use: FirstUse) -> None:
+    def __init__(self, gateway: Gateway, first_use: FirstUse, ids: RunIds) -> None:
+        self.ids = ids
+        self.next_logons = NextLogons()
+        self.earlier_numbers: dict[Identity, Numbers] = {}
+        """The numbers that clients had before a reset."""
         self.log = WireLog()
         self.first_use = first_use
         self.gateway = gateway
@@ -97,43 +112,82 @@ class Proxy:
         """By session, the connection that is logged on."""
         self.recent_reports: dict[str, OrderedDict[Field, None]] = defaultdict(OrderedDict)
         """By session, a field of each of the latest reports, on whichever connection they have come from the venue."""
-        self.is_stopping = asyncio.Event()
-        """Ends all delays, so that no Logout waits behind one."""
         self._faults: dict[str, FaultScript] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self.connections: set[_Relay] = set()
+        for port in gateway.ports.values():
+            port.registry.application = NumberedApplication(port.registry.application, self.next_logons)
 
     def admit(self, client: socket.socket, purpose: Purpose) -> None:
         """Start to relay a connection that was accepted on the port for `purpose`."""
-        if len(self._tasks) >= MAX_CONNECTIONS:
+        if len(self.connections) >= MAX_CONNECTIONS:
             log.warning("connection refused", reason=f"the sandbox has {MAX_CONNECTIONS} connections")
             client.close()
             return
-        task = asyncio.create_task(_Relay(self, client, purpose).run())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(lambda _: client.close())
+        self.connections.add(_Relay(self, client, purpose))
 
     async def log_out(self) -> None:
         """Send every client a Logout, and wait a moment for them to disconnect."""
-        self.is_stopping.set()
+        for relay in self.connections:
+            relay.outbox.ignore_delays()
         reason = Reason(GatewayRejectReason.VENUE_STOPS, "VENUE_STOPS: the sandbox is stopping")
         for port in self.gateway.ports.values():
             for session in port.registry.sessions.values():
                 session.log_out(reason, ConnectionEnd.STOP)
         if self.relays:
-            await asyncio.wait(self._tasks, timeout=_LOGOUT_WAIT_S)
+            await asyncio.wait([relay.task for relay in self.connections], timeout=_LOGOUT_WAIT_S)
 
     async def close(self) -> None:
         """Close all connections."""
-        for task in self._tasks:
+        tasks = [relay.task for relay in self.connections]
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def detach(self) -> Handover:
+        """Take the connections that are logged on from this venue, once it has read what their clients have sent."""
+        relays = [*self.relays.values()]
+        # No connection ends before all are ready, or a drop copy would show another's cancel on disconnect.
+        await asyncio.gather(*(relay.stop_input() for relay in relays))
+        await asyncio.gather(*(relay.stop_output() for relay in relays))
+        kept = [relay for relay in relays if relay.is_suspended and not relay.task.done()]
+        self.connections.difference_update(kept)
+        numbers = {identity: self.get_numbers(name) for identity, name in self.first_use.names.items()}
+        earlier = {key: it for key, it in self.earlier_numbers.items() if key not in numbers} | numbers
+        return Handover(kept, dict([*earlier.items()][-MAX_SESSIONS:]))
+
+    async def resume(self, handover: Handover) -> None:
+        """Continue the sessions of an earlier venue in this one. Their clients notice nothing."""
+        self.earlier_numbers = handover.earlier_numbers
+        with suppress(ApiError, CommandError):  # each connection then tries again, and reports its own error
+            await self.first_use.open_sessions({relay.identity: relay.session for relay in handover.relays})
+        await asyncio.gather(*(relay.resume(self) for relay in handover.relays))
+
+    def get_numbers(self, name: str) -> Numbers:
+        """Return the numbers with which a session continues. They are None if its first Logon will decide them."""
+        session = self.find_session(name)
+        current = Numbers() if session is None else Numbers(*session.numbers)
+        return self.next_logons.chosen.get(name, Numbers()).over(current)
+
+    def set_numbers(self, name: str, numbers: Numbers) -> None:
+        """Set a session's numbers now or, if it is not logged on, for its next Logon. Raises StepError."""
+        session, chosen = self.find_session(name), self.next_logons.chosen
+        if session is not None and session.owned is not None and session.is_logged_on:
+            renumber(session.owned, numbers)
+            session.owned.flush()
+            if name in self.relays:
+                self.relays[name].on_renumbered(numbers)
+        elif name in chosen or len(chosen) < 2 * MAX_SESSIONS:
+            chosen[name] = numbers.over(chosen.get(name, Numbers()))
+        else:
+            raise StepError(f"{len(chosen)} sessions have numbers for their next Logon; reset the sandbox")
+        listed = ", ".join(f"{key} {number}" for key, number in numbers._asdict().items() if number)
+        self.add_event(name, f"sequence numbers set: {listed}")
 
     def has_unread_input(self) -> bool:
         """Return whether the gateway has yet to read a message that is in the log."""
         sessions = self.gateway.ports["order_entry"].registry.sessions
         return any(
-            name in sessions and (sessions[name].numbers[0] or 0) <= relay.last_seq_num
+            name in sessions and (sessions[name].numbers[0] or 0) <= relay.client.last_seq_num
             for name, relay in self.relays.items()
         )
 
@@ -180,39 +234,55 @@ class Proxy:
             relay.disconnect()
         else:
             reason = Reason(GatewayRejectReason.VENUE_STOPS, step.text or "SCRIPTED: a step of the sandbox")
-            for port in self.gateway.ports.values():
-                if session in port.registry.sessions:
-                    port.registry.sessions[session].log_out(reason, ConnectionEnd.LOGOUT)
+            if context := self.find_session(session):
+                context.log_out(reason, ConnectionEnd.LOGOUT)
 
 
 class _Relay:
-    """One connection of a client, and the proxy's own connection to the gateway."""
+    """One connection of a client, and the proxy's own connection to the gateway. A reset may replace the latter."""
+
+    client: ClientSession
+    identity: Identity
+    """These two are set once a Logon has named a session."""
+    _venue: socket.socket
+    _reading: asyncio.Task[None]
 
     def __init__(self, proxy: Proxy, client: socket.socket, purpose: Purpose) -> None:
-        self.last_seq_num = 0
-        """MsgSeqNum(34) of the client's last message."""
+        self.session = UNIDENTIFIED
+        self.outbox = Outbox()
+        self.is_suspended = False
+        """Whether the client's connection outlasts the present one to the gateway."""
         self._proxy = proxy
-        self._client = client
+        self._socket = client
         self._purpose = purpose
-        self._venue = socket.socket()
         self._loop = asyncio.get_running_loop()
-        self._session = UNIDENTIFIED
         self._to_venue: dict[Field, bytes] = {}
         self._to_client: dict[Field, bytes] = {}
-        self._queue: asyncio.Queue[_Delivery | None] = asyncio.Queue()
-        self._queued_bytes = 0
-        self._has_delivered = asyncio.Event()
         self._has_report = asyncio.Event()
         self._is_disconnected = False
         self._remedies: set[str] = set()
+        self._forwarding = asyncio.Lock()
+        """Held while input is forwarded, and during a reset."""
+        self._awaits_input = self._has_ended_input = False
+        self._is_logon_repeated = False
+        self._is_number_adopted = False
+        """Whether the Logon has decided the numbers, and the client has sent nothing since."""
+        self._next_in = 1
+        self._resend_from: int | None = None
+        self._resources = ExitStack()
+        self._resources.enter_context(client)
+        self.task = asyncio.create_task(self._run())
+        self.task.add_done_callback(self._on_done)
 
-    async def run(self) -> None:
+    def _on_done(self, _: object) -> None:
+        self._resources.close()
+        self._proxy.connections.discard(self)
+
+    async def _run(self) -> None:
         """Relay until either side closes."""
-        with self._venue, suppress(OSError):  # which includes a timeout
-            for side in (self._client, self._venue):
-                side.setblocking(False)
-            self._venue.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            inbound = self._read_frames(self._client)
+        with suppress(OSError):  # which includes a timeout
+            self._socket.setblocking(False)
+            inbound = self._read_frames(self._socket)
             first = await asyncio.wait_for(anext(inbound, None), LOGON_TIMEOUT_S)
             if first is not None and await self._identify(first[0]):
                 await self._relay(first, inbound)
@@ -223,45 +293,70 @@ class _Relay:
         if logon is None or logon.msg_type != LOGON:
             return True  # the gateway rejects it, and logs why
         if logout := refuse_version(logon, time.time_ns()):
-            self._proxy.log.add(self._session, ChunkKind.IN, data)
-            self._proxy.log.add(self._session, ChunkKind.OUT, logout.encode())
+            self._proxy.log.add(self.session, ChunkKind.IN, data)
+            self._proxy.log.add(self.session, ChunkKind.OUT, logout.encode())
             log.warning("logon refused", reason=logout.find(Tag.TEXT).decode("latin-1"))
-            await self._loop.sock_sendall(self._client, logout.encode())
+            await self._loop.sock_sendall(self._socket, logout.encode())
             return False
         sender, target = logon.find(Tag.SENDER_COMP_ID), logon.find(Tag.TARGET_COMP_ID)
         if not (0 < len(sender) <= _COMP_ID_BYTES and 0 < len(target) <= _COMP_ID_BYTES):
             return True
-        identity = Identity(self._purpose, *(text.decode("latin-1") for text in (logon.begin_string, sender, target)))
+        version, own, other = (text.decode("latin-1") for text in (logon.begin_string, sender, target))
+        sub_ids = tuple(logon.find(tag)[:_COMP_ID_BYTES].decode("latin-1") for tag in SUB_ID_TAGS)
+        self.client, self.identity = ClientSession(logon), Identity(self._purpose, version, own, other, sub_ids)
+        if not await self._open_session(self.identity.sender_comp_id):
+            self._proxy.log.add(self.session, ChunkKind.IN, data)
+            return False
+        proxy, kept = self._proxy, self._proxy.relays.get(self.session)
+        earlier = proxy.earlier_numbers.get(self.identity, Numbers())
+        if kept is not None and kept.client.is_unused:
+            await kept.give_way()
+            earlier = proxy.get_numbers(self.session)
+        proxy.next_logons.offer(self.session, logon, earlier)
+        return True
+
+    async def _open_session(self, wanted_name: str) -> bool:
         try:
-            self._session = await self._proxy.first_use.open_session(identity)
+            await self._proxy.first_use.open_sessions({self.identity: wanted_name})
         except (ApiError, CommandError) as error:
-            self._proxy.log.add(self._session, ChunkKind.IN, data)
             self._warn("session not created", error)
             return False
-        name, venue = self._session.encode(), VENUE_COMP_ID.encode()
+        self.session, logon = self._proxy.first_use.names[self.identity], self.client.logon
+        sender, target = logon.find(Tag.SENDER_COMP_ID), logon.find(Tag.TARGET_COMP_ID)
+        name, venue = self.session.encode(), VENUE_COMP_ID.encode()
         self._to_venue = {(Tag.SENDER_COMP_ID, sender): name, (Tag.TARGET_COMP_ID, target): venue}
         self._to_client = {(Tag.SENDER_COMP_ID, venue): target, (Tag.TARGET_COMP_ID, name): sender}
         for (tag, value), stand_in in find_logon_stand_ins(logon).items():
             self._to_venue[tag, value], self._to_client[tag, stand_in] = stand_in, value
         return True
 
+    async def _connect(self) -> None:
+        self._venue = socket.socket()
+        self._venue.setblocking(False)
+        self._venue.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        port = self._proxy.gateway.ports[self._purpose].acceptor.port
+        await self._loop.sock_connect(self._venue, (LOOPBACK, port))
+        self._own_address = "{}:{}".format(*self._venue.getsockname())
+        self._reading = self._tasks.create_task(self._read_venue())
+
     async def _relay(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> None:
-        port = self._proxy.gateway.ports[self._purpose]
-        await self._loop.sock_connect(self._venue, (LOOPBACK, port.acceptor.port))
-        own_address = "{}:{}".format(*self._venue.getsockname())
+        self._resources.callback(lambda: self._venue.close())  # noqa: PLW0108 - a reset replaces the socket
         try:
             async with asyncio.TaskGroup() as tasks:
-                reading = tasks.create_task(self._forward(first, inbound)), tasks.create_task(self._read_venue())
+                self._tasks = tasks
+                await self._connect()
+                forwarding = tasks.create_task(self._forward(first, inbound))
                 await self._deliver()
-                for task in reading:
-                    task.cancel()
+                forwarding.cancel()
+                self._reading.cancel()
         finally:
-            if self._proxy.relays.get(self._session) is self:
-                del self._proxy.relays[self._session]
+            if self._proxy.relays.get(self.session) is self:
+                del self._proxy.relays[self.session]
             self._is_disconnected = True
             self._has_report.set()
-        rejections = (logon.reason for logon in reversed(port.rejected_logons.recent) if logon.peer == own_address)
-        self._proxy.add_event(self._session, f"disconnected: {next(rejections, 'the connection has closed')}")
+        rejected = reversed(self._proxy.gateway.ports[self._purpose].rejected_logons.recent)
+        rejections = (logon.reason for logon in rejected if logon.peer == self._own_address)
+        self._proxy.add_event(self.session, f"disconnected: {next(rejections, 'the connection has closed')}")
 
     async def _read_frames(self, source: socket.socket) -> AsyncIterator[list[bytes]]:
         """Yield the messages that each read completes."""
@@ -280,36 +375,52 @@ class _Relay:
     # --- from the client
 
     async def _forward(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> None:
-        with suppress(OSError):
-            await self._forward_frames(first)
-            async for pieces in inbound:
-                await self._forward_frames(pieces)
-                await self._proxy.driver.wait_for_room(self._session)
-            self._venue.shutdown(socket.SHUT_WR)
+        pieces: list[bytes] | None = first
+        while pieces is not None:
+            async with self._forwarding:
+                with suppress(OSError):  # the venue has closed the connection, which its reader will notice
+                    await self._forward_frames(pieces)
+            await self._proxy.driver.wait_for_room(self.session)
+            self._awaits_input = True
+            pieces = await anext(inbound, None)
+            self._awaits_input = False
+        self._has_ended_input = True
+        async with self._forwarding:
+            self._end_input()
 
     async def _forward_frames(self, pieces: list[bytes]) -> None:
         if self._is_disconnected:
             return
         frames = [*map(parse_frame, pieces)]
         for data, frame in zip(pieces, frames, strict=True):
-            self._proxy.log.add(self._session, ChunkKind.IN, data, is_garbled=frame is None)
+            self._proxy.log.add(self.session, ChunkKind.IN, data, is_garbled=frame is None)
             if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
                 self._remedies.add(remedy)
                 self._warn("wrong option", remedy)
-        if self._to_venue and (valid := [*filter(None, frames)]):
-            self.last_seq_num = parse_unsigned(valid[-1].find(Tag.MSG_SEQ_NUM), SEQ_NUM_DIGITS)
-            renamed = self._to_venue | await self._list_instruments(valid)
-            pieces = [
-                data if frame is None else self._adapt_inbound(frame, renamed).encode()
-                for data, frame in zip(pieces, frames, strict=True)
-            ]
+            if frame is not None and self._to_venue:
+                self._note_received(frame)
+        if self._to_venue:
+            adapted = iter(await self._adapt_all([*filter(None, frames)]))
+            pieces = [data if frame is None else next(adapted) for data, frame in zip(pieces, frames, strict=True)]
         await self._loop.sock_sendall(self._venue, b"".join(pieces))
+
+    def _note_received(self, frame: Frame) -> None:
+        self.client.on_received(frame)
+        if self._is_number_adopted:
+            self._is_number_adopted = False
+            if expected := find_expected_number(frame):
+                self._proxy.next_logons.start_afresh(self.session)
+                self._proxy.next_logons.chosen[self.session] = Numbers(next_out=expected)
+
+    async def _adapt_all(self, frames: list[Frame]) -> list[bytes]:
+        renamed = self._to_venue | await self._list_instruments(frames)
+        return [self._adapt_inbound(self._proxy.ids.to_venue(frame), renamed).encode() for frame in frames]
 
     def _adapt_inbound(self, frame: Frame, renamed: dict[Field, bytes]) -> Frame:
         is_order_entry = self._purpose == "order_entry"
         is_served = frame.msg_type in (SERVED_TYPES if is_order_entry else _SERVED_ON_OTHER_PORTS)
-        if is_served and is_well_formed(frame) and (context := self._proxy.find_session(self._session)):
-            sender = Address(context.entry.participant, self._session, encode_reply_routing(dict(frame.fields)))
+        if is_served and is_well_formed(frame) and (context := self._proxy.find_session(self.session)):
+            sender = Address(context.entry.participant, self.session, encode_reply_routing(dict(frame.fields)))
             if context.is_logged_on and self._proxy.driver.intercept(sender, frame):
                 frame = keep_header(frame, HEARTBEAT)  # the venue must still count its MsgSeqNum
         return adapt_inbound(frame, renamed, is_for_rules=is_order_entry and not is_served)
@@ -325,43 +436,51 @@ class _Relay:
         return {key: value for frame in frames for key, value in (await self._list_instruments([frame])).items()}
 
     def _warn(self, event: str, error: ApiError | CommandError | str) -> None:
-        log.warning(event, session=self._session, reason=str(error))
-        self._proxy.add_event(self._session, f"{event}: {error}")
+        log.warning(event, session=self.session, reason=str(error))
+        self._proxy.add_event(self.session, f"{event}: {error}")
 
     # --- to the client
 
     async def _read_venue(self) -> None:
-        """Queue the venue's messages, and then None when the connection ends."""
+        """Queue the venue's messages until its connection ends."""
         async for pieces in self._read_frames(self._venue):
             batch: list[bytes] = []
             for frame in filter(None, map(parse_frame, pieces)):
                 self._note_report(frame)
-                if self._is_disconnected:
+                if self._is_disconnected or (frame.msg_type == LOGON and not self._on_logon()):
                     continue
-                if frame.msg_type == LOGON:
-                    self._proxy.relays[self._session] = self
-                frames, delay_s, faults = self._proxy.find_faults(self._session).apply(self._adapt_outbound(frame))
+                if self._to_client:
+                    self.client.on_sent(frame)
+                    adapted = self.client.address_reply(self._proxy.ids.to_client(self._adapt_outbound(frame)))
+                else:
+                    adapted = frame
+                frames, delay_s, faults = self._proxy.find_faults(self.session).apply(adapted)
                 if not faults and not delay_s:
                     batch += frames
                     continue
-                self._enqueue(batch)
+                self.outbox.put(batch)
                 batch = []
                 for fault in faults:
-                    number = frame.find(Tag.MSG_SEQ_NUM).decode()
-                    self._proxy.add_event(self._session, f"fault {fault}: MsgSeqNum {number}")
+                    self._proxy.add_event(self.session, f"fault {fault}: MsgSeqNum {read_number(frame)}")
                 for each in frames:
-                    self._enqueue([each], delay_s, is_garbled=parse_frame(each) is None)
+                    self.outbox.put([each], delay_s, is_garbled=parse_frame(each) is None)
                 if "disconnect" in faults:
                     self.disconnect()
-            self._enqueue(batch)
-            while self._queued_bytes > _QUEUED_BYTES:
-                self._has_delivered.clear()
-                await self._has_delivered.wait()
-        self._queue.put_nowait(None)
+            self.outbox.put(batch)
+            await self.outbox.wait_for_room()
+        if not self.is_suspended:
+            self.outbox.close()
+
+    def _on_logon(self) -> bool:
+        """Note the gateway's Logon, and return whether the client must get it."""
+        self._proxy.relays[self.session] = self
+        is_adopted, is_repeated = self._proxy.next_logons.on_logon(self.session), self._is_logon_repeated
+        self._is_number_adopted, self._is_logon_repeated = is_adopted, False
+        return not is_repeated
 
     def _adapt_outbound(self, frame: Frame) -> Frame:
         source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""
-        frame = self._proxy.driver.orders.correct(source.decode() or self._session, frame)
+        frame = self._proxy.driver.orders.correct(source.decode() or self.session, frame)
         frame = open_envelope(frame, is_copy=bool(source))
         if source and frame.msg_type == EXECUTION_REPORT:
             version = self._proxy.first_use.versions.get(source)
@@ -370,41 +489,120 @@ class _Relay:
 
     def _note_report(self, frame: Frame) -> None:
         if frame.msg_type not in ADMIN_MSG_TYPES:
-            exec_id, recent = frame.find(Tag.EXEC_ID), self._proxy.recent_reports[self._session]
+            exec_id, recent = frame.find(Tag.EXEC_ID), self._proxy.recent_reports[self.session]
             is_named = exec_id and not (exec_id == b"0" and frame.find(ENVELOPE_TAG))  # a carrier has its own ClOrdID
             recent[(Tag.EXEC_ID, exec_id) if is_named else (Tag.CL_ORD_ID, frame.find(Tag.CL_ORD_ID))] = None
             if len(recent) > _RECENT_REPORTS:
                 recent.popitem(last=False)
             self._has_report.set()
 
-    def _enqueue(self, frames: list[bytes], delay_s: float = 0, is_garbled: bool = False) -> None:
-        if frames:
-            self._queued_bytes += sum(map(len, frames))
-            self._queue.put_nowait(_Delivery(self._loop.time() + delay_s, frames, is_garbled))
-
     async def _deliver(self) -> None:
         with suppress(OSError):
-            while delivery := await self._queue.get():
-                if (wait_s := delivery.due - self._loop.time()) > 0:
-                    with suppress(TimeoutError):
-                        await asyncio.wait_for(self._proxy.is_stopping.wait(), wait_s)
+            while delivery := await self.outbox.get():
                 for frame in delivery.frames:
-                    self._proxy.log.add(self._session, ChunkKind.OUT, frame, delivery.is_garbled)
-                await self._loop.sock_sendall(self._client, data := b"".join(delivery.frames))
-                self._queued_bytes -= len(data)
-                self._has_delivered.set()
+                    self._proxy.log.add(self.session, ChunkKind.OUT, frame, delivery.is_garbled)
+                await self._loop.sock_sendall(self._socket, b"".join(delivery.frames))
 
     async def wait_for_report(self, field: Field) -> None:
         """Wait until the report with a field has come from the venue, or the connection has ended."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_REPORT_WAIT_S):
-                while field not in self._proxy.recent_reports[self._session] and not self._is_disconnected:
+                while field not in self._proxy.recent_reports[self.session] and not self._is_disconnected:
                     self._has_report.clear()
                     await self._has_report.wait()
 
     def disconnect(self) -> None:
         """Close the connection without a Logout, after the messages that have come from the venue so far."""
         self._is_disconnected = True
-        # The venue must see the disconnect first, or it would reject the client's next Logon as a second one.
+        self._end_input()  # the venue must see it first, or it would reject the client's next Logon as a second one
+
+    def _end_input(self) -> None:
         with suppress(OSError):
             self._venue.shutdown(socket.SHUT_WR)
+
+    def on_renumbered(self, numbers: Numbers) -> None:
+        """Note that the session's numbers have been set, so that a reset keeps the new ones."""
+        self.client.last_seq_num = (numbers.next_in or self.client.last_seq_num + 1) - 1
+        self.outbox.next_out = numbers.next_out or self.outbox.next_out
+
+    # --- a reset that keeps the session
+
+    async def stop_input(self) -> None:
+        """Forward what the client has sent so far, and leave the rest in its socket until `resume`."""
+        self.outbox.drain_venue()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_INPUT_WAIT_S):
+                quiet_polls = 0
+                # Input that has just been read is in neither place, so one quiet poll is not enough.
+                while quiet_polls < 2 and not self._has_ended_input and not self.task.done():
+                    quiet_polls = quiet_polls + 1 if self._awaits_input and not _has_input(self._socket) else 0
+                    await asyncio.sleep(_POLL_S)
+        await self._forwarding.acquire()
+
+    async def stop_output(self) -> None:
+        """End the connection to the gateway, and note where the session stands. Delayed messages are dropped."""
+        session = self._proxy.find_session(self.session)
+        if session is None or self._is_disconnected or self._reading.done() or self._has_ended_input:
+            return
+        self.is_suspended = True
+        self._end_input()
+        resend = session.owned and session.owned.fix.next_resend()
+        await asyncio.wait([self._reading], timeout=_OUTPUT_WAIT_S)
+        self._reading.cancel()
+        await asyncio.wait([self._reading])
+        self._venue.close()
+        self.outbox.drop_delayed()
+        self._next_in = max(session.numbers[0] or 1, self.client.last_seq_num + 1)
+        self._resend_from = self.outbox.first_lost_resend or (resend.begin if resend else None)
+        self.is_suspended = not (self.client.has_logout or self._is_disconnected)
+
+    async def resume(self, proxy: Proxy) -> None:
+        """Log on to the gateway of a new venue with the session's numbers, and repeat the client's subscriptions."""
+        self._proxy, self.is_suspended, self.client.is_unused = proxy, False, True
+        if not self.task.done():
+            proxy.connections.add(self)
+            try:
+                async with asyncio.timeout(LOGON_TIMEOUT_S):
+                    if not (await self._open_session(self.session) and await self._log_on_again()):
+                        self.outbox.close()
+            except OSError:  # which includes the timeout
+                self.outbox.close()
+        self._forwarding.release()
+
+    async def _log_on_again(self) -> bool:
+        frames = self.client.list_repeats(timestamp_text(time.time_ns()), self._resend_from)
+        repeats = await self._adapt_all(frames)
+        if self.task.done() or self._is_disconnected:
+            return False
+        # The gateway's Logon takes the last number that the client already has, and is not forwarded.
+        self._proxy.next_logons.chosen[self.session] = Numbers(1, self.outbox.next_out - 1)
+        self._is_logon_repeated = True
+        await self._connect()
+        await self._loop.sock_sendall(self._venue, b"".join(repeats))
+        session = self._proxy.find_session(self.session)
+        while session is not None and not self._reading.done():
+            owned = session.owned
+            if owned is not None and not self._is_logon_repeated and owned.fix.next_in > len(frames):
+                renumber(owned, Numbers(next_in=self._next_in))
+                owned.flush()
+                self._proxy.add_event(self.session, "the reset has kept the session")
+                return True
+            await asyncio.sleep(_POLL_S)
+        return False
+
+    async def give_way(self) -> None:
+        """Leave the session to a new client. An earlier test has left this connection open."""
+        self._proxy.add_event(self.session, "a new Logon replaces the connection, which is unused since the reset")
+        self._proxy.next_logons.start_afresh(self.session)
+        self.outbox.drain_venue()
+        self.disconnect()
+        await asyncio.wait([self._reading], timeout=_OUTPUT_WAIT_S)
+
+
+def _has_input(client: socket.socket) -> bool:
+    """Return whether a socket has unread data, or has been closed by its peer."""
+    try:
+        client.recv(1, socket.MSG_PEEK)
+    except OSError:
+        return False
+    return True

@@ -36,8 +36,10 @@ from ordinal.gateway.order_entry.field_parsers import (
 from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.faults import Fault
 from ordinal.sandbox.kept import KeptOrder, format_number
+from ordinal.sandbox.numbers import Numbers
 from ordinal.sandbox.orders import Order
 from ordinal.sandbox.rules import MAX_RULES_BYTES, Action, InvalidRulesError, Rules, Step, load_defaults, parse_json
+from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.steps import StepError
 from ordinal.sandbox.templates import parse_template
 from ordinal.sandbox.venue import SandboxVenue
@@ -46,6 +48,7 @@ from ordinal.sandbox.wire_log import LoggedMessage, present_entry
 
 _Table = TypeVar("_Table", bound=Table)
 _SIDE_NAMES = {f"{side:d}": side.name.lower() for side in Side}
+_SeqNum = Annotated[int, Meta(ge=1, le=10**15)]
 _Limit = Annotated[int, Meta(ge=1, le=1_000)]
 
 
@@ -58,7 +61,7 @@ class Context:
 
     venue: SandboxVenue
     ports: Mapping[str, int]
-    reset: Callable[[Entities, Rules | None], Awaitable[SandboxVenue]]
+    reset: Callable[[Entities, Rules | None, bool], Awaitable[SandboxVenue]]
     authority: str | None
 
 
@@ -164,11 +167,20 @@ class Reset(BookOrders, frozen=True):
     """What a sandbox starts with after a reset. By default that is the rules of its first start, and nothing else.
 
     `instrument` and `session` have tables of a venue's config, for settings that differ from those of a first use.
+    With `keep_sessions`, the clients stay connected, with their sequence numbers and market data subscriptions.
     """
 
+    keep_sessions: bool = False
     rules: str | None = None
     instrument: Annotated[list[Keys], Meta(max_length=1_000)] = field(default_factory=list)
     session: Annotated[list[Keys], Meta(max_length=100)] = field(default_factory=list)
+
+
+class SequenceNumbers(Request, frozen=True):
+    """The MsgSeqNum(34) that the sandbox expects next from a client, and the one that it sends next."""
+
+    next_in: _SeqNum | None = None
+    next_out: _SeqNum | None = None
 
 
 class _OrderQuery(Request, frozen=True):
@@ -212,7 +224,9 @@ async def list_open_orders(context: Context, parameters: _OrderQuery) -> Sandbox
     await context.venue.wait_until_idle()
     orders = context.venue.driver.orders.list_all()
     selected = [order for order in orders if order.is_open and parameters.session in ("", order.entry.session)]
-    return SandboxOrders([*map(_present_order, selected[: parameters.limit])], len(selected))
+    return SandboxOrders(
+        [_present_order(context.venue.proxy.ids, it) for it in selected[: parameters.limit]], len(selected)
+    )
 
 
 async def list_fills(context: Context, parameters: _OrderQuery) -> SandboxFills:
@@ -226,7 +240,9 @@ async def list_fills(context: Context, parameters: _OrderQuery) -> SandboxFills:
         for number in range(len(order.fills), 0, -1)
         if getattr(order.fills[number - 1], "quantity", None) != 0
     ]
-    return SandboxFills([_present_fill(*fill) for fill in fills[: parameters.limit]], len(fills))
+    return SandboxFills(
+        [_present_fill(context.venue.proxy.ids, *fill) for fill in fills[: parameters.limit]], len(fills)
+    )
 
 
 async def run_step(context: Context, parameters: _StepOfOrder, body: bytes) -> SandboxOrder:
@@ -243,7 +259,7 @@ async def run_step(context: Context, parameters: _StepOfOrder, body: bytes) -> S
         order = await asyncio.shield(context.venue.driver.run_manual_step(order, step))
     except StepError as error:
         raise ApiError("conflict", f"{step.do} {order.cl_ord_id}: {error}") from error
-    return _present_order(order)
+    return _present_order(context.venue.proxy.ids, order)
 
 
 async def send_messages(context: Context, parameters: _BySession, body: Messages) -> Done:
@@ -292,6 +308,24 @@ async def add_fault(context: Context, parameters: _BySession, body: bytes) -> Pe
     return await list_faults(context, parameters)
 
 
+async def get_numbers(context: Context, parameters: _BySession) -> SequenceNumbers:
+    """Return the sequence numbers of a session. Before its first Logon, only those that are set exist."""
+    await context.venue.wait_until_idle()
+    return SequenceNumbers(*context.venue.proxy.get_numbers(parameters.session))
+
+
+async def set_numbers(context: Context, parameters: _BySession, body: SequenceNumbers) -> SequenceNumbers:
+    """Set either sequence number of a session, without telling its client. The session need not have logged on yet."""
+    if body.next_in is None and body.next_out is None:
+        raise ApiError("invalid_request", "next_in, next_out: both are missing; allowed: either or both, from 1")
+    await context.venue.wait_until_idle()
+    try:
+        context.venue.proxy.set_numbers(parameters.session, Numbers(body.next_in, body.next_out))
+    except StepError as error:
+        raise ApiError("conflict", str(error)) from error
+    return SequenceNumbers(*context.venue.proxy.get_numbers(parameters.session))
+
+
 async def enter_orders(context: Context, parameters: Request, body: BookOrders) -> Done:
     """Enter orders in the real book, where they appear in market data and meet the orders of a `match` step."""
     await _enter_orders(context.venue, body.orders)
@@ -299,13 +333,13 @@ async def enter_orders(context: Context, parameters: Request, body: BookOrders) 
 
 
 async def reset(context: Context, parameters: Request, body: Reset) -> Done:
-    """Disconnect all clients, delete the log, and start again. Sequence numbers and ClOrdIDs are forgotten."""
+    """Delete the log, and start again. Without `keep_sessions`, all clients are disconnected."""
     sessions = [{"dialect": context.venue.proxy.first_use.dialect, **it} for it in body.session]
     entities = Entities(
         instruments=tuple(_read_table(Instrument, it, f"instrument[{it.get('symbol')}].") for it in body.instrument),
         sessions=tuple(_read_table(Session, it, f"session[{it.get('comp_id')}].") for it in sessions),
     )
-    venue = await context.reset(entities, None if body.rules is None else _read_rules(body.rules))
+    venue = await context.reset(entities, None if body.rules is None else _read_rules(body.rules), body.keep_sessions)
     await _enter_orders(venue, body.orders)
     return Done("the sandbox is reset")
 
@@ -336,22 +370,22 @@ def _read_table(model: type[_Table], values: Keys, prefix: str) -> _Table:
 
 def _find_order(venue: SandboxVenue, identifier: str) -> Order:
     """Return the order with an identifier. Among those with one ClOrdID, the open ones take precedence."""
-    orders = venue.driver.orders.list_all()
-    found = [it for it in orders if identifier in (it.key, _format_order_id(it), it.cl_ord_id)]
+    orders, ids = venue.driver.orders.list_all(), venue.proxy.ids
+    found = [it for it in orders if identifier in (it.key + ids.suffix, _format_order_id(ids, it), it.cl_ord_id)]
     found = [order for order in found if order.is_open] or found[-1:]
     if not found:
         raise ApiError("not_found", f"no order has the id, OrderID or ClOrdID {identifier[:64]}; list the open orders")
     if len(found) > 1:
-        listed = ", ".join(order.key for order in found[:10])
+        listed = ", ".join(order.key + ids.suffix for order in found[:10])
         raise ApiError("conflict", f"{len(found)} open orders have the ClOrdID {identifier}; use an id: {listed}")
     return found[0]
 
 
-def _format_order_id(order: Order) -> str | None:
-    return order.order_id.decode("latin-1") or None
+def _format_order_id(ids: RunIds, order: Order) -> str | None:
+    return ids.present(order.order_id.decode("latin-1")) or None
 
 
-def _present_order(order: Order) -> SandboxOrder:
+def _present_order(ids: RunIds, order: Order) -> SandboxOrder:
     state = _as_kept(order)
     status = "filled" if 0 < state.quantity == state.cum_qty else "ended"
     if order.is_open:
@@ -359,8 +393,8 @@ def _present_order(order: Order) -> SandboxOrder:
         status = (order.find_status() or implied).name.lower() if order.order_id else "received"
     terms = {tag: value.decode("latin-1") for tag, value in index_fields(state.terms).items()}
     return SandboxOrder(
-        id=order.key,
-        order_id=_format_order_id(order),
+        id=order.key + ids.suffix,
+        order_id=_format_order_id(ids, order),
         cl_ord_id=order.cl_ord_id,
         session=order.entry.session,
         symbol=terms.get(Tag.SYMBOL, ""),
@@ -377,8 +411,8 @@ def _as_kept(order: Order) -> KeptOrder:
     return order if isinstance(order, KeptOrder) else order.convert()
 
 
-def _present_fill(order: Order, number: int) -> SandboxFill:
-    it, fill = _present_order(order), _as_kept(order).fills[number - 1]
+def _present_fill(ids: RunIds, order: Order, number: int) -> SandboxFill:
+    it, fill = _present_order(ids, order), _as_kept(order).fills[number - 1]
     quantity, price = format_number(fill.quantity).decode(), format_number(fill.price).decode()
     return SandboxFill(it.id, number, it.cl_ord_id, it.session, it.symbol, it.side, quantity, price)
 
@@ -427,6 +461,8 @@ ROUTES = (
     Route("GET", f"{PREFIX}/sessions/{{session}}/faults", list_faults, ANYONE),
     Route("POST", f"{PREFIX}/sessions/{{session}}/faults", add_fault, ANYONE, table=Fault),
     Route("POST", f"{PREFIX}/sessions/{{session}}/send", send_messages, ANYONE),
+    Route("GET", f"{PREFIX}/sessions/{{session}}/numbers", get_numbers, ANYONE),
+    Route("PUT", f"{PREFIX}/sessions/{{session}}/numbers", set_numbers, ANYONE),
     Route("POST", f"{PREFIX}/book", enter_orders, ANYONE),
     Route("POST", f"{PREFIX}/reset", reset, ANYONE),
 )

@@ -28,6 +28,7 @@ from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.sites import check_fetch_site
 from ordinal.gateway.message_log.files import UNIDENTIFIED
+from ordinal.sandbox.proxy import Handover
 from ordinal.sandbox.routes import ROUTES, Context
 from ordinal.sandbox.rules import Rules
 from ordinal.sandbox.tls import TlsPorts
@@ -115,9 +116,11 @@ class Sandbox:
 
     # --- the venue
 
-    async def _start(self, entities: Entities, rules: Rules) -> None:
+    async def _start(self, entities: Entities, rules: Rules, handover: Handover | None = None) -> None:
         venue = self._venue = SandboxVenue(declare_entities(self._config, entities), rules, ROUTES, self._serve_http)
         await venue.open(self._dialect)
+        if handover is not None:
+            await venue.proxy.resume(handover)
         venue.failed.add_done_callback(lambda failed: self._on_failure(venue, failed.result()))
         self._is_open.set()
 
@@ -131,22 +134,24 @@ class Sandbox:
             await asyncio.gather(*self._closing, *(listener.close() for listener in self._listeners))
             await self._venue.close()
 
-    async def _reset(self, entities: Entities, rules: Rules | None) -> SandboxVenue:
+    async def _reset(self, entities: Entities, rules: Rules | None, keeps_sessions: bool) -> SandboxVenue:
         """Replace the venue with a new one. Raises ApiError, and changes nothing, if the entities are invalid."""
         try:
             check_self_contained(declare_entities(self._config, entities))
         except ConfigError as error:
             raise ApiError("invalid_request", str(error).replace(f"{self._config.file}: ", "")) from error
         # A client that disconnects cancels its request, which must not leave the sandbox without a venue.
-        return await asyncio.shield(self._replace_venue(entities, rules or Rules(self._first_rules)))
+        return await asyncio.shield(self._replace_venue(entities, rules or Rules(self._first_rules), keeps_sessions))
 
-    async def _replace_venue(self, entities: Entities, rules: Rules) -> SandboxVenue:
+    async def _replace_venue(self, entities: Entities, rules: Rules, keeps_sessions: bool) -> SandboxVenue:
         async with self._changing:
             self._is_open.clear()
             try:
+                handover = await self._venue.detach_clients() if keeps_sessions else None
                 await self._venue.close()
                 shutil.rmtree(default_data_dir(self._config.file))
-                await self._start(entities, rules)
+                self._config = write_config(self._directory, is_exposed=not is_loopback(self._host))
+                await self._start(entities, rules, handover)
             except Exception as error:
                 self._end(repr(error))
                 raise

@@ -1,6 +1,7 @@
 """One run of a sandbox's venue, from its start until a reset or the end. All its services share this process."""
 
 import asyncio
+import re
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
@@ -22,6 +23,7 @@ from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import DECODER_SERVICE, ProcessConfig
 from ordinal.exchange.records.trading import scripts
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Participant
+from ordinal.exchange.records.trading.ids import SANDBOX_NAME, find_run_suffix
 from ordinal.exchange.telemetry.log import last_error
 from ordinal.files import write_private_file
 from ordinal.gateway.http.limits import ListenerLimits
@@ -33,8 +35,9 @@ from ordinal.gateway.sessions.ports.registry import Application
 from ordinal.sandbox.combined_port import CombinedApplication
 from ordinal.sandbox.driver import RuleDriver
 from ordinal.sandbox.first_use import PASSWORD_HASH, FirstUse
-from ordinal.sandbox.proxy import LOGON_TIMEOUT_S, Proxy
+from ordinal.sandbox.proxy import LOGON_TIMEOUT_S, Handover, Proxy
 from ordinal.sandbox.rules import Rules
+from ordinal.sandbox.run_ids import RunIds, create_suffix
 from ordinal.supervisor.data_directory import write_deployment
 from ordinal.supervisor.host import Host, import_bodies
 from ordinal.supervisor.node import write_process_config
@@ -47,7 +50,7 @@ _Result = TypeVar("_Result")
 _CONFIG = f"""\
 # Written by `ordinal sandbox` at every start, for commands such as `ordinal audit`. Changes are lost.
 [venue]
-name = "sandbox"
+name = "{SANDBOX_NAME}%s"
 layout = "single"
 message_log = false
 
@@ -66,6 +69,7 @@ log_free_bytes = 16_777_216
 messages_per_s = 1_000_000_000
 records_per_s = 1_000_000_000
 """
+_NAME = re.compile(rf'^name = "{SANDBOX_NAME}(|\.[0-9a-z]+)"$', re.MULTILINE)
 _CREDENTIALS = f'[tokens.{DEMO}]\nrole = "administrator"\nsha256 = "{hash_token(DEMO)}"\n'
 
 Serve = Callable[["SandboxVenue", web.Application, ListenerLimits], None]
@@ -73,9 +77,14 @@ Serve = Callable[["SandboxVenue", web.Application, ListenerLimits], None]
 
 
 def write_config(directory: Path, is_exposed: bool) -> Venue:
-    """Write and load the config of a sandbox. If it `is_exposed`, clients may know it by any host name."""
+    """Write and load the config of a sandbox. If it `is_exposed`, clients may know it by any host name.
+
+    The venue's name has the suffix of its IDs. It stays as long as the log does.
+    """
     config = directory / CONFIG_NAME
-    write_private_file(config, _CONFIG)
+    has_log = config.exists() and default_data_dir(config).exists()
+    stored = _NAME.search(config.read_text(errors="replace")) if has_log else None
+    write_private_file(config, _CONFIG % (create_suffix() if stored is None else stored[1]))
     write_private_file(default_credentials_file(config), _CREDENTIALS)
     return replace(load_venue(config), http_hosts=(ANY_HOST,) if is_exposed else ())
 
@@ -133,19 +142,25 @@ class SandboxVenue:
         await self._start(DECODER_SERVICE, "gateway")
         await self._start("monitor")  # last, so that its first health check finds the others ready
         first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
-        self.proxy = Proxy(self._gateway, first_use)
+        self.proxy = Proxy(self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)))
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
         self.driver = self.proxy.driver = RuleDriver(client, self._rules, self.proxy)
         client.start()
         self._watch(client.failed)
         self._stack.push_async_callback(client.close)
         await self.driver.catch_up()
-        self._stack.callback(self._watch(asyncio.create_task(self.driver.run())).cancel)
+        self._driving = self._watch(asyncio.create_task(self.driver.run()))
+        self._stack.callback(self._driving.cancel)
         self._stack.push_async_callback(self.proxy.close)
 
     async def close(self) -> None:
         """Disconnect the clients, and stop the services in order."""
         await self._stack.aclose()
+
+    async def detach_clients(self) -> Handover:
+        """Stop the rules, and return the connections that are logged on, which `close` then leaves open."""
+        self._driving.cancel()
+        return await self.proxy.detach()
 
     async def wait_until_idle(self) -> None:
         """Wait until the requests in the message log have had their steps without a delay, or at most a second.

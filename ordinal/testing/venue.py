@@ -101,8 +101,9 @@ class TemporaryVenue:
         sessions: Sequence[Table] = SESSIONS,
         book: Sequence[str] | None = None,
         rules: RuleSource = (),
+        keep_sessions: bool = False,
     ) -> None:
-        """Disconnect all clients, and start again with an empty log.
+        """Start again with an empty log. All clients are disconnected, unless `keep_sessions` is set.
 
         `instruments` and `sessions` have the keys of the config's tables; any others are created on first use. `book`
         lists the resting orders, in the syntax of `enter_orders`; its default applies only to the default instruments.
@@ -111,7 +112,7 @@ class TemporaryVenue:
         book = (BOOK if instruments is INSTRUMENTS else ()) if book is None else book
         self._awaited.clear()
         body = {"instrument": instruments, "session": sessions, "orders": book, "rules": _format_rules(rules)}
-        self._call("POST", "/reset", body, invalid=ConfigError)
+        self._call("POST", "/reset", body | {"keep_sessions": keep_sessions}, invalid=ConfigError)
 
     # --- what the venue does
 
@@ -154,6 +155,10 @@ class TemporaryVenue:
         """Return the faults from `inject` that have not occurred yet."""
         pending = self._call("GET", f"/sessions/{quote(comp_id, safe='')}/faults")["faults"]
         return [*filter(None, map(decode_fault, pending))]
+
+    def set_sequence_numbers(self, comp_id: str, *, next_in: int | None = None, next_out: int | None = None) -> None:
+        """Set the MsgSeqNum(34) that a session expects next, or the one that it sends next. Raises ValueError."""
+        self._call("PUT", f"/sessions/{quote(comp_id, safe='')}/numbers", {"next_in": next_in, "next_out": next_out})
 
     def run_command(self, *arguments: str) -> str:
         """Run an `ordinal` command without its CONFIG argument, and return its output.

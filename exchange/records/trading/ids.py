@@ -9,6 +9,8 @@ import re
 
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 
+SANDBOX_NAME = "sandbox"
+"""The name of a sandbox's venue, before the suffix of its run (decision 197)."""
 _ORDER_POSITION = re.compile(r"0|[1-9][0-9]{0,17}")
 _EXEC_ID = re.compile(r"(.+)-([0-9]{1,18})-([0-9]{1,18})", re.DOTALL)
 _TRADE_ID = re.compile(r"(.+)-([0-9]{1,18})-T([0-9]{1,18})", re.DOTALL)
@@ -27,6 +29,16 @@ def format_exec_id(partition: str, cause: int, ordinal: int) -> str:
 def format_trade_id(partition: str, cause: int, number: int) -> str:
     """Return the ID of a trade. A bust or correction keeps it."""
     return f"{partition}-{cause}-T{number}"
+
+
+def find_run_suffix(venue_name: str) -> str:
+    """Return what a sandbox adds to the partition in the IDs that its clients get. Other venues add nothing."""
+    return venue_name.removeprefix(SANDBOX_NAME) if venue_name.startswith(f"{SANDBOX_NAME}.") else ""
+
+
+def remove_run_suffix(venue_name: str, identifier: str) -> str:
+    """Return an ID that a client of a venue has, as the log has it."""
+    return identifier.replace(f"{find_run_suffix(venue_name)}-", "-", 1)
 
 
 def split_order_id(order_id: str) -> tuple[str, int]:

@@ -242,6 +242,13 @@ class Session:
         """Stop announcing this side's reset, because the driver has found a message with the new sequence numbers."""
         self._state.old_logons_from = 0
 
+    def renumber(self, next_in: int, next_out: int, starts_sequence: bool) -> None:
+        """Continue with other sequence numbers, without telling the peer. Only a sandbox does this.
+
+        With `starts_sequence`, the earlier messages belong to a past sequence index, and count as acknowledged.
+        """
+        self._state.renumber(next_in, next_out, starts_sequence)
+
     def validate_logon(self, logon: LogonReceived, now: Instant) -> Reason | None:
         """Return the reason for which `accept_logon` would reject a Logon, if any."""
         return self._handshake.validate(logon.fields, now)

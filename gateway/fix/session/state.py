@@ -240,6 +240,18 @@ class ProtocolState:
         self.sent.append(SeqNumsReset(self.sequence_index, acked_seq_num))
         return acked_seq_num
 
+    def renumber(self, next_in: int, next_out: int, starts_sequence: bool) -> None:
+        """See Session."""
+        if next_in != self.next_in:
+            self.gap = self._create_gap()
+        self.next_in, self.next_out = next_in, next_out
+        if starts_sequence:
+            self.sequence_index += 1
+            self.last_application = 0
+            self.acks.clear()
+            self.acks.acknowledge(next_out - 1)
+            self.abandon_resends()
+
     def consume(self, message: InboundMessage) -> None:
         """Advance past the message that has the expected MsgSeqNum."""
         self.next_in += 1

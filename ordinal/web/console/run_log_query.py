@@ -67,6 +67,10 @@ class _SettledLog:
     log: History
     ends: dict[str, End]
 
+    @property
+    def name(self) -> str:
+        return self.file
+
     def trace(self, query: TraceQuery) -> Trace:
         notes: list[str] = []
         found = (

@@ -89,7 +89,7 @@ async function refreshHeader() {
   const pipeline = await get("pipeline", {}, neverAborted);
   patch(document.getElementById("venue"), pipeline.venue);
   const link = document.querySelector('nav a[href="#/sandbox"]');
-  if (pipeline.venue === "sandbox" && link.hidden) link.hidden = !(await fetch("api/v1/sandbox")).ok;
+  if (pipeline.venue.split(".")[0] === "sandbox" && link.hidden) link.hidden = !(await fetch("api/v1/sandbox")).ok;
   showConnection(healthStatus(pipeline.health), false);
 }
 

@@ -1,0 +1,98 @@
+"""What a client has told its session on one connection, so that a new venue can be told the same. Sans-I/O."""
+
+from ordinal.gateway.fix.dictionary.tags import (
+    ADMIN_MSG_TYPES,
+    BUSINESS_MESSAGE_REJECT,
+    LOGON,
+    LOGOUT,
+    REJECT,
+    RESEND_REQUEST,
+    Tag,
+)
+from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
+from ordinal.sandbox.numbers import read_number
+from ordinal.sandbox.wire import Field, Frame
+
+MAX_KEPT_SUBSCRIPTIONS = 5_000
+"""Maximum market data subscriptions of a connection that outlast a reset."""
+SUB_ID_TAGS = (Tag.SENDER_SUB_ID, Tag.SENDER_LOCATION_ID, Tag.TARGET_SUB_ID, Tag.TARGET_LOCATION_ID)
+"""The header fields of a Logon that tell sessions with the same CompIDs apart."""
+_REPLY_TAGS = (*SUB_ID_TAGS[2:], *SUB_ID_TAGS[:2])
+_NOT_REPEATED = frozenset((
+    Tag.MSG_TYPE, Tag.MSG_SEQ_NUM, Tag.SENDING_TIME, Tag.POSS_DUP_FLAG, Tag.ORIG_SENDING_TIME, Tag.RESET_SEQ_NUM_FLAG,
+    Tag.NEXT_EXPECTED_MSG_SEQ_NUM, Tag.LAST_MSG_SEQ_NUM_PROCESSED,
+))  # fmt: skip
+_MARKET_DATA_REQUEST_REJECT = b"Y"
+_DUPLICATE_ID = b"1"
+"""The MDReqRejReason(281) with which the subscription that has the ID continues."""
+_SUBSCRIBE, _UNSUBSCRIBE = b"1", b"2"
+
+
+class ClientSession:
+    """Follows the messages of a connection, from its `logon` on."""
+
+    def __init__(self, logon: Frame) -> None:
+        self.logon = logon
+        self.last_seq_num = 0
+        """MsgSeqNum(34) of the client's last message that was not a resend."""
+        self.has_logout = False
+        """Whether either side has sent a Logout."""
+        self.is_unused = False
+        """Whether a reset has kept the connection, and the client has sent no application message since."""
+        pairs = zip(_REPLY_TAGS, map(logon.find, SUB_ID_TAGS), strict=True)
+        self._reply_routing = [(tag, value) for tag, value in pairs if value]
+        self._subscriptions: dict[Field, Frame] = {}
+
+    def on_received(self, frame: Frame) -> None:
+        """Note a message from the client."""
+        msg_type = frame.msg_type
+        if frame.find(Tag.POSS_DUP_FLAG) != b"Y":
+            self.last_seq_num = read_number(frame)
+        if msg_type == LOGOUT:
+            self.has_logout = True
+        elif msg_type == LOGON and frame.find(Tag.RESET_SEQ_NUM_FLAG) == b"Y":
+            self._subscriptions.clear()
+        elif msg_type not in ADMIN_MSG_TYPES:
+            self.is_unused = False
+            if tag := REQUEST_ID_TAGS.get(msg_type):
+                self._on_market_data_request((tag, frame.find(tag)), frame)
+
+    def _on_market_data_request(self, request_id: Field, frame: Frame) -> None:
+        kind = frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE)
+        if kind == _UNSUBSCRIBE:
+            self._subscriptions.pop(request_id, None)
+        elif kind == _SUBSCRIBE and len(self._subscriptions) < MAX_KEPT_SUBSCRIPTIONS:
+            self._subscriptions.setdefault(request_id, frame)
+
+    def on_sent(self, frame: Frame) -> None:
+        """Note a message of the venue."""
+        msg_type = frame.msg_type
+        if msg_type == LOGOUT:
+            self.has_logout = True
+        elif msg_type == _MARKET_DATA_REQUEST_REJECT and frame.find(Tag.MD_REQ_REJ_REASON) != _DUPLICATE_ID:
+            self._subscriptions.pop((Tag.MD_REQ_ID, frame.find(Tag.MD_REQ_ID)), None)
+        elif msg_type in (REJECT, BUSINESS_MESSAGE_REJECT):
+            number = read_number(frame, Tag.REF_SEQ_NUM)
+            self._subscriptions = {key: it for key, it in self._subscriptions.items() if read_number(it) != number}
+
+    def address_reply(self, frame: Frame) -> Frame:
+        """Give a message to the client the SubIDs and LocationIDs of the Logon, unless its request had its own."""
+        if not self._reply_routing:
+            return frame
+        missing = [field for field in self._reply_routing if not frame.find(field[0])]
+        end = 1 + next(index for index, (tag, _) in enumerate(frame.fields) if tag == Tag.TARGET_COMP_ID)
+        return Frame(frame.begin_string, [*frame.fields[:end], *missing, *frame.fields[end:]])
+
+    def list_repeats(self, sending_time: bytes, resend_from: int | None) -> list[Frame]:
+        """Return the Logon and the subscriptions, numbered from 1, and a request for a resend that was cut short."""
+        frames = [self.logon, *self._subscriptions.values()]
+        if resend_from is not None:
+            comp_ids = [(tag, self.logon.find(tag)) for tag in (Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID)]
+            limits = (Tag.BEGIN_SEQ_NO, b"%d" % resend_from), (Tag.END_SEQ_NO, b"0")
+            frames.insert(1, Frame(self.logon.begin_string, [(Tag.MSG_TYPE, RESEND_REQUEST), *comp_ids, *limits]))
+        return [_repeat(frame, number, sending_time) for number, frame in enumerate(frames, 1)]
+
+
+def _repeat(frame: Frame, number: int, sending_time: bytes) -> Frame:
+    header = frame.fields[0], (Tag.MSG_SEQ_NUM, b"%d" % number), (Tag.SENDING_TIME, sending_time)
+    return Frame(frame.begin_string, [*header, *(field for field in frame.fields if field[0] not in _NOT_REPEATED)])

@@ -1,0 +1,68 @@
+"""Makes the venue's IDs unique across resets and processes (decision 197).
+
+The venue derives its IDs from log positions, and every run of a sandbox starts a new log. Clients therefore see the
+partition's name with a suffix: the order `sym-1-812` of the log is `sym-1.mjr2x0k7a9f-812` on the wire.
+"""
+
+import secrets
+import string
+import time
+
+from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
+from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
+from ordinal.sandbox.wire import Frame
+
+_PARTITION = DEFAULT_SYMBOL_PARTITION.encode()
+_DIGITS = string.digits + string.ascii_lowercase
+_RANDOM_DIGITS = 3
+_UNCHANGED_TAGS = frozenset((
+    Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID, Tag.ACCOUNT, Tag.CL_ORD_ID, Tag.ORIG_CL_ORD_ID, Tag.SYMBOL, Tag.SECURITY_ID,
+    *DATA_TAGS.values(),
+))  # fmt: skip
+"""The fields whose values the client chooses, and those whose length is stated."""
+_COUNTED_IDS = {b"BX": Tag.APPL_RESPONSE_ID, b"BY": b"1356"}
+"""By MsgType, the IDs that derive from sequence numbers: ApplResponseID(1353) and ApplReportID(1356)."""
+
+
+def create_suffix() -> str:
+    """Return a new suffix. It has the time in milliseconds, and random digits for sandboxes that start together."""
+    number, digits = time.time_ns() // 1_000_000, [secrets.choice(_DIGITS) for _ in range(_RANDOM_DIGITS)]
+    while number:
+        number, digit = divmod(number, len(_DIGITS))
+        digits.append(_DIGITS[digit])
+    return "." + "".join(reversed(digits))
+
+
+class RunIds:
+    """Converts between the log's IDs and those of the clients. `suffix` is empty for a log of release 1.0."""
+
+    def __init__(self, suffix: str) -> None:
+        self.suffix = suffix
+        self._suffix = suffix.encode()
+        self._named = _PARTITION + self._suffix
+
+    def present(self, identifier: str) -> str:
+        """Return an ID of the log as the clients know it."""
+        return self._add_suffix(identifier.encode()).decode()
+
+    def to_client(self, frame: Frame) -> Frame:
+        """Add the suffix to each ID in a message, and to the ApplIDs of a drop copy, whose numbers also start again."""
+        fields = [
+            (it[0], self._add_suffix(it[1])) if _PARTITION in it[1] and it[0] not in _UNCHANGED_TAGS else it
+            for it in frame.fields
+        ]
+        if counted := _COUNTED_IDS.get(frame.msg_type):
+            fields = [(tag, value + self._suffix if tag == counted else value) for tag, value in fields]
+        return Frame(frame.begin_string, fields)
+
+    def to_venue(self, frame: Frame) -> Frame:
+        """Remove this run's suffix. An ID of another run keeps its own, and so names nothing."""
+        named = self._named
+        fields = [
+            (it[0], it[1].replace(named, _PARTITION)) if named in it[1] and it[0] not in _UNCHANGED_TAGS else it
+            for it in frame.fields
+        ]
+        return Frame(frame.begin_string, fields)
+
+    def _add_suffix(self, value: bytes) -> bytes:
+        return value.replace(_PARTITION + b"-", self._named + b"-").replace(_PARTITION + b"/", self._named + b"/")
