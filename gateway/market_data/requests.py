@@ -26,7 +26,7 @@ REQUEST_ID_TAGS: Final = {
 TRADING_SESSION_ID: Final = b"1"
 """TradingSessionID(336) of the only trading session: the day."""
 
-_UNSUPPORTED_TAGS: Final = (
+UNSUPPORTED_TAGS: Final = (
     Tag.OPEN_CLOSE_SETTL_FLAG,
     Tag.NO_TRADING_SESSIONS,
     Tag.SCOPE,
@@ -135,7 +135,7 @@ def parse_book_request(
                 GatewayRejectReason.MD_UNSUPPORTED_ENTRY_TYPE, entry, Tag.MD_ENTRY_TYPE, " ".join(entry_types.values())
             )
         wanted.add(entry_types[entry[Tag.MD_ENTRY_TYPE]])
-    for tag in _UNSUPPORTED_TAGS:
+    for tag in UNSUPPORTED_TAGS:
         if tag in fields:
             raise _unsupported(tag)
     for entry in entries:

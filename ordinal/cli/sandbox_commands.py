@@ -238,6 +238,34 @@ def correct(
     _run_step(url, port_base, order, "correct", fill=fill, quantity=quantity, price=price)
 
 
+@sandbox_app.command("quote")
+def quote_symbol(
+    symbol: Annotated[
+        str | None, typer.Argument(metavar="SYMBOL", help="Qualifiers may follow it: 'ES|167=FUT|200=202703'.")
+    ] = None,
+    bid: Annotated[str | None, typer.Option(help="The price at which a market order sells.")] = None,
+    ask: Annotated[str | None, typer.Option(help="The price at which a market order buys.")] = None,
+    withdraw: Annotated[bool, typer.Option("--withdraw", help="Remove the quote.")] = False,
+    port_base: _PortBase = None,
+    url: _Url = None,
+) -> None:
+    """Set, move or withdraw a quote, which feeds market data and prices market orders. Without SYMBOL, list them.
+
+    Example: ordinal sandbox quote EUR/USD --bid 1.0830 --ask 1.0832
+    """
+    prices = {key: value for key, value in (("bid", bid), ("ask", ask)) if value is not None}
+    if symbol is None and not prices and not withdraw:
+        quotes = _call(url, port_base, "GET", "/quotes")["quotes"]
+    elif symbol is not None and bool(prices) != withdraw:
+        quotes = [
+            _call(url, port_base, "DELETE" if withdraw else "PUT", f"/quotes/{quote(symbol, safe='')}", prices or None)
+        ]
+    else:
+        raise UsageError("sandbox quote: give a SYMBOL, and either its --bid and --ask, or --withdraw")
+    for each in quotes:
+        print(printable(f"{each['symbol']}: bid {each['bid'] or 'none'}, ask {each['ask'] or 'none'}"))
+
+
 @sandbox_app.command()
 def send(
     session: Annotated[str, typer.Argument(metavar="SESSION", help="The session's name in the message log.")],

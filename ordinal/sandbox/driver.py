@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -19,7 +19,6 @@ from ordinal.exchange.records.trading.order_entry import (
     HeldRequest,
     MassCancel,
     MassRequest,
-    NewOrder,
     decode_order_stream,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
@@ -40,6 +39,7 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.sandbox.envelope import Address
+from ordinal.sandbox.instruments import Instruments
 from ordinal.sandbox.orders import ClientOrder, ClientOrders, Order, follow
 from ordinal.sandbox.requests import Request, build_free_request
 from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
@@ -120,9 +120,9 @@ class RuleDriver:
     outcome of a step only if the next one depends on it, so that the steps of a burst reach the matcher in batches.
     """
 
-    def __init__(self, client: StreamClient, rules: Rules, sessions: Sessions) -> None:
+    def __init__(self, client: StreamClient, rules: Rules, sessions: Sessions, instruments: Instruments) -> None:
         self.rules = rules
-        self.orders = ClientOrders()
+        self.orders = ClientOrders(instruments)
         self._client = client
         self._sessions = sessions
         self._writer = client.publication(_PARTITION, scripts.STREAM, None, from_end=True)
@@ -135,7 +135,7 @@ class RuleDriver:
         self._unread: deque[_Published] = deque()
         self._unfinished: deque[_Published] = deque()
         """The published records that have been read, but whose tape records may not all have been."""
-        self._published = self._finished = 0
+        self._published = self._finished = self._last_house_step = 0
         self._last_step = self._last_cause = -1
         """The position of the last step read, and the cause of the last tape record."""
         self._last_reports: dict[str, Field] = {}
@@ -172,6 +172,7 @@ class RuleDriver:
     def on_level(self, end: End) -> None:
         """See SubscriptionHandler."""
         self._finish_through(self._last_cause)
+        self._renew_quotes()
         self._progress.set()
 
     def _finish_through(self, cause: int) -> None:
@@ -291,11 +292,11 @@ class RuleDriver:
     async def _answer(self, request: Request) -> None:
         if request.is_answered:
             return
-        run = _Run(Script(request, request.order, self.rules.settings), request.session)
+        run = _Run(self._open_script(request, request.order), request.session)
         for held in self.orders.list_held_for_mass_cancel(request):
             self._publish(run.script.release(held), held.order)
         if isinstance(request.subject, MassRequest):
-            await self._answer_for_kept(request, request.subject)
+            await self._answer_for_missed(request, request.subject)
         if steps := await self._run_until_delay(run, request.steps or self._select_steps(request)):
             assert self._tasks is not None
             task = self._tasks.create_task(self._run_later(run, steps))
@@ -304,17 +305,23 @@ class RuleDriver:
         if isinstance(request.subject, MassCancel):
             await self._wait_for_outcomes()  # it changes orders that it does not name
 
-    async def _answer_for_kept(self, request: Request, mass: MassRequest) -> None:
-        """Cancel or report the kept orders of a mass request, before the venue answers for the others."""
-        if self.orders.kept:
+    async def _answer_for_missed(self, request: Request, mass: MassRequest) -> None:
+        """Cancel or report the orders of a mass request that the venue will miss, before it answers for the others."""
+        if self.orders.kept or mass.symbol is not None:
             await self._wait_for_outcomes()
-        for order in self.orders.select_kept(request):
-            script = Script(None, order, self.rules.settings, request.sender)
+        for order in self.orders.select_missed(request):
             if isinstance(mass, MassCancel):
                 cancel = Step(do="cancel", text=f"MASS_CANCEL {mass.request_id}")
+                script = self._open_script(None, order, request.sender)
                 await self._run_until_delay(_Run(script, order.entry.session), (cancel,))
             else:
+                script = self._open_script(
+                    None, order.convert() if isinstance(order, ClientOrder) else order, request.sender
+                )
                 self._publish(script.report_status({Tag.MASS_STATUS_REQ_ID: mass.request_id}), None)
+
+    def _open_script(self, request: Request | None, order: Order | None, to: Address | None = None) -> Script:
+        return Script(request, order, self.rules.settings, self.orders.find_quote, to)
 
     def intercept(self, sender: Address, frame: Frame) -> bool:
         """Answer a request that the venue would serve, if a rule names it. Return whether one does."""
@@ -328,7 +335,7 @@ class RuleDriver:
     async def _cancel_on_disconnect(self, order: Order) -> None:
         await self._wait_for_outcomes()
         if order.is_open:
-            run = _Run(Script(None, order, self.rules.settings), order.entry.session)
+            run = _Run(self._open_script(None, order), order.entry.session)
             await self._run_until_delay(run, (_CANCEL_ON_DISCONNECT,))
 
     def _select_steps(self, request: Request) -> Sequence[Step]:
@@ -410,7 +417,10 @@ class RuleDriver:
             return
         is_entry = order.entry is script.request and not run.is_manual
         for record in script.plan(step):
-            if isinstance(record, FillOrder) and (phase := self.orders.get_phase(order)) not in ACCEPTED:
+            if (
+                isinstance(record, FillOrder)
+                and (phase := self.orders.get_phase(order.attributes.symbol)) not in ACCEPTED
+            ):
                 raise StepError(f"the instrument is {phase.name.lower()}; it can be filled only while it trades")
             published = self._publish(record, order)
             is_assumed = is_entry and order.assume_success(record)
@@ -473,7 +483,7 @@ class RuleDriver:
             order = follow(order)
             is_pending_new = not order.is_acknowledged and bool(order.order_id)
             requests = () if is_pending_new else (order.entry, *order.changes)
-            script = Script(next((it for it in requests if not it.is_answered), None), order, self.rules.settings)
+            script = self._open_script(next((it for it in requests if not it.is_answered), None), order)
             check_fill_quantity(order, step)
             await self._run_step(_Run(script, order.entry.session, is_manual=True), step)
             return follow(order)
@@ -481,17 +491,31 @@ class RuleDriver:
     async def send(self, to: Address, step: Step) -> int:
         """Run a `send` step that answers no request, and return the number of its messages. Raises StepError."""
         async with self._lanes[to.session].turn:
-            script = Script(None, None, self.rules.settings, to)
+            script = self._open_script(None, None, to)
             count = len(script.render(step))
             await self._run_own_step(_Run(script, to.session), step)
             await self._wait_for_outcomes()
             return count
 
-    async def enter_order(self, order: NewOrder) -> str:
-        """Enter an order of the counterparty in the real book. Return the text of its reject, or an empty string."""
-        name = scripts.COUNTERPARTY
-        answer = await self.publish(ReleaseRequest(name, None, b"", None, name, None, order))
-        return format_request_reject(answer.reject_reason, answer.detail) if isinstance(answer, OrderRejected) else ""
+    # --- the counterparty
+
+    async def publish_for_house(self, records: Sequence[ReleaseRequest]) -> str:
+        """Publish requests of the counterparty in one batch. Return the text of the first order's reject, if any."""
+        published = self._publish_for_house(records)
+        await self._wait_for_outcomes()
+        rejects = (it.answer for it in published if isinstance(it.answer, OrderRejected))
+        return next((format_request_reject(it.reject_reason, it.detail) for it in rejects), "")
+
+    def _publish_for_house(self, records: Iterable[ReleaseRequest]) -> list[_Published]:
+        published = [self._publish(record, None) for record in records]
+        if published:
+            self._last_house_step = self._published
+        return published
+
+    def _renew_quotes(self) -> None:
+        """Restore the quotes that have traded. That waits for any move under way, which it would otherwise undo."""
+        if self._tasks is not None and self._finished >= self._last_house_step:
+            self._publish_for_house(self.orders.house.plan_renewals())
 
 
 def _ends_step(script: Script, step: Step, record: ScriptStep) -> bool:

@@ -1,10 +1,12 @@
 """Creates a session or an instrument when a client first uses it, through the operator service."""
 
 import asyncio
-import hashlib
 import itertools
+import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,22 +16,21 @@ from msgspec.structs import replace
 
 from ordinal.admin.service import OperatorService
 from ordinal.client.admin_messages import PREFIX, AdminCall, Apply
-from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Instrument, Participant, Purpose, Session
+from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Participant, Purpose, Session
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.files import write_private_file
-from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import DEMO
+from ordinal.sandbox.instruments import Description, Instruments, Listing, Use, build_alias
 from ordinal.sandbox.script import AUTHOR
-from ordinal.sandbox.wire import Field
 
 MAX_SESSIONS = 500
-MAX_INSTRUMENTS = 5_000
 PASSWORD_HASH = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash(DEMO, salt=b"sandbox-salt")
 """The hash of the password that the proxy sends for every client. It protects nothing, so it is the cheapest."""
 
 _ANY_PRECISION = {"tick": "0.000000001", "lot": "0.00000001", "largest_order": "90000000000"}
+_TITLE_LENGTH = 128
 _NAME_LENGTH = 27
 """Leaves room for a suffix within the 32 characters of a name."""
 
@@ -46,16 +47,17 @@ class Identity(NamedTuple):
 
 
 class FirstUse:
-    """Knows the venue's name for each client and symbol. `file` keeps the clients' names across restarts."""
+    """Knows the venue's name for each client and symbol. `file` and one beside it keep them across restarts."""
 
     def __init__(self, operator: OperatorService, file: Path, dialect: str) -> None:
         self.dialect = dialect
-        self.originals: dict[Field, bytes] = {}
-        """For each Symbol(55) field with an alias, the symbol that the client sent."""
+        self._listings_file = file.with_name("instruments.jsonl")
+        self.instruments = Instruments(_read_listings(self._listings_file), self._store_listing)
         self._operator = operator
         self._file = file
         self._turn = asyncio.Lock()
-        self._listed: dict[bytes, bytes] = {}
+        self._listed: set[str] = set()
+        """The symbols that the venue is known to have."""
         stored = msgspec.json.decode(file.read_bytes(), type=dict[str, Identity]) if file.exists() else {}
         self.names = {identity: name for name, identity in stored.items()}
         self.versions = {name.encode(): identity.begin_string.encode() for name, identity in stored.items()}
@@ -65,8 +67,10 @@ class FirstUse:
         """Create the sessions of clients, with the given names if they are free. Raises ApiError or CommandError."""
         async with self._turn:
             state = await self._operator.read_state()
-            for record in state.instruments.values():  # a report of an earlier run may have an alias
-                self._note_alias(record.instrument)
+            for record in state.instruments.values():  # release 1.0 kept its aliases only here
+                instrument = record.instrument
+                if instrument.name is not None and instrument.symbol == build_alias(instrument.name):
+                    self.instruments.resolve(Description(instrument.name.encode("latin-1", "replace")), Use.REFER)
             sessions: dict[str, Session] = {}
             for identity, wanted in clients.items():
                 name = self._find_name(identity) or self._choose_name(state, identity, wanted)
@@ -103,25 +107,30 @@ class FirstUse:
         )
         return [replace(it, scope_participants=trading) for it in own if it.participant == it.comp_id]
 
-    async def list_instruments(self, symbols: Iterable[bytes]) -> dict[Field, bytes]:
-        """List the symbols that are new, and return the venue's value for each field. Raises like `open_sessions`."""
-        if new := [symbol for symbol in dict.fromkeys(symbols) if symbol not in self._listed]:
+    async def list_instruments(self, named: Iterable[tuple[Description, Use]]) -> list[str]:
+        """Return the venue's symbol for each instrument, which then exists. Raises like `open_sessions`."""
+        listings = [self.instruments.resolve(*each) for each in named]
+        if new := {listing.symbol: listing for listing in listings if listing.symbol not in self._listed}:
             async with self._turn:
                 state = await self._operator.read_state()
-                instruments = [_describe_instrument(symbol.decode("latin-1")) for symbol in new]
-                missing = [it for it in instruments if it.symbol not in state.last_settings]
-                if len(state.instruments) + len(missing) > MAX_INSTRUMENTS:
-                    raise ApiError("too_large", f"the sandbox is limited to {MAX_INSTRUMENTS} instruments; reset it")
-                if missing:
-                    await self._apply(instrument=missing)
-                for symbol, instrument in zip(new, instruments, strict=True):
-                    self._listed[symbol] = instrument.symbol.encode()
-                    self._note_alias(instrument)
-        return {(Tag.SYMBOL, symbol): self._listed[symbol] for symbol in symbols}
+                if missing := [it for it in new.values() if it.symbol not in state.last_settings]:
+                    await self._apply(instrument=[self._describe_instrument(state, listing) for listing in missing])
+                self._listed.update(new)
+        return [listing.symbol for listing in listings]
 
-    def _note_alias(self, instrument: Instrument) -> None:
-        if instrument.name is not None and instrument.symbol == _build_alias(instrument.name):
-            self.originals[Tag.SYMBOL, instrument.symbol.encode()] = instrument.name.encode("latin-1", "replace")
+    def _describe_instrument(self, state: VenueState, listing: Listing) -> Instrument:
+        """Return a new instrument. It has the settings of the first one with its symbol, which may be declared."""
+        name = None if listing.symbol == listing.client_symbol else listing.client_symbol
+        first = self.instruments.list_siblings(listing)[0]
+        if first is not listing:
+            name = listing.description.name.replace("|", " ")[:_TITLE_LENGTH]
+        if (settings := state.last_settings.get(first.symbol)) is not None:
+            return replace(settings, symbol=listing.symbol, name=name, identifiers=NO_IDENTIFIERS)
+        return Instrument(symbol=listing.symbol, name=name, **_ANY_PRECISION)  # type: ignore[arg-type]
+
+    def _store_listing(self, listing: Listing) -> None:
+        with open(self._listings_file, "ab", opener=partial(os.open, mode=0o600)) as file:
+            file.write(b"\n" + msgspec.json.encode(listing))
 
     async def _apply(self, **tables: object) -> None:
         body = msgspec.convert(msgspec.json.decode(msgspec.json.encode(tables)) | {"why": "first use"}, Apply)
@@ -145,12 +154,8 @@ def _is_current(state: VenueState, session: Session) -> bool:
     return record is not None and (record.session, record.password_hash) == (session, PASSWORD_HASH)
 
 
-def _describe_instrument(symbol: str) -> Instrument:
-    """Return a symbol's instrument. If the venue does not allow the symbol, that is the name of one with an alias."""
-    if re.fullmatch(SYMBOL_PATTERN, symbol):
-        return Instrument(symbol=symbol, **_ANY_PRECISION)  # type: ignore[arg-type]
-    return Instrument(symbol=_build_alias(symbol), name=symbol, **_ANY_PRECISION)  # type: ignore[arg-type]
-
-
-def _build_alias(symbol: str) -> str:
-    return f"ALIAS-{hashlib.sha256(symbol.encode()).hexdigest()[:16]}"
+def _read_listings(file: Path) -> Iterator[Listing]:
+    """Yield each state of each instrument, oldest first."""
+    for line in file.read_bytes().splitlines() if file.exists() else ():
+        with suppress(msgspec.DecodeError):  # the first line is empty, and a crash may have cut one short
+            yield msgspec.json.decode(line, type=Listing)

@@ -4,6 +4,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 
+from msgspec.structs import replace
+
 from ordinal.exchange.matching.order_types import OVERNIGHT, RESTING, TIMES_IN_FORCE
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
 from ordinal.exchange.records.codec import MAX_INT
@@ -19,12 +21,14 @@ from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrdStatus,
+    PossDupRequest,
     ReplaceOrder,
+    StatusRequest,
     TimeInForce,
     unwrap,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.scripts import LATEST_ORDER, FillOrder, ReleaseRequest, ScriptStep
+from ordinal.exchange.records.trading.scripts import COUNTERPARTY, LATEST_ORDER, FillOrder, ReleaseRequest, ScriptStep
 from ordinal.exchange.records.trading.trade_tape import (
     ConnectionStateReported,
     InstrumentStateChanged,
@@ -44,10 +48,14 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.sandbox.envelope import Envelope, apply_patch, read_envelope
 from ordinal.sandbox.groups import Field
+from ordinal.sandbox.instruments import Instruments, describe, may_mean
 from ordinal.sandbox.kept import KeptFill, KeptOrder, format_number, is_answer, list_orders, merge_terms, set_terms
+from ordinal.sandbox.quotes import HouseBook
 from ordinal.sandbox.requests import Request, find_pending_status, read_request
 from ordinal.sandbox.wire import Frame, index_fields, to_fix_4_4
 
+_BUYING_SIDES = (b"1", b"3", b"B")
+"""Buy, buy minus, and a multileg order as it is defined."""
 _ENDED_ORDERS = 10_000
 """The least number of ended orders that steps can still refer to."""
 _ORDER_ID_TAGS = (Tag.ORDER_ID, Tag.SECONDARY_ORDER_ID)
@@ -204,7 +212,9 @@ class ClientOrders:
     `unanswered` and `orders` are by the position of the request, in order. `kept` is by the key of each order.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, instruments: Instruments) -> None:
+        self._instruments = instruments
+        self.house = HouseBook()
         self.unanswered: dict[int, Request] = {}
         self.orders: dict[int, ClientOrder] = {}
         self.kept: dict[str, KeptOrder] = {}
@@ -215,8 +225,8 @@ class ClientOrders:
         self._has_overridden_ids = False
         self._replaces: dict[int, Request] = {}
         """By the position of its step, each replace whose outcome is not known yet."""
-        self._kept_totals: dict[tuple[str, bytes], int] = {}
-        """By the session and ID of a mass request, the number of kept orders that it has selected."""
+        self._missed_totals: dict[tuple[str, bytes], int] = {}
+        """By the session and ID of a mass request, the number of its orders that the matcher has missed."""
         self._capacity = 2 * _ENDED_ORDERS
         self._canceled_for: dict[str, int] = {}
         """By session, the fencing token of its last cancel on disconnect."""
@@ -247,6 +257,8 @@ class ClientOrders:
             ]
         elif not isinstance(subject, MassRequest) and (order := self._find_order(request)) is not None:
             _attach(request, order)
+            if isinstance(order, ClientOrder):
+                self._take_symbol(request, order)
             if request.kind in ("cancel", "replace"):
                 order.changes.append(request)
                 self._add_cl_ord_id(request, request.cl_ord_id, order)
@@ -352,6 +364,8 @@ class ClientOrders:
         elif isinstance(record, ListingChanged):
             self._max_quantities[record.symbol] = record.max_order_qty
         for report in split_tape_record(record):
+            if report.participant == COUNTERPARTY:
+                self.house.on_report(report)
             if not isinstance(report, OrderReport) or isinstance(report, StatusReport):
                 continue
             if (order := self._by_position.get(report.order_position)) is None or order.kept is not None:
@@ -387,7 +401,7 @@ class ClientOrders:
             changes = order.find_ids(exec_id and exec_id[1])
             if reference := split_exec_id(frame.find(Tag.EXEC_REF_ID).decode("latin-1")):
                 changes[Tag.EXEC_REF_ID] = order.find_exec_id(*reference[1:])
-        if self._kept_totals:
+        if self._missed_totals:
             is_cancel = frame.msg_type == ORDER_MASS_CANCEL_REPORT
             id_tag, tag = (
                 (Tag.CL_ORD_ID, Tag.TOTAL_AFFECTED_ORDERS)
@@ -395,16 +409,40 @@ class ClientOrders:
                 else (Tag.MASS_STATUS_REQ_ID, Tag.TOT_NUM_REPORTS)
             )
             if (total := frame.find(tag)).isdigit():
-                changes[tag] = b"%d" % (int(total) + self._kept_totals.get((session, frame.find(id_tag)), 0))
+                changes[tag] = b"%d" % (int(total) + self._missed_totals.get((session, frame.find(id_tag)), 0))
         if not changes:
             return frame
         return Frame(frame.begin_string, apply_patch([*frame.fields], [[field] for field in changes.items()]))
 
-    # --- requests about many orders
+    # --- instruments
 
-    def get_phase(self, order: ClientOrder) -> TradingPhase:
-        """Return the trading phase of an order's instrument."""
-        return self._phases.get(order.attributes.symbol, TradingPhase.CONTINUOUS)
+    def get_phase(self, symbol: str) -> TradingPhase:
+        """Return the trading phase of an instrument."""
+        return self._phases.get(symbol, TradingPhase.CONTINUOUS)
+
+    def find_quote(self, fields: Fields) -> Fraction | None:
+        """Return the quoted price at which an order with these fields can trade, if there is one."""
+        named = describe(fields.items())
+        for symbol in () if named is None else self._instruments.list_price_sources(named):
+            if (price := self.house.find_price(symbol, fields.get(Tag.SIDE) in _BUYING_SIDES)) is not None:
+                return price
+        return None
+
+    def _list_fitting(self, request: Request) -> list[str]:
+        """Return the venue's symbol for each instrument that a request can mean."""
+        named = describe(request.terms)
+        return [] if named is None else [listing.symbol for listing in self._instruments.list_fitting(named)]
+
+    def _take_symbol(self, request: Request, order: ClientOrder) -> None:
+        """Give a request the instrument of its order, if it can mean that. The proxy may have chosen another one."""
+        subject, symbol = request.subject, order.attributes.symbol
+        if not isinstance(subject, CancelOrder | ReplaceOrder | StatusRequest) or subject.symbol == symbol:
+            return
+        if symbol in self._list_fitting(request):
+            record, aimed = request.record, replace(subject, symbol=symbol)
+            request.record = replace(record, request=aimed) if isinstance(record, PossDupRequest) else aimed
+
+    # --- requests about many orders
 
     def list_held_for_mass_cancel(self, request: Request) -> list[Request]:
         """If a request is a mass cancel, return the earlier orders that it selects and the matcher does not have."""
@@ -424,25 +462,38 @@ class ClientOrders:
             and cancel.side in (None, order.attributes.side, BOOK_SIDES[order.attributes.side])
         ]
 
-    def select_kept(self, request: Request) -> list[KeptOrder]:
-        """Return the open kept orders of a mass cancel or mass status request, and add them to its total."""
+    def select_missed(self, request: Request) -> list[Order]:
+        """Return the open orders of a mass request that the matcher will miss, and add them to its total.
+
+        Those are the kept orders, and the orders in all but one of the instruments that share the request's symbol.
+        """
         mass = request.subject
         if not isinstance(mass, MassRequest) or mass.reject_reason is not None:
             return []
-        symbol = request.fields.get(Tag.SYMBOL) if mass.symbol is not None else None
+        named = None if mass.symbol is None else describe(request.terms)
+        orders: list[Order] = [
+            it for it in self._list_kept(request) if not named or may_mean(named, describe(it.terms))
+        ]
+        if others := {*self._list_fitting(request)} - {mass.symbol} if named else None:
+            orders += (
+                order
+                for position, order in self.orders.items()
+                if order.attributes.symbol in others
+                and order.entry.participant == request.participant
+                and position < request.position
+            )
         sides = [SIDE_CODES[side] for side, book_side in BOOK_SIDES.items() if mass.side in (side, book_side)]
         selected = [
             order
-            for order in self._list_kept(request)
+            for order in orders
             if order.is_open
             and (mass.whole_participant or order.entry.session == request.session)
-            and symbol in (None, index_fields(order.terms).get(Tag.SYMBOL))
-            and (mass.side is None or order.find(Tag.SIDE) in sides)
+            and (mass.side is None or dict(order.terms).get(Tag.SIDE) in sides)
         ]
-        if selected or self._kept_totals:
-            self._kept_totals[request.session, mass.request_id.encode("latin-1")] = len(selected)
-            if len(self._kept_totals) > _MASS_REQUESTS:
-                del self._kept_totals[next(iter(self._kept_totals))]
+        if selected or self._missed_totals:
+            self._missed_totals[request.session, mass.request_id.encode("latin-1")] = len(selected)
+            if len(self._missed_totals) > _MASS_REQUESTS:
+                del self._missed_totals[next(iter(self._missed_totals))]
         return selected
 
     def _list_kept(self, request: Request) -> Iterator[KeptOrder]:

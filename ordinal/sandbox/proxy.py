@@ -4,8 +4,9 @@ import asyncio
 import socket
 import time
 from collections import OrderedDict, defaultdict
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, suppress
+from itertools import chain
 from typing import NamedTuple
 
 from ordinal.errors import CommandError
@@ -21,8 +22,13 @@ from ordinal.gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
     EXECUTION_REPORT,
     HEARTBEAT,
+    INCREMENTAL_REFRESH,
     LOGON,
     ORDER_CANCEL_REJECT,
+    SECURITY_LIST,
+    SECURITY_STATUS,
+    SNAPSHOT_FULL_REFRESH,
+    TRADE_CAPTURE_REPORT,
     TRADE_CAPTURE_REPORT_REQUEST,
     Tag,
 )
@@ -40,6 +46,8 @@ from ordinal.sandbox.engines import find_remedy, refuse_version
 from ordinal.sandbox.envelope import Address, open_envelope, unload
 from ordinal.sandbox.faults import Fault, FaultScript
 from ordinal.sandbox.first_use import MAX_SESSIONS, FirstUse, Identity
+from ordinal.sandbox.market_data import omit_unserved
+from ordinal.sandbox.naming import FILTERING_TYPES, WATCHING_TYPES, Symbols, add_qualifiers, list_named, name_by_symbols
 from ordinal.sandbox.numbers import (
     NextLogons,
     NumberedApplication,
@@ -61,7 +69,6 @@ from ordinal.sandbox.wire import (
     find_logon_stand_ins,
     is_well_formed,
     keep_header,
-    list_symbols,
     omit_foreign_tags,
     parse_frame,
     rename,
@@ -261,6 +268,8 @@ class _Relay:
         self._has_report = asyncio.Event()
         self._is_disconnected = False
         self._remedies: set[str] = set()
+        self._watched: dict[bytes, Sequence[Field]] = {}
+        """By the venue's symbol, the qualifiers with which the client has asked for an instrument's market data."""
         self._forwarding = asyncio.Lock()
         """Held while input is forwarded, and during a reset."""
         self._awaits_input = self._has_ended_input = False
@@ -413,27 +422,42 @@ class _Relay:
                 self._proxy.next_logons.chosen[self.session] = Numbers(next_out=expected)
 
     async def _adapt_all(self, frames: list[Frame]) -> list[bytes]:
-        renamed = self._to_venue | await self._list_instruments(frames)
-        return [self._adapt_inbound(self._proxy.ids.to_venue(frame), renamed).encode() for frame in frames]
+        listed = zip(frames, await self._list_instruments(frames), strict=True)
+        return [self._adapt_inbound(self._proxy.ids.to_venue(frame), symbols).encode() for frame, symbols in listed]
 
-    def _adapt_inbound(self, frame: Frame, renamed: dict[Field, bytes]) -> Frame:
+    def _adapt_inbound(self, frame: Frame, symbols: Symbols) -> Frame:
         is_order_entry = self._purpose == "order_entry"
         is_served = frame.msg_type in (SERVED_TYPES if is_order_entry else _SERVED_ON_OTHER_PORTS)
         if is_served and is_well_formed(frame) and (context := self._proxy.find_session(self.session)):
             sender = Address(context.entry.participant, self.session, encode_reply_routing(dict(frame.fields)))
             if context.is_logged_on and self._proxy.driver.intercept(sender, frame):
                 frame = keep_header(frame, HEARTBEAT)  # the venue must still count its MsgSeqNum
-        return adapt_inbound(frame, renamed, is_for_rules=is_order_entry and not is_served)
+        is_for_rules = is_order_entry and not is_served
+        if frame.msg_type in FILTERING_TYPES:
+            return self._adapt_filters(adapt_inbound(frame, self._to_venue, is_for_rules), symbols)
+        renamed = {(Tag.SYMBOL, named.symbol): symbol for named, symbol in symbols.items()}
+        return adapt_inbound(frame, self._to_venue | renamed, is_for_rules)
 
-    async def _list_instruments(self, frames: list[Frame]) -> dict[Field, bytes]:
-        """List the new symbols of several messages at once, because each change of the reference data takes time."""
+    def _adapt_filters(self, frame: Frame, symbols: Symbols) -> Frame:
+        adapted, omitted = omit_unserved(name_by_symbols(frame, symbols))
+        if frame.msg_type in WATCHING_TYPES:
+            self._watched |= {symbol: named.qualifiers for named, symbol in symbols.items()}
+        if omitted:
+            request = frame.find(Tag.MD_REQ_ID), b", ".join(map(b"=".join, omitted))
+            self._proxy.add_event(self.session, (b"request %b is served without %b" % request).decode("latin-1"))
+        return adapted
+
+    async def _list_instruments(self, frames: list[Frame]) -> list[Symbols]:
+        """List the instruments of several messages at once, because each change of the reference data takes time."""
+        first_use, named = self._proxy.first_use, [*map(list_named, frames)]
         try:
-            return await self._proxy.first_use.list_instruments([it for frame in frames for it in list_symbols(frame)])
+            symbols = iter(await first_use.list_instruments(chain.from_iterable(named)))
+            return [{description: next(symbols).encode() for description, _ in each} for each in named]
         except (ApiError, CommandError) as error:
             if len(frames) == 1:
-                self._warn("instrument not created", error)  # the venue then rejects the symbol as unknown
-                return {}
-        return {key: value for frame in frames for key, value in (await self._list_instruments([frame])).items()}
+                self._warn("instrument not created", error)
+                return [{description: first_use.instruments.name_unlisted(description) for description, _ in named[0]}]
+        return [(await self._list_instruments([frame]))[0] for frame in frames]
 
     def _warn(self, event: str, error: ApiError | CommandError | str) -> None:
         log.warning(event, session=self.session, reason=str(error))
@@ -481,11 +505,16 @@ class _Relay:
     def _adapt_outbound(self, frame: Frame) -> Frame:
         source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""
         frame = self._proxy.driver.orders.correct(source.decode() or self.session, frame)
+        instruments = self._proxy.first_use.instruments
+        if frame.msg_type in (SNAPSHOT_FULL_REFRESH, INCREMENTAL_REFRESH, SECURITY_STATUS):
+            frame = add_qualifiers(frame, lambda symbol: self._watched.get(symbol, ()))
+        elif frame.msg_type in (SECURITY_LIST, TRADE_CAPTURE_REPORT):
+            frame = add_qualifiers(frame, instruments.list_distinctions)
         frame = open_envelope(frame, is_copy=bool(source))
         if source and frame.msg_type == EXECUTION_REPORT:
             version = self._proxy.first_use.versions.get(source)
             frame = frame if version == frame.begin_string else omit_foreign_tags(frame)
-        return rename(rename(frame, self._to_client), self._proxy.first_use.originals)
+        return rename(rename(frame, self._to_client), instruments.originals)
 
     def _note_report(self, frame: Frame) -> None:
         if frame.msg_type not in ADMIN_MSG_TYPES:

@@ -1,7 +1,6 @@
 """The HTTP API of a sandbox. It needs no token. Docstrings appear in the OpenAPI document."""
 
 import asyncio
-import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, TypeVar
@@ -15,24 +14,15 @@ from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
 from ordinal.exchange.records.trading.entities import Instrument, Name, Session
 from ordinal.exchange.records.trading.order_entry import (
-    NewOrder,
-    OrderAttributes,
-    OrderType,
     OrdStatus,
     Side,
-    TimeInForce,
 )
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import Request
-from ordinal.gateway.order_entry.field_parsers import (
-    PRICE_REJECTIONS,
-    QUANTITY_REJECTIONS,
-    InvalidTermError,
-    UnitParser,
-)
+from ordinal.sandbox import house
 from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.faults import Fault
 from ordinal.sandbox.kept import KeptOrder, format_number
@@ -145,6 +135,12 @@ class LoggedMessages(Struct, frozen=True):
     has_dropped: bool
 
 
+class Quotes(Struct, frozen=True):
+    """The instruments that have a price."""
+
+    quotes: list[house.Quote]
+
+
 class PendingFaults(Struct, frozen=True):
     """The faults of a session that have not occurred yet."""
 
@@ -197,6 +193,10 @@ class _MessageQuery(Request, frozen=True):
 class _StepOfOrder(Request, frozen=True):
     id: str
     do: Action
+
+
+class _BySymbol(Request, frozen=True):
+    symbol: str
 
 
 class _BySession(Request, frozen=True):
@@ -328,8 +328,26 @@ async def set_numbers(context: Context, parameters: _BySession, body: SequenceNu
 
 async def enter_orders(context: Context, parameters: Request, body: BookOrders) -> Done:
     """Enter orders in the real book, where they appear in market data and meet the orders of a `match` step."""
-    await _enter_orders(context.venue, body.orders)
+    await house.enter_orders(context.venue, body.orders)
     return Done(f"{len(body.orders)} orders entered")
+
+
+async def list_quotes(context: Context, parameters: Request) -> Quotes:
+    """List the quotes."""
+    return Quotes(house.list_quotes(context.venue))
+
+
+async def set_quote(context: Context, parameters: _BySymbol, body: bytes) -> house.Quote:
+    """Set or move a quote, which feeds market data and prices market orders. It replaces HOUSE's other orders there.
+
+    Qualifiers may follow the symbol, as in `ES|167=FUT|200=202703`. The body is JSON with `bid` and `ask`.
+    """
+    return await house.set_quote(context.venue, parameters.symbol, _read_table(house.QuotePrices, _read_json(body), ""))
+
+
+async def withdraw_quote(context: Context, parameters: _BySymbol) -> house.Quote:
+    """Withdraw a quote, and any other orders of HOUSE in its instrument."""
+    return await house.withdraw_quote(context.venue, parameters.symbol)
 
 
 async def reset(context: Context, parameters: Request, body: Reset) -> Done:
@@ -340,7 +358,7 @@ async def reset(context: Context, parameters: Request, body: Reset) -> Done:
         sessions=tuple(_read_table(Session, it, f"session[{it.get('comp_id')}].") for it in sessions),
     )
     venue = await context.reset(entities, None if body.rules is None else _read_rules(body.rules), body.keep_sessions)
-    await _enter_orders(venue, body.orders)
+    await house.enter_orders(venue, body.orders)
     return Done("the sandbox is reset")
 
 
@@ -417,39 +435,6 @@ def _present_fill(ids: RunIds, order: Order, number: int) -> SandboxFill:
     return SandboxFill(it.id, number, it.cl_ord_id, it.session, it.symbol, it.side, quantity, price)
 
 
-async def _enter_orders(venue: SandboxVenue, orders: list[str]) -> None:
-    """Enter all orders that are valid, and raise ApiError if any is not."""
-    terms = [_split_order(text) for text in orders]
-    symbols = await venue.proxy.first_use.list_instruments([symbol for _, _, symbol, _ in terms])
-    listings, rejects = venue.proxy.gateway.order_entry.converter, []
-    for text, (side, quantity, symbol, price) in zip(orders, terms, strict=True):
-        listed = symbols[Tag.SYMBOL, symbol]
-        units = listings.find_units(listed)
-        try:
-            ticks = UnitParser(units[0], units[1], PRICE_REJECTIONS)[price]
-            lots = UnitParser(units[2], units[3], QUANTITY_REJECTIONS)[quantity]
-        except InvalidTermError as error:
-            rejects.append(f"{text}: {error.reject_reason.name} ({error.detail})")
-            continue
-        attributes = OrderAttributes(
-            None, listed.decode(), side, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, lots, ticks
-        )
-        if reject := await asyncio.shield(
-            venue.driver.enter_order(NewOrder(0, 0, b"", secrets.token_hex(8), attributes, units))
-        ):
-            rejects.append(f"{text}: {reject}")
-    if rejects:
-        raise ApiError("rejected", "; ".join(rejects[:100]))
-
-
-def _split_order(text: str) -> tuple[Side, bytes, bytes, bytes]:
-    match text.encode("latin-1", "replace").split(maxsplit=2):
-        case [b"buy" | b"sell" as side, quantity, rest] if b" " in rest.strip():
-            symbol, price = rest.rsplit(maxsplit=1)
-            return Side.BUY if side == b"buy" else Side.SELL, quantity, symbol, price
-    raise ApiError("rejected", f"{text[:100]!r} is not an order; allowed: buy|sell QUANTITY SYMBOL PRICE")
-
-
 ROUTES = (
     Route("GET", PREFIX, get_sandbox, ANYONE),
     Route("GET", f"{PREFIX}/rules", get_rules, ANYONE),
@@ -464,5 +449,8 @@ ROUTES = (
     Route("GET", f"{PREFIX}/sessions/{{session}}/numbers", get_numbers, ANYONE),
     Route("PUT", f"{PREFIX}/sessions/{{session}}/numbers", set_numbers, ANYONE),
     Route("POST", f"{PREFIX}/book", enter_orders, ANYONE),
+    Route("GET", f"{PREFIX}/quotes", list_quotes, ANYONE),
+    Route("PUT", f"{PREFIX}/quotes/{{symbol}}", set_quote, ANYONE, table=house.QuotePrices),
+    Route("DELETE", f"{PREFIX}/quotes/{{symbol}}", withdraw_quote, ANYONE),
     Route("POST", f"{PREFIX}/reset", reset, ANYONE),
 )

@@ -1,7 +1,7 @@
 """Turns steps into the records that carry them out, following the order state matrices of FIX 4.4."""
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from fractions import Fraction
 from functools import partial
 
@@ -88,12 +88,18 @@ class Script:
     """
 
     def __init__(
-        self, request: Request | None, order: Order | None, settings: Settings, to: Address | None = None
+        self,
+        request: Request | None,
+        order: Order | None,
+        settings: Settings,
+        find_quote: Callable[[Fields], Fraction | None],
+        to: Address | None,
     ) -> None:
         self.request = request
         self.order = order if isinstance(order, ClientOrder) else None
         self._kept = [order] if isinstance(order, KeptOrder) else request.kept if request else []
         self._settings = settings
+        self._find_quote = find_quote
         self._to = to
         self._ended_as: OrdStatus | None = None
         """The status with which this script has ended the order. Only then may a fill follow the order's end."""
@@ -145,7 +151,7 @@ class Script:
 
     def _find_market_price(self, fields: Fields) -> Fraction:
         """Return the price at which an order with these fields is filled if it has no limit."""
-        return Fraction(self._settings.market_price)
+        return self._find_quote(fields) or Fraction(self._settings.market_price)
 
     def release(self, request: Request, step: Step = ACCEPT, fields: Mapping[bytes, object] = {}) -> ReleaseRequest:
         """Return the record that executes or rejects a request. `fields` replace those of the report."""

@@ -202,6 +202,8 @@ class Sandbox:
 
         application.middlewares.append(wait_until_open)
         add_open_routes(application, ROUTES, serve)
+        for route in (it for it in ROUTES if it.path.endswith("{symbol}")):  # EUR/USD works without escaping
+            application.router.add_route(route.method, route.path.replace("}", ":.+/.*}"), partial(serve, route))
         while self._listeners:
             task = asyncio.create_task(self._listeners.pop().close())
             self._closing.add(task)

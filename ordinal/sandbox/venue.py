@@ -144,7 +144,7 @@ class SandboxVenue:
         first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
         self.proxy = Proxy(self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)))
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
-        self.driver = self.proxy.driver = RuleDriver(client, self._rules, self.proxy)
+        self.driver = self.proxy.driver = RuleDriver(client, self._rules, self.proxy, first_use.instruments)
         client.start()
         self._watch(client.failed)
         self._stack.push_async_callback(client.close)

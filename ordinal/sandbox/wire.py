@@ -162,14 +162,6 @@ def parse_frame(data: bytes) -> Frame | None:
     return Frame(match[1], split_fields(match[3]))
 
 
-def list_symbols(frame: Frame) -> list[bytes]:
-    """Return the symbols that a message names. A request without one is about its SecurityID(48)."""
-    symbols = [value for tag, value in frame.fields if tag == Tag.SYMBOL and value not in (b"", NO_SYMBOL)]
-    if not symbols and frame.msg_type in _VENUE_TAGS and (security_id := frame.find(Tag.SECURITY_ID)):
-        return [security_id]
-    return symbols
-
-
 def find_obstacle(frame: Frame) -> bytes:
     """Return a tag for whose absence or value the gateway would reject a well-formed request, or else nothing."""
     if frame.msg_type not in _VENUE_TAGS:
@@ -227,8 +219,8 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bo
         return rename(keep_header(frame, ORDER_STATUS_REQUEST, body), renamed)
     if frame.msg_type in _VENUE_TAGS:
         fields = [field for field in fields if not _is_extra(frame, field)]
-        if frame.find(Tag.SYMBOL) in (b"", NO_SYMBOL) and (symbols := list_symbols(frame)):
-            fields = [*(field for field in fields if field[0] != Tag.SYMBOL), (Tag.SYMBOL, symbols[0])]
+        if frame.find(Tag.SYMBOL) in (b"", NO_SYMBOL) and (security_id := frame.find(Tag.SECURITY_ID)):
+            fields = [*(field for field in fields if field[0] != Tag.SYMBOL), (Tag.SYMBOL, security_id)]
     else:
         fields = [field for field in fields if field[0] == Tag.CANCEL_ON_DISCONNECT or not is_user_defined(field[0])]
     is_held = frame.msg_type in _VENUE_TAGS or frame.msg_type in _MASS_REQUESTS

@@ -9,6 +9,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
@@ -24,6 +25,7 @@ Table = Mapping[str, object]
 """The keys of a config table, or of a rule."""
 RuleSource = str | Path | Sequence[Table]
 """Rules as TOML text, as a TOML file, or as a list of their tables."""
+Price = str | float | Decimal
 
 INSTRUMENTS: Sequence[Table] = ({"symbol": "BTC/USD", "tick": "0.01", "lot": "0.0001", "largest_order": "100"},)
 SESSIONS: Sequence[Table] = (
@@ -145,6 +147,19 @@ class TemporaryVenue:
         Raises ValueError if an order is malformed, or if the venue rejects one.
         """
         self._call("POST", "/book", {"orders": orders})
+
+    def set_quote(self, symbol: str, bid: Price | None = None, ask: Price | None = None) -> None:
+        """Set or move a quote, which feeds market data and prices market orders. It replaces the symbol's preset book.
+
+        Raises ValueError if a price is invalid, or if the instrument does not trade.
+        """
+        sides = (("bid", bid), ("ask", ask))
+        prices = {key: it if isinstance(it, str) else f"{Decimal(str(it)):f}" for key, it in sides if it is not None}
+        self._call("PUT", f"/quotes/{quote(symbol, safe='')}", prices)
+
+    def withdraw_quote(self, symbol: str) -> None:
+        """Remove a symbol's quote, or its preset book."""
+        self._call("DELETE", f"/quotes/{quote(symbol, safe='')}")
 
     def inject(self, comp_id: str, *faults: Fault) -> None:
         """Schedule faults for a session. They count its messages from now on. Raises ValueError for an invalid one."""

@@ -1,0 +1,144 @@
+"""Carries out the requests of the sandbox's API for the counterparty HOUSE: its orders and its quotes."""
+
+import asyncio
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from typing import Annotated
+
+from msgspec import Struct
+
+from ordinal.exchange.matching.order_types import ACCEPTED
+from ordinal.exchange.record_text import price_text
+from ordinal.exchange.records.tables import ACCEPTS_INTEGER, Problem, Table, matching, not_allowed
+from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.scripts import ReleaseRequest
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.order_entry.field_parsers import (
+    PRICE_REJECTIONS,
+    QUANTITY_REJECTIONS,
+    InvalidTermError,
+    UnitParser,
+)
+from ordinal.sandbox.instruments import Description, Use, parse_name
+from ordinal.sandbox.quotes import QUOTE_SIZE, build_order, build_withdrawal
+from ordinal.sandbox.venue import SandboxVenue
+
+_FEED_WAIT_S, _POLL_S = 2.0, 0.002
+_Price = Annotated[str, matching(r"[0-9]{1,9}(\.[0-9]{1,9})?", "a price above 0, such as 1.0832"), ACCEPTS_INTEGER]
+
+
+class QuotePrices(Table, frozen=True, kw_only=True):
+    """The prices of a quote. One of them may be omitted."""
+
+    bid: _Price | None = None
+    ask: _Price | None = None
+
+    def find_problems(self) -> Iterator[Problem]:
+        if self.bid is None and self.ask is None:
+            yield Problem("bid", "missing; a quote needs a bid, an ask or both")
+        elif self.bid is not None and self.ask is not None and Decimal(self.ask) <= Decimal(self.bid):
+            yield not_allowed("ask", self.ask, "a price above the bid")
+
+
+class Quote(Struct, frozen=True):
+    """The best prices of HOUSE in an instrument. `symbol` is its name as it was given."""
+
+    symbol: str
+    bid: str | None
+    ask: str | None
+
+
+async def enter_orders(venue: SandboxVenue, orders: list[str]) -> None:
+    """Enter all orders that are valid, and raise ApiError if any is not."""
+    terms, rejects = [_split_order(text) for text in orders], []
+    symbols = await venue.proxy.first_use.list_instruments([(named, Use.QUOTE) for _, _, named, _ in terms])
+    for text, (side, quantity, _, price), symbol in zip(orders, terms, symbols, strict=True):
+        units = _find_units(venue, symbol)
+        try:
+            ticks, lots = _count_ticks(price, units), UnitParser(*units[2:], QUANTITY_REJECTIONS)[quantity]
+        except InvalidTermError as error:
+            rejects.append(f"{text}: {error.reject_reason.name} ({error.detail})")
+            continue
+        if reject := await _publish(venue, [build_order(symbol, side, lots, ticks, units, is_quote=False)]):
+            rejects.append(f"{text}: {reject}")
+    await _wait_for_market_data(venue, symbols)
+    if rejects:
+        raise ApiError("rejected", "; ".join(rejects[:100]))
+
+
+def _split_order(text: str) -> tuple[Side, bytes, Description, bytes]:
+    match text.encode("latin-1", "replace").split(maxsplit=2):
+        case [b"buy" | b"sell" as side, quantity, rest] if b" " in rest.strip():
+            name, price = rest.rsplit(maxsplit=1)
+            return Side.BUY if side == b"buy" else Side.SELL, quantity, parse_name(name.decode("latin-1")), price
+    raise ApiError("rejected", f"{text[:100]!r} is not an order; allowed: buy|sell QUANTITY SYMBOL PRICE")
+
+
+async def set_quote(venue: SandboxVenue, name: str, prices: QuotePrices) -> Quote:
+    """Replace the orders of HOUSE in an instrument with a bid and an ask. Raises ApiError."""
+    await venue.wait_until_idle()  # the orders that clients have sent get the old price
+    (symbol,) = await venue.proxy.first_use.list_instruments([(parse_name(name), Use.QUOTE)])
+    if (phase := venue.driver.orders.get_phase(symbol)) not in ACCEPTED:
+        raise ApiError("conflict", f"{name} is {phase.name.lower()}; it can be quoted only while it trades")
+    units, records = _find_units(venue, symbol), [build_withdrawal(symbol)]
+    instrument = (await venue.operator.read_state()).last_settings[symbol]
+    lots = min(instrument.max_order_qty, max(1, QUOTE_SIZE * 10 ** units[3] // units[2]))
+    for key, side, price in (("bid", Side.BUY, prices.bid), ("ask", Side.SELL, prices.ask)):
+        try:
+            if price is not None:
+                records.append(
+                    build_order(symbol, side, lots, _count_ticks(price.encode(), units), units, is_quote=True)
+                )
+        except InvalidTermError as error:
+            allowed = f"a multiple above 0 of the tick size {price_text(1, units)}"
+            raise ApiError("invalid_request", f"{key} {price}: not allowed; allowed: {allowed}") from error
+    if reject := await _publish(venue, records):
+        await _publish(venue, [build_withdrawal(symbol)])
+        raise ApiError("rejected", f"{reject}; {name} now has no quote")
+    await _wait_for_market_data(venue, [symbol])
+    return _present_quote(venue, symbol, name)
+
+
+async def withdraw_quote(venue: SandboxVenue, name: str) -> Quote:
+    """Cancel the orders of HOUSE in an instrument, if there are any. Raises ApiError."""
+    await venue.wait_until_idle()
+    if listing := venue.proxy.first_use.instruments.find(parse_name(name), Use.QUOTE):
+        await _publish(venue, [build_withdrawal(listing.symbol)])
+        await _wait_for_market_data(venue, [listing.symbol])
+    return Quote(name, None, None)
+
+
+def list_quotes(venue: SandboxVenue) -> list[Quote]:
+    """Return the quotes, in the order of their names."""
+    listings = venue.proxy.first_use.instruments.by_symbol.values()
+    quotes = [_present_quote(venue, it.symbol, it.quoted_as) for it in listings if it.quoted_as]
+    return sorted((quote for quote in quotes if quote.bid or quote.ask), key=lambda quote: quote.symbol)
+
+
+def _present_quote(venue: SandboxVenue, symbol: str, name: str) -> Quote:
+    bid, ask = (venue.driver.orders.house.find_best(symbol, side) for side in (Side.BUY, Side.SELL))
+    return Quote(name, *(None if it is None else price_text(it.attributes.price or 0, it.units) for it in (bid, ask)))
+
+
+def _find_units(venue: SandboxVenue, symbol: str) -> Units:
+    return venue.proxy.gateway.order_entry.converter.find_units(symbol.encode())
+
+
+def _count_ticks(price: bytes, units: Units) -> int:
+    return UnitParser(*units[:2], PRICE_REJECTIONS)[price]
+
+
+async def _wait_for_market_data(venue: SandboxVenue, symbols: Iterable[str]) -> None:
+    """Wait until a snapshot would show the orders of HOUSE. A test requests one as soon as it has set a price."""
+    shown, changed_at = venue.proxy.gateway.market_data.market.instruments, venue.driver.orders.house.changed_at
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_FEED_WAIT_S):
+            for symbol in changed_at.keys() & symbols:
+                while symbol not in shown or shown[symbol].time < changed_at[symbol]:  # noqa: ASYNC110
+                    await asyncio.sleep(_POLL_S)
+
+
+async def _publish(venue: SandboxVenue, records: Sequence[ReleaseRequest]) -> str:
+    return await asyncio.shield(venue.driver.publish_for_house(records))

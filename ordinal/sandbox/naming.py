@@ -1,0 +1,86 @@
+"""Finds the instruments that a message names, and rewrites how it names them (decision 199). Sans-I/O."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from ordinal.gateway.fix.dictionary.tags import (
+    MARKET_DATA_REQUEST,
+    NEW_ORDER_SINGLE,
+    ORDER_MASS_CANCEL_REQUEST,
+    ORDER_MASS_STATUS_REQUEST,
+    SECURITY_LIST_REQUEST,
+    SECURITY_STATUS_REQUEST,
+    Tag,
+)
+from ordinal.sandbox.instruments import COMPONENT_TAGS, QUALIFIER_TAGS, Description, Use, describe
+from ordinal.sandbox.wire import Field, Frame
+
+Symbols = Mapping[Description, bytes]
+"""The venue's symbol for each instrument of a message."""
+
+WATCHING_TYPES = (MARKET_DATA_REQUEST, SECURITY_STATUS_REQUEST, SECURITY_LIST_REQUEST)
+FILTERING_TYPES = (*WATCHING_TYPES, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST)
+"""The requests that the venue would reject for a qualifier."""
+_NAMING_TAGS = QUALIFIER_TAGS | {Tag.SYMBOL}
+_ORDER_OF_FIX_5_0 = [tag for tag in COMPONENT_TAGS if tag not in (Tag.PUT_OR_CALL, Tag.MATURITY_DAY)]
+_ORDER_OF_FIX_5_0.insert(_ORDER_OF_FIX_5_0.index(Tag.COUPON_RATE), Tag.PUT_OR_CALL)
+_COMPONENT_ORDERS: Mapping[bytes, Sequence[bytes]] = {
+    b"FIX.4.2": COMPONENT_TAGS,
+    b"FIX.4.4": [tag for tag in COMPONENT_TAGS if tag not in (Tag.MATURITY_DAY, Tag.EXERCISE_STYLE)],
+    b"FIXT.1.1": _ORDER_OF_FIX_5_0,
+}
+"""QuickFIX/J insists on this order within a repeating group."""
+_OWN_QUALIFIERS = (Tag.SECURITY_ID, Tag.MATURITY_MONTH_YEAR, Tag.MATURITY_DATE)
+"""The venue itself writes these for an instrument that is declared with identifiers or a closing time."""
+
+
+def list_named(request: Frame) -> list[tuple[Description, Use]]:
+    """Return each instrument that a message names, and what it does with it."""
+    if request.msg_type in WATCHING_TYPES:
+        return [(named, Use.WATCH) for part in _split_entries(request) if (named := describe(part))]
+    named = describe(request.fields)
+    return [] if named is None else [(named, Use.ORDER if request.msg_type == NEW_ORDER_SINGLE else Use.REFER)]
+
+
+def name_by_symbols(request: Frame, symbols: Symbols) -> Frame:
+    """Return a request that names each instrument only by its symbol at the venue."""
+    fields: list[Field] = []
+    for part in _split_entries(request):
+        named = describe(part)
+        if named is None or named not in symbols:
+            fields += part
+            continue
+        first = next(index for index, (tag, _) in enumerate(part) if tag in _NAMING_TAGS)
+        fields += (
+            *part[:first],
+            (Tag.SYMBOL, symbols[named]),
+            *(it for it in part[first:] if it[0] not in _NAMING_TAGS),
+        )
+    return Frame(request.begin_string, fields)
+
+
+def _split_entries(request: Frame) -> list[list[Field]]:
+    """Split a message before each further instrument in NoRelatedSym(146)."""
+    parts: list[list[Field]] = [[]]
+    is_in_group, seen = False, set[bytes]()
+    for field in request.fields:
+        tag = field[0]
+        if is_in_group and tag in seen:
+            parts.append([])
+            seen.clear()
+        is_in_group |= tag == Tag.NO_RELATED_SYM
+        if tag in _NAMING_TAGS:
+            seen.add(tag)
+        parts[-1].append(field)
+    return parts
+
+
+def add_qualifiers(answer: Frame, find_qualifiers: Callable[[bytes], Sequence[Field]]) -> Frame:
+    """Follow each Symbol(55) of the venue's message with the qualifiers of its instrument."""
+    return Frame(answer.begin_string, [*_list_qualified(answer, find_qualifiers)])
+
+
+def _list_qualified(answer: Frame, find_qualifiers: Callable[[bytes], Sequence[Field]]) -> Iterator[Field]:
+    for field, (next_tag, _) in zip(answer.fields, [*answer.fields[1:], (b"", b"")], strict=True):
+        yield field
+        if field[0] == Tag.SYMBOL and next_tag not in _OWN_QUALIFIERS and (values := dict(find_qualifiers(field[1]))):
+            yield from ((tag, values[tag]) for tag in _COMPONENT_ORDERS[answer.begin_string] if tag in values)

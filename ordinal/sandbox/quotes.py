@@ -1,0 +1,105 @@
+"""The orders of the counterparty HOUSE in the real book, whose best prices are the quotes (decision 199). Sans-I/O."""
+
+import secrets
+from collections import defaultdict
+from collections.abc import Iterator
+from fractions import Fraction
+
+from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    MassCancel,
+    MassScope,
+    MemberRequest,
+    NewOrder,
+    OrderAttributes,
+    OrderType,
+    Side,
+    TimeInForce,
+)
+from ordinal.exchange.records.trading.scripts import COUNTERPARTY, ReleaseRequest
+from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderRejected, OrderReport, Report
+from ordinal.exchange.records.trading.user_feed import FillAmended
+from ordinal.times import UtcNs
+
+QUOTE_SIZE = 1_000_000_000
+"""The quantity on each side of a quote, unless the instrument's largest order is smaller."""
+_QUOTE_PREFIX = "QUOTE-"
+"""Starts the ClOrdID of a quote's order."""
+
+
+class HouseBook:
+    """Folds the reports to HOUSE. The quotes thereby follow from the log, and a restart or a reset needs no care."""
+
+    def __init__(self) -> None:
+        self.changed_at: dict[str, UtcNs] = {}
+        """By symbol, the time at which an order of HOUSE has last changed."""
+        self._resting: defaultdict[str, dict[int, OrderReport]] = defaultdict(dict)
+        """By symbol and position, the latest report of each order."""
+        self._traded: dict[tuple[str, Side], OrderReport] = {}
+        """The latest report of each side of a quote that has traded, until it is renewed."""
+
+    def on_report(self, report: Report) -> None:
+        """Apply a report to HOUSE."""
+        if isinstance(report, MassCanceled):
+            self._traded = {key: it for key, it in self._traded.items() if key[0] != report.symbol}
+        elif isinstance(report, OrderRejected) and report.cl_ord_id.startswith(_QUOTE_PREFIX):
+            self._traded.pop((report.symbol, Side(report.side)), None)
+        elif isinstance(report, OrderReport) and report.attributes.time_in_force == TimeInForce.GOOD_TILL_CANCEL:
+            self._on_order_report(report)  # the other side of a scripted fill is immediate or cancel
+
+    def _on_order_report(self, report: OrderReport) -> None:
+        attributes = report.attributes
+        orders, key = self._resting[attributes.symbol], (attributes.symbol, attributes.side)
+        if isinstance(report, FillAmended):
+            return  # it neither reopens an order nor changes its price
+        self.changed_at[attributes.symbol] = report.transact_time
+        if report.leaves_qty:
+            orders[report.order_position] = report
+        else:
+            orders.pop(report.order_position, None)
+        if report.cl_ord_id.startswith(_QUOTE_PREFIX):
+            if report.cum_qty and report.cum_qty + report.leaves_qty == attributes.quantity:
+                self._traded[key] = report
+            else:
+                self._traded.pop(key, None)
+
+    def find_best(self, symbol: str, side: Side) -> OrderReport | None:
+        """Return the order with the best price on a side."""
+        orders = [it for it in self._resting.get(symbol, {}).values() if it.attributes.side == side]
+        if traded := self._traded.get((symbol, side)):
+            orders.append(traded)
+        return (max if side == Side.BUY else min)(orders, key=lambda it: it.attributes.price or 0, default=None)
+
+    def find_price(self, symbol: str, is_buy: bool) -> Fraction | None:
+        """Return the price for a client's market order: the ask for a buy and the bid for a sell, or else the other."""
+        bid, ask = self.find_best(symbol, Side.BUY), self.find_best(symbol, Side.SELL)
+        best = (ask or bid) if is_buy else (bid or ask)
+        return None if best is None else Fraction((best.attributes.price or 0) * best.units[0], 10 ** best.units[1])
+
+    def plan_renewals(self) -> Iterator[ReleaseRequest]:
+        """Yield the records that restore the full size of each quote that has traded."""
+        for (symbol, side), report in self._traded.items():
+            if report.leaves_qty:
+                yield _release(CancelOrder(0, 0, b"", _create_id(), report.cl_ord_id, None, symbol, side))
+            yield _release(NewOrder(0, 0, b"", _create_id(_QUOTE_PREFIX), report.attributes, report.units))
+
+
+def build_order(symbol: str, side: Side, lots: int, ticks: int, units: Units, is_quote: bool) -> ReleaseRequest:
+    """Return the record that enters a GTC limit order of HOUSE."""
+    attributes = OrderAttributes(None, symbol, side, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, lots, ticks)
+    return _release(NewOrder(0, 0, b"", _create_id(_QUOTE_PREFIX if is_quote else ""), attributes, units))
+
+
+def build_withdrawal(symbol: str) -> ReleaseRequest:
+    """Return the record that cancels all orders of HOUSE in an instrument."""
+    targets = (DEFAULT_SYMBOL_PARTITION,)
+    return _release(MassCancel(0, 0, b"", _create_id(), MassScope.SYMBOL, symbol, None, True, targets))
+
+
+def _release(request: MemberRequest) -> ReleaseRequest:
+    return ReleaseRequest(COUNTERPARTY, None, b"", None, COUNTERPARTY, None, request)
+
+
+def _create_id(prefix: str = "") -> str:
+    return prefix + secrets.token_hex(8)
