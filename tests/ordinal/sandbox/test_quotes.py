@@ -114,13 +114,11 @@ def test_invalid_quote_leaves_the_old_one(shared_sandbox: RunningSandbox) -> Non
         (
             "BTC%2FUSD",
             {"bid": 2, "ask": 2},
-            "invalid_request",
             'ask: "2" is not allowed; allowed: a price above the bid',
         ),
         (
             "BTC%2FUSD",
             {"bid": 1, "ask": "2.001"},
-            "invalid_request",
             "ask 2.001: not allowed; allowed: a multiple above 0 of the tick size 0.01",
         ),
         ("BTC%2FUSD", {"bid": 0}, "bid 0: not allowed"),
