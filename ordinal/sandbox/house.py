@@ -135,8 +135,8 @@ async def _wait_for_market_data(venue: SandboxVenue, symbols: Iterable[str]) -> 
     shown, changed_at = venue.proxy.gateway.market_data.market.instruments, venue.driver.orders.house.changed_at
     with suppress(TimeoutError):
         async with asyncio.timeout(_FEED_WAIT_S):
-            for symbol in changed_at.keys() & symbols:
-                while symbol not in shown or shown[symbol].time < changed_at[symbol]:  # noqa: ASYNC110
+            for symbol, time in [(it, changed_at[it]) for it in changed_at.keys() & symbols]:
+                while symbol not in shown or shown[symbol].time < time:  # noqa: ASYNC110
                     await asyncio.sleep(_POLL_S)
 
 
