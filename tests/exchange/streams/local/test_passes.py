@@ -1,0 +1,125 @@
+"""One pass through the sequencer: who is served at once, and when the blocks are written (decision 200)."""
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+
+import pytest
+
+from ordinal.exchange.records.positions import Position
+from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ReadRun
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.client import LocalClient
+from ordinal.exchange.streams.local.memory import MemoryServer
+from ordinal.exchange.streams.local.sequencer_peer import Peer
+from ordinal.exchange.streams.local.storage.disk import Disk
+from tests.kit.disks import HeldDisk
+from tests.kit.local_streams import Recorder, address, client, sequencer, started
+from tests.kit.waiting import until
+
+NO_PROGRESS_UPDATES = StreamLimits(level_interval_ms=600_000)
+ORDERS = "orders/A/1"
+
+
+class WatchedDisk(Disk):
+    """Keeps the bytes of each write."""
+
+    def __init__(self) -> None:
+        self.writes: list[bytes] = []
+
+    def write(self, descriptor: int, pieces: Sequence[bytes]) -> int:
+        self.writes.append(b"".join(pieces))
+        return super().write(descriptor, pieces)
+
+    def list_writes(self, *payloads: bytes) -> list[list[bytes]]:
+        """Return which of the payloads each write had, without the writes that had none."""
+        found = ([payload for payload in payloads if payload in data] for data in self.writes)
+        return [each for each in found if each]
+
+
+class Responder(Recorder):
+    """Calls `respond` for each run of orders."""
+
+    def __init__(self, respond: Callable[[], None]) -> None:
+        super().__init__(SEQUENCED, Position(0))
+        self._respond = respond
+
+    def on_records(self, run: ReadRun) -> None:
+        super().on_records(run)
+        if run.stream == ORDERS:
+            self._respond()
+
+
+def connect_in_memory(directory: Path, memory: MemoryServer) -> AbstractAsyncContextManager[LocalClient]:
+    return started(LocalClient(address(directory), "writer", NO_PROGRESS_UPDATES, memory=memory))
+
+
+@pytest.mark.parametrize(
+    ("has_outside_reader", "writes"), [(False, [[b"<order>", b"<trade>"]]), (True, [[b"<order>"], [b"<trade>"]])]
+)
+async def test_the_blocks_of_one_turn_share_a_write_unless_another_process_reads_them(
+    tmp_path: Path, has_outside_reader: bool, writes: list[list[bytes]]
+) -> None:
+    disk, memory = WatchedDisk(), MemoryServer()
+    async with (
+        sequencer(tmp_path, NO_PROGRESS_UPDATES, disk, memory=memory),
+        connect_in_memory(tmp_path, memory) as inside,
+        client(tmp_path, "observer") as outside,
+    ):
+        orders, tape = inside.publication("sym-1", ORDERS, None), inside.publication("sym-1", "tape", None)
+        matcher = Responder(lambda: tape.stage([b"<trade>"])).subscribe(inside)
+        Recorder(SEQUENCED, Position(0), (ORDERS if has_outside_reader else "other",)).subscribe(outside)
+        await until(lambda: outside.connected and orders.is_open and tape.is_open)
+        orders.stage([b"<order>"])
+        await matcher.wait_for("tape", 1)
+        assert disk.list_writes(b"<order>", b"<trade>") == writes
+
+
+async def test_an_append_is_written_before_it_is_acknowledged_in_memory(tmp_path: Path) -> None:
+    disk, memory = WatchedDisk(), MemoryServer()
+    async with (
+        sequencer(tmp_path, NO_PROGRESS_UPDATES, disk, memory=memory),
+        connect_in_memory(tmp_path, memory) as inside,
+    ):
+        journal = await inside.claim("sym-1", ORDERS, acknowledged=True)
+        seen = []
+        journal.on_appended = lambda: seen.append(disk.list_writes(b"<sent>"))
+        journal.stage([b"<sent>"])
+        await until(lambda: seen)
+        assert seen == [[[b"<sent>"]]]
+
+
+async def test_only_the_readers_of_a_block_are_served_before_the_next_progress_update(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    served, queue_blocks = [], Peer.queue_blocks
+    monkeypatch.setattr(Peer, "queue_blocks", lambda peer, it: served.append(it.streams) or queue_blocks(peer, it))
+    async with sequencer(tmp_path, NO_PROGRESS_UPDATES) as running, client(tmp_path, "writer") as writer:
+        orders = writer.publication("sym-1", ORDERS, None)
+        wanting = Recorder(COMMITTED_1, Position(0), (ORDERS,)).subscribe(writer)
+        other = Recorder(COMMITTED_1, Position(0), ("tape",)).subscribe(writer)
+        await until(lambda: orders.is_open)
+        orders.stage([b"x"])
+        await wanting.wait_for(ORDERS, 1)
+        served.clear()
+        orders.stage([b"y"])
+        await wanting.wait_for(ORDERS, 2)
+        assert served == [{ORDERS}]
+        running._send_progress()
+        await until(lambda: other.subscription.end == 3)
+
+
+async def test_a_reader_that_subscribes_during_a_sync_is_served_when_it_ends(tmp_path: Path) -> None:
+    disk, limits = HeldDisk(), StreamLimits(level_interval_ms=600_000, inline_sync_bytes=0)
+    async with sequencer(tmp_path, limits, disk) as running, client(tmp_path, "writer") as writer:
+        orders = writer.publication("sym-1", ORDERS, None)
+        await orders.wait_open()
+        disk.hold()
+        try:
+            orders.stage([b"x"])
+            await until(lambda: running.appenders["sym-1"].sequenced == 2)
+            late = Recorder(COMMITTED_1, Position(0)).subscribe(writer)
+            await until(lambda: writer.connected)
+        finally:
+            disk.release()
+        assert await late.wait_for(ORDERS, 1) == [(0, b"x")]
