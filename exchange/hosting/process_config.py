@@ -87,7 +87,7 @@ class Role:
         return self.kind if self.tag is None else DECODER_SERVICE
 
     def __str__(self) -> str:
-        return ":".join(part for part in (self.kind, self.partition, self.tag) if part is not None)
+        return ":".join(filter(None, (self.kind, self.partition, self.tag)))
 
 
 def list_services(roles: Iterable[Role]) -> tuple[str, ...]:

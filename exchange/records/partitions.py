@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable
 from enum import Enum
+from functools import lru_cache
 
 COMMAND = "command"
 """Holds control records: epochs, checkpoints, quarantines and activations."""
@@ -45,6 +46,7 @@ class PartitionKind(Enum):
         self._pattern = re.compile("|".join(naming).replace("N", "[1-9][0-9]{0,3}"))
 
     @classmethod
+    @lru_cache(maxsize=1024)  # every status poll asks for each partition many times
     def of(cls, partition: str) -> "PartitionKind | None":
         """Return the kind of a partition, or None if the name is invalid."""
         return next((kind for kind in cls if kind._pattern.fullmatch(partition)), None)

@@ -257,11 +257,12 @@ class Appender:
 
     def publish(self, stream: Stream, tag: str | None, run: Run) -> RejectedRun | None:
         """Apply the positional rule to a run and append its new records."""
-        payloads = run.payloads
-        absorbed = absorbed_count(stream.end, run.first, Count(len(payloads)))
-        if absorbed is None:
-            return RejectedRun(stream, run.first)
-        new = payloads[absorbed:] if absorbed else payloads
+        absorbed, new = 0, run.payloads
+        if run.first != StreamPosition(stream.end):
+            count = absorbed_count(stream.end, run.first, Count(len(new)))
+            if count is None:
+                return RejectedRun(stream, run.first)
+            absorbed, new = count, new[count:]
         if new:
             if tag is not None:
                 _record_checksum(stream, new)

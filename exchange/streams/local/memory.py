@@ -33,8 +33,9 @@ class MemoryServer:
         self._loop = asyncio.get_running_loop()
         self._accept: Callable[[], FrameReceiver] | None = None
         self._is_listening = asyncio.Event()
-        self._queue: deque[Callable[[], None]] = deque()
-        self._is_due = False
+        self.queue: deque[Callable[[], None]] = deque()
+        self.is_due = False
+        """Whether the queue runs or is about to, so that appending to it is enough."""
         self.on_empty: Callable[[], None] | None = None
         """Called once when the queue has run empty, before the event loop continues. Set it from a queued callback."""
 
@@ -60,14 +61,18 @@ class MemoryServer:
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Queue a callback. It never runs before the caller has returned, so neither end is entered twice."""
-        self._queue.append(callback)
-        if not self._is_due:
-            self._is_due = True
-            self._loop.call_soon(self._run_queue)
+        self.queue.append(callback)
+        if not self.is_due:
+            self.wake()
+
+    def wake(self) -> None:
+        """Have the event loop run the queue."""
+        self.is_due = True
+        self._loop.call_soon(self._run_queue)
 
     def _run_queue(self) -> None:
         # This ends, because new input and the next part of a long replay come only from the event loop.
-        queue = self._queue
+        queue = self.queue
         try:
             while queue or self.on_empty is not None:
                 while queue:
@@ -76,9 +81,9 @@ class MemoryServer:
                 if on_empty is not None:
                     on_empty()
         finally:
-            self._is_due = bool(queue) or self.on_empty is not None
-            if self._is_due:  # a callback has raised, which the event loop reports
-                self._loop.call_soon(self._run_queue)
+            self.is_due = False
+            if queue or self.on_empty is not None:  # a callback has raised, which the event loop reports
+                self.wake()
 
 
 class MemoryTransport(asyncio.Transport):
@@ -99,7 +104,9 @@ class MemoryTransport(asyncio.Transport):
         if other is None:
             return
         if not other._received:
-            self._server.call_soon(other._deliver)
+            self._server.queue.append(other._deliver)
+            if not self._server.is_due:
+                self._server.wake()
         for frame in frames:
             if isinstance(frame, bytes):
                 other._received.append((frame[FRAME_HEADER_SIZE - 1], frame[FRAME_HEADER_SIZE:]))

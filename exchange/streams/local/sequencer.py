@@ -315,7 +315,7 @@ class Sequencer:
             return
         self.log.append(sealed.block, sealed.header, sealed.runs)
         self._unsynced.append((self.log.end, appender, sealed))
-        if self.early_deliveries.quiet and appender.name in self._user_partitions:
+        if appender.name in self._user_partitions:
             self.early_deliveries.on_sequenced(appender, sealed.streams)
         if self.subscriptions.announce(appender, sealed):
             self._awaited = True

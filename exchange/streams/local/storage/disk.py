@@ -8,12 +8,11 @@ import os
 import queue
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 
 from ordinal.exchange.operating_system import sync_data
 from ordinal.files import make_directory, sync_directory
-from ordinal.times import MonotonicNs
 
 
 class Worker:
@@ -41,13 +40,17 @@ class Worker:
 class Disk:
     """The real file system. Any method may raise OSError. Descriptors must come from `append`, `create` or `lock`."""
 
+    # Every order needs these three, so they are bound without a wrapper.
+    now_ns = staticmethod(time.perf_counter_ns)
+    """Return a monotonic time for measuring I/O."""
+    write = staticmethod(os.writev)
+    """Write up to 512 buffers to a descriptor, in order. Return the number of bytes written, which may be short."""
+    sync = staticmethod(sync_data)
+    """Block until the data written to a descriptor is durable."""
+
     def worker(self) -> Worker:
         """Start a worker for blocking I/O on this disk."""
         return Worker()
-
-    def now_ns(self) -> MonotonicNs:
-        """Return a monotonic time for measuring I/O."""
-        return time.perf_counter_ns()  # type: ignore[return-value]  # a conversion would slow each sync
 
     def make_directory(self, path: Path) -> None:
         """Create a directory and its parents if they do not exist, and make the whole path durable."""
@@ -73,10 +76,6 @@ class Disk:
         """Create or truncate a file and open it for writing."""
         return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_TRUNC, 0o600)
 
-    def write(self, descriptor: int, pieces: Sequence[bytes]) -> int:
-        """Write up to 512 buffers in order. Return the number of bytes written, which may be short."""
-        return os.writev(descriptor, pieces)
-
     def preallocate(self, descriptor: int, size: int) -> int:
         """Write zeros for later writes to replace. Return the number of bytes, which may be below `size`."""
         return os.pwrite(descriptor, bytes(size), os.lseek(descriptor, 0, os.SEEK_CUR))
@@ -94,10 +93,6 @@ class Disk:
                 offset, data = offset + written, data[written:]
         finally:
             os.close(descriptor)
-
-    def sync(self, descriptor: int) -> None:
-        """Block until the written data is durable."""
-        sync_data(descriptor)
 
     def close(self, descriptor: int) -> None:
         """Close a descriptor."""
