@@ -381,7 +381,8 @@ class StreamClient(Protocol):
         selection, for a reader that cannot list the names in advance.
 
         With a delivery interval `interval_ms`, new records arrive in one batch per interval, so that a reader off the
-        order path is not woken for each order. A backlog is still delivered at full speed.
+        order path is not woken for each order. A backlog is still delivered at full speed. The engine may end an
+        interval early for the first event on a quiet market, once its reports are on their way (decision 192).
 
         Subscribers that give the same `replica_group` publish the same output, so only one of them is needed promptly.
         The engine may serve the others in batches (decision 62).
