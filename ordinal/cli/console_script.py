@@ -21,6 +21,8 @@ def main() -> None:
         from ordinal.cli.sandbox_commands import run_command
     elif sys.argv[1:2] == ["health"]:
         from ordinal.cli.health_command import run_command
+    elif sys.argv[1:2] == ["audit"]:
+        from ordinal.cli.audit_command import run_command
     else:
         from ordinal.cli.app import run_command
 

@@ -5,7 +5,7 @@ A replay shows that a log is consistent. A digest that was published earlier sho
 
 import re
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -19,10 +19,13 @@ from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import History, LogError
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.history.audit.workers import Progress, map_partitions
-from ordinal.history.venue_log import check_partition, fetch_settled_ends, observer_config, read_log
+from ordinal.history.audit.workers import Progress, Task
+from ordinal.history.venue_log import fetch_settled_ends, observer_config, read_log
 
-_RECORD_HEADER = struct.Struct("<QQqqI")
+_RECORD_START = struct.Struct("<32sQQ")
+"""The previous digest, the position and the stream position."""
+_RUN_FIELDS = struct.Struct("<qqI")
+"""The event time, the sequencing time and the size of the stream's name, which the records of a run share."""
 _LINE = re.compile(r"digest ([a-z0-9-]+) ([0-9]{1,18}) ([0-9a-f]{64})")
 _REPORT_EVERY = 10_000
 
@@ -83,50 +86,56 @@ def load_digests(file: Path | None) -> list[Digest]:
     return digests
 
 
-def digest_venue(
-    venue: Venue, data_dir: Path, only: str | None, request: DigestRequest, progress: Progress, jobs: int
-) -> DigestReport:
-    """Verify the published digests of one partition or all, and compute each partition's digest at its settled end.
+class DigestPlan:
+    """Verifies the published digests of one partition or all, and computes each partition's digest at its settled end.
 
-    Raises CheckFailedError if a digest of the request cannot be verified or continued, UsageError if the request does
-    not fit together, and as `read_log` does. Without a request, unreadable records only leave out their partition.
+    It loads `log`, whose present ends include every record that its digests cover. It raises UsageError if the request
+    does not fit together, and as `read_log` does. Its `tasks` raise CheckFailedError if a digest of the request cannot
+    be verified or continued. Without a request, unreadable records only leave out their partition.
     """
-    if only is not None:
-        check_partition(venue, only)
-    observer = observer_config(venue, data_dir)
-    report = DigestReport([], [], [], [])
-    try:
-        settled = (
-            None if select_engine(observer).stores_only_settled else uvloop.run(fetch_settled_ends(venue, data_dir))
-        )
-    except UnreachableError as error:
-        report.no_digest.append(f"the settled ends are unknown: {error}")
-        settled = {}
-    log = read_log(observer)
-    named = [digest.partition for digest in (*request.published, *request.trusted)]
-    partitions = [name for name in dict.fromkeys([*log.partitions, *named]) if only in (None, name)]
-    if request.published and not any(digest.partition in partitions for digest in request.published):
-        raise UsageError(f"--verify: has no digest of {only}; choose another file or partition")
-    task = partial(_digest_partition, log, settled, request)
-    records = sum(log.partitions[name].end for name in partitions if name in log.partitions)
-    for part in map_partitions(task, partitions, progress, jobs, records):
-        report.digests.extend(part.digests)
-        report.verified.extend(part.verified)
-        report.trusted.extend(part.trusted)
-        report.no_digest.extend(part.no_digest)
-    if request.published and report.trusted and not any(digest.end for digest in report.verified):
-        raise UsageError("--verify: no digest ends after that of --continue-from; continue from an earlier digest")
-    return report
+
+    def __init__(self, venue: Venue, data_dir: Path, only: str | None, request: DigestRequest) -> None:
+        self._request = request
+        self._no_digest = []
+        observer = observer_config(venue, data_dir)
+        try:
+            is_settled = select_engine(observer).stores_only_settled
+            settled = None if is_settled else uvloop.run(fetch_settled_ends(venue, data_dir))
+        except UnreachableError as error:
+            self._no_digest.append(f"the settled ends are unknown: {error}")
+            settled = {}
+        self.log = log = read_log(observer)
+        if settled is None:
+            settled = {name: stored.end for name, stored in log.partitions.items()}
+        named = [digest.partition for digest in (*request.published, *request.trusted)]
+        partitions = [name for name in dict.fromkeys([*log.partitions, *named]) if only in (None, name)]
+        if request.published and not any(digest.partition in partitions for digest in request.published):
+            raise UsageError(f"--verify: has no digest of {only}; choose another file or partition")
+        self.tasks: dict[str, Task[DigestReport]] = {
+            f"{name} digest": partial(_digest_partition, log, name, settled.get(name), request) for name in partitions
+        }
+
+    def combine(self, parts: Iterable[DigestReport]) -> DigestReport:
+        """Return the report for the results of `tasks`."""
+        report = DigestReport([], [], [], [*self._no_digest])
+        for part in parts:
+            report.digests.extend(part.digests)
+            report.verified.extend(part.verified)
+            report.trusted.extend(part.trusted)
+            report.no_digest.extend(part.no_digest)
+        if self._request.published and report.trusted and not any(digest.end for digest in report.verified):
+            problem = "--verify: no digest ends after that of --continue-from"
+            raise UsageError(f"{problem}; continue from an earlier digest")
+        return report
 
 
 def _digest_partition(
-    log: History, settled: Mapping[str, End] | None, request: DigestRequest, partition: str, progress: Progress
+    log: History, partition: str, settled: End | None, request: DigestRequest, progress: Progress
 ) -> DigestReport:
     if partition not in log.partitions:
         raise CheckFailedError(f"{partition}: has a digest, but the log has no such partition")
-    end = log.partitions[partition].end if settled is None else settled.get(partition)
     try:
-        return _follow_chain(log, partition, end, request, progress)
+        return _follow_chain(log, partition, settled, request, progress)
     except LogError as error:
         if error.retryable:
             raise
@@ -168,16 +177,15 @@ def _follow_chain(
 
 def extend_digest(log: History, start: Digest, end: End, progress: Progress) -> Digest:
     """Return the digest at `end`, reading only the records after `start`. Raises LogError if one is unreadable."""
-    value, report_at = bytes.fromhex(start.value), start.end
+    value, report_at, pack_start = bytes.fromhex(start.value), start.end, _RECORD_START.pack
     for run in log.runs(start.partition, Position(start.end), end, lambda _: True):
         if run.position >= report_at:
             progress(f"{start.partition} digest", run.position, end)
             report_at = run.position + _REPORT_EVERY
         stream = run.stream.encode()
-        for index, payload in enumerate(run.payloads):
-            header = _RECORD_HEADER.pack(
-                run.position + index, run.first + index, run.event_time, run.sequencing_time, len(stream)
-            )
-            value = sha256(value + header + stream + payload).digest()
+        shared = _RUN_FIELDS.pack(run.event_time, run.sequencing_time, len(stream)) + stream
+        offset = run.first - run.position
+        for position, payload in enumerate(run.payloads, run.position):
+            value = sha256(pack_start(value, position, position + offset) + shared + payload).digest()
     progress(f"{start.partition} digest", end, end)
     return Digest(start.partition, end, value.hex())

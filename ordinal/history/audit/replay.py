@@ -17,7 +17,7 @@ from functools import cache, partial
 from heapq import merge
 from itertools import chain, takewhile
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -36,7 +36,9 @@ from ordinal.exchange.records.partitions import CLEARING, COMMAND
 from ordinal.exchange.records.positions import End, Outputs, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError, ReadRun
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
-from ordinal.history.audit.workers import Progress, map_partitions
+from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest
+from ordinal.history.audit.recent_runs import RecentRuns
+from ordinal.history.audit.workers import Progress, Task, run_tasks
 from ordinal.history.venue_log import check_partition, check_symbol_partitions, observer_config, read_log
 
 _REPORT_EVERY = 10_000
@@ -134,32 +136,46 @@ class AuditReport(NamedTuple):
 
     streams: list[AuditedStream]
     unproved: list[UnprovedRange]
+    digests: DigestReport | None = None
 
 
 def audit_venue(
-    venue: Venue, data_dir: Path, only: str | None, progress: Progress, from_checkpoint: bool = False, jobs: int = 1
+    venue: Venue,
+    data_dir: Path,
+    only: str | None,
+    progress: Progress,
+    from_checkpoint: bool = False,
+    jobs: int = 1,
+    request: DigestRequest | None = None,
 ) -> AuditReport:
-    """Audit one partition or all, up to `jobs` of them in parallel. The outcome does not depend on `jobs`.
+    """Audit one partition or all, with up to `jobs` processes. The outcome does not depend on `jobs`.
 
-    Raises DifferenceError at the first difference, and as `read_log` does.
+    With a `request`, the report has digests. Raises DifferenceError at the first difference, and as DigestPlan does.
     """
     if only is not None:
         check_partition(venue, only)
-    log = read_log(observer_config(venue, data_dir))
+    plan = None if request is None else DigestPlan(venue, data_dir, only, request)
+    log = read_log(observer_config(venue, data_dir)) if plan is None else plan.log
     check_symbol_partitions(venue, log)
     ends = log_ends(log)
     log.refresh()  # the causes of the records below `ends` may be in another sequencer's log (decision 22)
-    # Other partitions are empty, or hold no decoder output.
-    audited = [name for name in venue.partitions if name in ends and name in venue.audited_partitions]
+    selected = [name for name in venue.partitions if name in ends and only in (None, name)]
+    # Other partitions hold no decoder output.
+    audited = [name for name in selected if name in venue.audited_partitions]
+    tasks: dict[str, Task[Any]] = {} if plan is None else {**plan.tasks}
+    tasks |= {name: partial(_audit_partition, venue, log, ends, from_checkpoint, name) for name in audited}
+    # A user partition has many records, but they are the cheapest to derive.
+    longest = sorted(audited, key=lambda name: (name in venue.user_partitions, -ends[name]))
+    records = sum(ends[name] for name in (audited if plan is None else selected))
+    results = run_tasks(tasks, progress, jobs, records, longest)
+    digests = None if plan is None else plan.combine(results[name] for name in plan.tasks)
     streams, unproved = [], []
-    selected = [name for name in audited if only in (None, name)]
-    task = partial(_audit_partition, venue, log, ends, from_checkpoint)
-    for report in map_partitions(task, selected, progress, jobs, sum(ends[name] for name in selected)):
-        if isinstance(report, Exception):
-            raise report
-        streams += report.streams
-        unproved += report.unproved
-    return AuditReport(unique_results(streams), list(dict.fromkeys(unproved)))
+    for name in audited:
+        if isinstance(results[name], Exception):
+            raise results[name]
+        streams += results[name].streams
+        unproved += results[name].unproved
+    return AuditReport(unique_results(streams), list(dict.fromkeys(unproved)), digests)
 
 
 def _audit_partition(
@@ -216,9 +232,10 @@ class _Source:
         self.target = target
         self.log = log
         self.input_end = End(0)
+        self.recent: RecentRuns | None = None
         make = partial(spec.factory, name)
         fresh = make()
-        self.kind, self.version = fresh.kind, fresh.version
+        self.kind, self.version, self.reads = fresh.kind, fresh.version, cache(fresh.reads)
         self.decisions = logged_decisions(log, fresh.kind, name)
         self.is_strict = from_checkpoint
         """Whether another version's output must match too: upgrade checks compare the installed code with it."""
@@ -249,9 +266,15 @@ class _Source:
         )
         return merge(*streams, key=lambda record: record.position)
 
-    def extend_input(self, log: History, end: End) -> None:
-        """Extend the input to `end`."""
-        self.log, self.input_end = log, end
+    def extend_input(self, log: History, end: End, recent: RecentRuns | None = None) -> None:
+        """Extend the input to `end`. If the comparison reads the same partition, `recent` has what it has read."""
+        self.log, self.input_end, self.recent = log, end, recent
+
+    def read_input(self, first: Position, end: End) -> Iterator[ReadRun]:
+        """Iterate over the decoder's input from `first` to `end`."""
+        if self.recent is None:
+            return self.log.runs(self.name, first, end, self.reads)
+        return self.recent.follow(first, end, self.reads)
 
     def check_active(self) -> None:
         """Raise NotComparableError if the installed version was not active when the audit started."""
@@ -372,7 +395,7 @@ class _Replay:
         """
         source = self._source
         checkpoints = checkpoints_from(source.log, self._decoder.kind, source.name, first)
-        runs = source.log.runs(source.name, Position(first), end, self._decoder.reads)
+        runs = source.read_input(Position(first), end)
         run = next(runs, None)
         passed = takewhile(lambda found: found.end < end, checkpoints)
         try:
@@ -394,13 +417,14 @@ class _Replay:
     def _apply(self, run: ReadRun) -> None:
         """Apply a run and queue its output to the target partition. Raises DecoderCrashedError."""
         outputs: list[Outputs] = []
+        target, waiting = self._source.target, self._waiting
         try:
             apply_run(self._decoder, run, outputs)
         finally:
             for cause, derived in enumerate(outputs, run.position):
                 for (partition, stream), payload in derived:
-                    if partition == self._source.target:
-                        self._waiting[stream].append((payload, cause))
+                    if partition == target:
+                        waiting[stream].append((payload, cause))
 
     def _compare_state(self, checkpoint: LoggedCheckpoint) -> None:
         record, named = checkpoint
@@ -447,6 +471,8 @@ class PartitionAudit:
             for pattern in source.spec.output_patterns(partition, source.name):
                 if "*" not in pattern and pattern not in optional:  # report it even if it is empty
                     self._result_for(pattern, source)
+        self._followers = [source for source in self._sources if source.name == partition and source.begin.end == 0]
+        """The sources whose input is read together with the output. That of a checkpoint begins before its output."""
         self.start = min((self._first_output_position(log, source) for source in self._sources), default=Position(0))
         self.proved = End(self.start)
         self._bookkeeping = None
@@ -469,20 +495,26 @@ class PartitionAudit:
 
         Raises DifferenceError at the first mismatch.
         """
+        recent = RecentRuns(log, self._partition)
         for source in self._sources:
-            source.extend_input(log, input_ends.get(source.name, End(0)))
+            shared = recent if source in self._followers else None
+            source.extend_input(log, input_ends.get(source.name, End(0)), shared)
         first, stop = Position(self.proved), min(end, log.partitions[self._partition].end)
         if first < stop:
             report_at: int = first
-            for run in log.runs(self._partition, first, stop, self._is_output):
+            for run in recent.read(first, stop, self._is_needed):
                 if run.position >= report_at:
                     progress(self._partition, run.position, end)
                     report_at = run.position + _REPORT_EVERY
-                self._compare(run)
+                if self._is_output(run.stream):
+                    self._compare(run)
             self.proved = stop
             # Unlike `runs`, `records` reads on to the next block, and so reports damage after the last record.
             list(log.records(self._partition, Position(stop - 1), stop))
         progress(self._partition, end, end)
+
+    def _is_needed(self, stream: str) -> bool:
+        return self._is_output(stream) or any(source.reads(stream) for source in self._followers)
 
     def _compare(self, run: ReadRun) -> None:
         """Compare a run of decoder output. After an error, `proved` is the position of the record that raised it."""

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from io import BytesIO
 from typing import Any, TypeVar
@@ -28,49 +28,52 @@ from ordinal.exchange.telemetry.log import set_up_logging
 
 Progress = Callable[[str, int, int], None]
 """Called with the partition, the number of records compared or skipped, and the total."""
+_Result = TypeVar("_Result")
+Task = Callable[[Progress], _Result]
 
 MIN_RECORDS = 50_000
 """A log with fewer records is audited without workers, whose start would take about as long as the audit."""
 _IDLE_S = 30.0
 """How long a worker may be asleep or stopped. It outlasts the retries of a read from NATS."""
 _OVERDUE_S = 600.0
-"""How long a busy worker may report no progress. The second worker of a partition has twice as long."""
+"""How long a busy worker may report no progress. The second worker of a task has twice as long."""
 _READ_BYTES = 64 * 1024
-_Result = TypeVar("_Result")
 _PROGRESS, _RETURNED, _RAISED = range(3)
 
 
-def map_partitions(
-    task: Callable[[str, Progress], _Result], partitions: Sequence[str], progress: Progress, jobs: int, records: int
-) -> list[_Result]:
-    """Return the result of `task` for each partition of a log with `records` records, using at most `jobs` processes.
+def run_tasks(
+    tasks: Mapping[str, Task[_Result]], progress: Progress, jobs: int, records: int, longest: Sequence[str] = ()
+) -> dict[str, _Result]:
+    """Return the result of each task on a log with `records` records, by name, using at most `jobs` processes.
 
-    The task is pickled, together with the loaded log that it refers to, so all workers see the same ends. As in a
-    sequential loop, the error raised is that of the first partition in the list that fails.
+    The tasks are pickled, together with the loaded log that they refer to, so all workers see the same ends. Workers
+    begin with the `longest` tasks, so that the others fill the gaps at the end. As in a sequential loop, the error
+    raised is that of the first of `tasks` that fails.
     """
     if records < MIN_RECORDS:
-        return [task(partition, progress) for partition in partitions]
-    if jobs == 1 or len(partitions) == 1:
-        return [_run_task(task, partition, progress) for partition in partitions]
-    pool = _Pool(pickle.dumps(task), partitions, progress, jobs)
+        return {name: task(progress) for name, task in tasks.items()}
+    if jobs == 1 or len(tasks) == 1:
+        return {name: _run_task(task, progress) for name, task in tasks.items()}
+    pool = _Pool(pickle.dumps(tasks), list(tasks), longest, progress, jobs)
     try:
-        return [pool.wait_for(partition) for partition in partitions]
+        return {name: pool.wait_for(name) for name in tasks}
     finally:
         pool.close()
 
 
-def _run_task(task: Callable[[str, Progress], _Result], partition: str, progress: Progress) -> _Result:
-    result = task(partition, progress)
-    gc.collect()  # frees this partition's decoders before those of the next are built
+def _run_task(task: Task[_Result], progress: Progress) -> _Result:
+    result = task(progress)
+    gc.collect()  # frees this task's decoders before those of the next are built
     return result
 
 
 class _Pool:
-    """Hands the partitions to at most `jobs` workers, in order. The partition of a stuck worker is tried once more."""
+    """Hands the tasks to at most `jobs` workers. The task of a stuck worker is tried once more."""
 
-    def __init__(self, task: bytes, partitions: Sequence[str], progress: Progress, jobs: int) -> None:
-        self._task = task
-        self._queued = deque(partitions)
+    def __init__(self, tasks: bytes, names: list[str], longest: Sequence[str], progress: Progress, jobs: int) -> None:
+        self._tasks = tasks
+        self._names = names
+        self._queued = deque(dict.fromkeys([*longest, *names]))
         self._progress = progress
         self._jobs = jobs
         self._workers: list[_Worker] = []
@@ -78,11 +81,11 @@ class _Pool:
         self._outcomes: dict[str, tuple[int, Any]] = {}
         self._check_due_s = time.monotonic() + CHECK_INTERVAL_S
 
-    def wait_for(self, partition: str) -> Any:
-        """Run the workers until a partition is done. Return its result, or raise its error."""
-        while partition not in self._outcomes:
+    def wait_for(self, name: str) -> Any:
+        """Run the workers until a task is done. Return its result, or raise its error."""
+        while name not in self._outcomes:
             while self._queued and len(self._workers) < self._jobs:
-                self._workers.append(_Worker(self._task))
+                self._workers.append(_Worker(self._tasks))
                 self._assign(self._workers[-1])
             poller = select.poll()
             for worker in self._workers:
@@ -94,7 +97,7 @@ class _Pool:
                 self._check_due_s = time.monotonic() + CHECK_INTERVAL_S
                 for worker in list(self._workers):
                     self._check(worker)
-        kind, value = self._outcomes[partition]
+        kind, value = self._outcomes[name]
         if kind == _RAISED:
             raise value
         return value
@@ -105,10 +108,10 @@ class _Pool:
             self._remove(worker)
 
     def _assign(self, worker: "_Worker") -> None:
-        """Give a worker the next partition, or stop it if there is none."""
+        """Give a worker the next task, or stop it if there is none."""
         if self._queued:
-            partition = self._queued.popleft()
-            worker.begin(partition, _OVERDUE_S * (2 if partition in self._retried else 1))
+            name = self._queued.popleft()
+            worker.begin(name, _OVERDUE_S * (2 if name in self._retried else 1))
         else:
             self._remove(worker)
 
@@ -122,44 +125,50 @@ class _Pool:
         except EOFError:
             code = self._remove(worker)
             remedy = "if it ran out of memory, reduce --jobs" if code == -signal.SIGKILL else "repeat the audit"
-            self._fail(worker.partition, f"exited with code {code}; {remedy}")
+            self._fail(worker.task, f"exited with code {code}; {remedy}")
             return
         for kind, value in messages:
             if kind == _PROGRESS:
                 self._progress(*value)
             else:
-                self._outcomes[worker.partition] = kind, value
+                self._finish(worker.task, kind, value)
                 self._assign(worker)
 
     def _check(self, worker: "_Worker") -> None:
-        partition, problem = worker.partition, worker.watch.check()
+        name, problem = worker.task, worker.watch.check()
         if problem is None:
             return
         self._remove(worker)
-        if partition in self._retried:
-            self._fail(partition, f"{problem}, and was the second to be killed; --jobs 1 audits without workers")
+        if name in self._retried:
+            self._fail(name, f"{problem}, and was the second to be killed; --jobs 1 audits without workers")
         else:
-            print(f"{partition}: the audit's worker process {problem}; killed it, starting another", file=sys.stderr)
-            self._retried.add(partition)
-            self._queued.appendleft(partition)
+            print(f"{name}: the audit's worker process {problem}; killed it, starting another", file=sys.stderr)
+            self._retried.add(name)
+            self._queued.appendleft(name)
 
-    def _fail(self, partition: str, reason: str) -> None:
-        self._outcomes[partition] = _RAISED, CheckFailedError(f"{partition}: the audit's worker process {reason}")
+    def _fail(self, name: str, reason: str) -> None:
+        self._finish(name, _RAISED, CheckFailedError(f"{name}: the audit's worker process {reason}"))
+
+    def _finish(self, name: str, kind: int, value: object) -> None:
+        self._outcomes[name] = kind, value
+        if kind == _RAISED:  # a sequential loop would not get to the later tasks
+            earlier = self._names[: self._names.index(name)]
+            self._queued = deque(queued for queued in self._queued if queued in earlier)
 
 
 class _Worker:
-    """A process that is sent the task and then one partition at a time. It replies with progress and an outcome.
+    """A process that is sent all tasks, and then one name at a time. It replies with progress and an outcome.
 
     The socket never blocks, because the process could be stuck in the middle of a message.
     """
 
-    partition: str
+    task: str
     watch: ChildWatch
 
-    def __init__(self, task: bytes) -> None:
+    def __init__(self, tasks: bytes) -> None:
         self.socket, theirs = socket.socketpair()
         self.socket.setblocking(False)
-        self.unsent = bytearray(msgpack.packb(task))
+        self.unsent = bytearray(msgpack.packb(tasks))
         self._unpacker = msgpack.Unpacker(max_buffer_size=0)
         with theirs:
             self._process = subprocess.Popen(
@@ -169,10 +178,10 @@ class _Worker:
                 start_new_session=True,  # the parent handles Ctrl-C
             )
 
-    def begin(self, partition: str, overdue_s: float) -> None:
-        """Queue the request for a partition."""
-        self.partition, self._overdue_s = partition, overdue_s
-        self.unsent += msgpack.packb(partition)
+    def begin(self, task: str, overdue_s: float) -> None:
+        """Queue the request for a task."""
+        self.task, self._overdue_s = task, overdue_s
+        self.unsent += msgpack.packb(task)
         self._restart_watch()
 
     def _restart_watch(self) -> None:
@@ -223,11 +232,11 @@ def _work() -> None:
             parent.sendall(msgpack.packb(message.getvalue()))
 
         requests: Iterator[Any] = msgpack.Unpacker(parent.makefile("rb", buffering=0), max_buffer_size=0)
-        task = pickle.loads(next(requests))
+        tasks = pickle.loads(next(requests))
         gc.freeze()  # or every collection would scan the modules and the log's index
-        for partition in requests:
+        for name in requests:
             try:
-                send(_RETURNED, _run_task(task, partition, lambda *report: send(_PROGRESS, report)))
+                send(_RETURNED, _run_task(tasks[name], lambda *report: send(_PROGRESS, report)))
             except (CommandError, LogError) as error:
                 send(_RAISED, error)
 

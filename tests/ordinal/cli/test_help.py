@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from docs.generators.cli_page import walk_commands
-from ordinal.cli import health_command, venue_command
+from ordinal.cli import audit_command, health_command, venue_command
 from ordinal.cli.app import run_command
 
 COMMANDS = {" ".join(words): command for words, command in walk_commands()}
@@ -21,7 +21,8 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("name", COMMANDS)
 def test_help_needs_no_config(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     words = name.split()
-    run = {"run": venue_command.run_command, "health": health_command.run_command}.get(name, run_command)
+    module = {"run": venue_command, "health": health_command, "audit": audit_command}.get(name)
+    run = run_command if module is None else module.run_command
     assert run([*words, "--help"]) == 0
     text = " ".join(re.sub(r"\x1b\[[0-9;]*m", "", capsys.readouterr().out).split())
     assert f" {words[-1]} [OPTIONS]" in text

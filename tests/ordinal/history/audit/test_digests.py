@@ -16,7 +16,7 @@ from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeIn
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, seal_block, split_blocks
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
-from ordinal.history.audit.digests import DigestReport, DigestRequest, digest_venue, load_digests
+from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest, load_digests
 from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import write_demo
 from tests.kit.local_streams import client, sequencer, written_size
@@ -163,7 +163,8 @@ async def fill_segments() -> None:
 
 def digest_sym_1(request: DigestRequest) -> DigestReport:
     """Compute the digest without the replay, which would need a checkpoint."""
-    return digest_venue(load_venue(Path("venue.toml")), DATA, "sym-1", request, lambda *_: None, 1)
+    plan = DigestPlan(load_venue(Path("venue.toml")), DATA, "sym-1", request)
+    return plan.combine(task(lambda *_: None) for task in plan.tasks.values())
 
 
 def test_archives_keep_the_digests_and_removal_needs_a_later_one(ordinal: Command) -> None:

@@ -4,7 +4,6 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,28 +11,28 @@ import pytest
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.streams.api import RecordsLostError
 from ordinal.history.audit import workers
-from ordinal.history.audit.workers import MIN_RECORDS, Progress, map_partitions
+from ordinal.history.audit.workers import MIN_RECORDS, Progress, run_tasks
 from tests.kit.waiting import DEADLINE_S
-from tests.ordinal.history.audit.worker_tasks import act
+from tests.ordinal.history.audit.worker_tasks import plan_tasks
 from tests.tidy.sources import ROOT
 
 Run = Callable[..., list[tuple[str, int]]]
 ORPHANING_PARENT = """
-import functools, pathlib
-from ordinal.history.audit.workers import MIN_RECORDS, map_partitions
-from tests.ordinal.history.audit.worker_tasks import act
-map_partitions(functools.partial(act, pathlib.Path()), ["a", "orphan"], lambda *_: None, 2, MIN_RECORDS)
+import pathlib
+from ordinal.history.audit.workers import MIN_RECORDS, run_tasks
+from tests.ordinal.history.audit.worker_tasks import plan_tasks
+run_tasks(plan_tasks(pathlib.Path(), "a", "orphan"), lambda *_: None, 2, MIN_RECORDS)
 """
 
 
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    """Return a function that has two workers `act` on its arguments."""
+    """Return a function that has workers `act` on its arguments."""
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.delattr(os, "fork")
 
-    def run(*names: str, progress: Progress = lambda *_: None) -> list[tuple[str, int]]:
-        return map_partitions(partial(act, tmp_path), names, progress, 2, MIN_RECORDS)
+    def run(*names: str, progress: Progress = lambda *_: None, jobs: int = 2, longest: tuple[str, ...] = ()) -> list[tuple[str, int]]:
+        return list(run_tasks(plan_tasks(tmp_path, *names), progress, jobs, MIN_RECORDS, longest).values())
 
     return run
 
@@ -47,15 +46,22 @@ def test_results_are_in_order_and_progress_reaches_the_parent(run: Run) -> None:
 
 @pytest.mark.parametrize(("jobs", "records"), [(1, MIN_RECORDS), (2, MIN_RECORDS - 1)])
 def test_one_job_or_a_small_log_needs_no_worker(tmp_path: Path, jobs: int, records: int) -> None:
-    results = map_partitions(partial(act, tmp_path), ["a", "b"], lambda *_: None, jobs, records)
-    assert results == [("a", os.getppid()), ("b", os.getppid())]
+    results = run_tasks(plan_tasks(tmp_path, "a", "b"), lambda *_: None, jobs, records)
+    assert results == {"a": ("a", os.getppid()), "b": ("b", os.getppid())}
 
 
 def test_error_of_the_first_partition_is_raised_and_other_workers_are_stopped(run: Run, tmp_path: Path) -> None:
     with pytest.raises(RecordsLostError) as caught:
-        run("lose late", "lose", "sleep")  # the first fails once the third has begun
+        run("lose late", "lose", "sleep", jobs=3)  # the first fails once the third has begun
     assert (str(caught.value), caught.value.end) == ("lost late", 7)
     assert not Path("/proc", (tmp_path / "marker").read_text()).exists()
+
+
+def test_longest_tasks_begin_first_and_an_error_drops_the_later_tasks(run: Run) -> None:
+    begun: set[str] = set()
+    with pytest.raises(RecordsLostError):
+        run("a", "lose", "b", "sleep", longest=("sleep", "lose", "b"), progress=lambda name, *_: begun.add(name))
+    assert begun - {"sleep"} == {"lose", "a"}
 
 
 @pytest.mark.parametrize(

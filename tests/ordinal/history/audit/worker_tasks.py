@@ -4,10 +4,16 @@ import os
 import signal
 import socket
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from ordinal.exchange.streams.api import RecordsLostError
-from ordinal.history.audit.workers import Progress
+from ordinal.history.audit.workers import Progress, Task
+
+
+def plan_tasks(directory: Path, *names: str) -> dict[str, Task[tuple[str, int]]]:
+    """Return a task for each name, which does what the name says."""
+    return {name: partial(act, directory, name) for name in names}
 
 
 def act(directory: Path, partition: str, progress: Progress) -> tuple[str, int]:

@@ -1,0 +1,131 @@
+"""`ordinal audit`. The console script loads it without the other commands, whose imports would delay the workers."""
+
+import json
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from ordinal.backup import load_backup
+from ordinal.cli import completion
+from ordinal.cli.invocation import invoke_alone
+from ordinal.cli.parameters import Config, Data, Json, PortBase, print_notice, progress_bars
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import default_data_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, NotProvedError, UsageError
+from ordinal.exchange.operating_system import count_usable_cpus
+from ordinal.exchange.records.positions import End
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.history.audit.continuous_audit import follow_audit
+from ordinal.history.audit.digests import DigestReport, DigestRequest, load_digests
+from ordinal.history.audit.replay import AuditedStream, DifferenceError, UnprovedRange, audit_venue, format_audit_result
+from ordinal.supervisor.data_directory import is_backup
+
+
+def audit(
+    config: Config,
+    partition: Annotated[
+        str | None, typer.Argument(metavar="PARTITION", help="Default: all.", autocompletion=completion.partitions)
+    ] = None,
+    from_checkpoint: Annotated[bool, typer.Option(help="Replay only from the latest checkpoints (faster).")] = False,
+    follow: Annotated[
+        bool, typer.Option(help="Start at the latest checkpoints and keep auditing records as they settle.")
+    ] = False,
+    jobs: Annotated[
+        int | None, typer.Option(min=1, help="Partitions to audit in parallel, without --follow. Default: one per CPU.")
+    ] = None,
+    verify: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Fail unless the log matches the digests of an earlier audit.")
+    ] = None,
+    continue_from: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Trust the digests of an earlier audit, and hash only later records."),
+    ] = None,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Replay the input and compare the tape and every participant's stream with the log, byte for byte.
+
+    Prints a digest of each partition's history. Publish the digests, so that a later rewrite of the log is evident.
+
+    Exits with 1 and shows the first difference, if there is one. Exits with 4 if the only output that the installed
+    code does not reproduce was written by another decoder version. CONFIG may also be a backup's directory.
+
+    Example: ordinal audit config/demo.toml
+    """
+    venue, data_dir, has_all_history = _find_audited_venue(config, data, port_base)
+    if follow and (verify or continue_from):
+        raise UsageError("--follow: not allowed with --verify or --continue-from, because it computes no digests")
+    from_checkpoint = from_checkpoint or not has_all_history
+    request = DigestRequest(load_digests(verify), load_digests(continue_from))
+    digests = DigestReport([], [], [], [])
+    proved: dict[str, End] = {}
+    unproved: list[UnprovedRange] = []
+    try:
+        with progress_bars("following, no difference so far; press Ctrl-C to stop" if follow else "") as progress:
+            if follow:
+                audited, proved = follow_audit(venue, data_dir, partition, progress)
+            else:
+                wanted = request if verify or continue_from or not from_checkpoint else None
+                report = audit_venue(
+                    venue, data_dir, partition, progress, from_checkpoint, jobs or count_usable_cpus(), wanted
+                )
+                audited, unproved, digests = report.streams, report.unproved, report.digests or digests
+    except DifferenceError as error:
+        if as_json:
+            print(json.dumps({"difference": error.difference}))
+        raise
+    except HistoryRemovedError as error:
+        if from_checkpoint or follow:
+            raise
+        remedy = "pass --from-checkpoint, or audit a backup that has them"
+        raise CheckFailedError(f"the first records are no longer in the log: {error}; {remedy}") from error
+    if as_json:
+        streams = [asdict(entry) for entry in audited]
+        not_proved = [entry._asdict() for entry in unproved]
+        print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved} | digests.to_json()))
+    else:
+        _print_audited(audited, digests, from_checkpoint or follow)
+        for name, end in proved.items():
+            print(f"{name}: no difference below position {end}")
+    if unproved:
+        raise NotProvedError(map(str, unproved))
+
+
+def _find_audited_venue(config: Path, data: Path | None, port_base: int | None) -> tuple[Venue, Path, bool]:
+    """Return the venue, its data directory, and False for a backup that lacks old records. Verify a backup's files."""
+    if config.is_dir():
+        if data is not None:
+            raise UsageError(f"--data {data}: not allowed with the backup {config}, which has its own data; omit it")
+        manifest = load_backup(config)
+        venue, data_dir = load_venue(config / manifest.config, port_base, is_backup=True), config
+        has_all_history = manifest.has_all_history
+    else:
+        venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+        has_all_history = not is_backup(data_dir) or load_backup(data_dir).has_all_history
+    if not has_all_history:
+        print_notice("the backup lacks old records, so only those since the latest checkpoints are checked")
+    return venue, data_dir, has_all_history
+
+
+def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: bool) -> None:
+    for entry in audited:
+        print(format_audit_result(entry))
+    trusted_ends = {digest.partition: digest.end for digest in digests.trusted}
+    for partition, end in trusted_ends.items():
+        print(f"{partition}: the records below {end} are trusted, not verified")
+    for partition, end, _ in digests.verified:
+        records = f"from {trusted_ends[partition]} to {end}" if partition in trusted_ends else f"below {end}"
+        print(f"{partition}: the records {records} match the published digest")
+    for line in (*digests.digests, *(f"no digest: {reason}" for reason in digests.no_digest)):
+        print(line)
+    suffix = " since the latest checkpoints; earlier records were not checked" if quick else ""
+    print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
+
+
+def run_command(arguments: list[str]) -> int:
+    """Run `ordinal`, whose first argument must be `audit`, and return the exit code."""
+    return invoke_alone(audit, arguments)
