@@ -20,6 +20,7 @@ from docs.generators.figures import Part, Run, Table, format_cell
 PARTS = {
     "latency": "bench.latency:measure",
     "sessions": "bench.latency:measure_many_sessions",
+    "instructions": "bench.instructions:measure",
     "recovery": "bench.recovery:measure",
     "fairness": "bench.fairness:measure",
     "market_data": "bench.market_data:measure",
@@ -36,7 +37,7 @@ PARTS = {
     "book": "bench.book:measure",
 }
 """Each function takes the options and a scratch directory, and returns tables. It raises if a result is wrong."""
-BASELINE_PARTS = ("latency", "sessions", "quiet_market", "ingestion")
+BASELINE_PARTS = ("latency", "sessions", "instructions", "quiet_market", "ingestion")
 DEADLINE_S = 900
 """For a part with the default number and size of rounds."""
 _PRODUCT = ("exchange", "gateway", "ordinal", "config", "constraints.txt")

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -121,27 +121,38 @@ def paused_collector() -> Iterator[None]:
         gc.unfreeze()
 
 
-async def start_venue(stack: AsyncExitStack, config: Path, tree: Path = ROOT) -> RunningVenue:
-    """Start a venue with its data beside its config, and wait until it is open. It stops when `stack` is closed."""
-    venue = RunningVenue(config.with_name("data"), config, program=ordinal_command(tree), detached=True)
+async def start_venue(
+    stack: AsyncExitStack, config: Path, tree: Path = ROOT, wrapper: Sequence[str] = ()
+) -> RunningVenue:
+    """Start a venue with its data beside its config, and wait until it is open. It stops when `stack` is closed.
+
+    `wrapper` is a command that runs the venue, such as valgrind.
+    """
+    venue = RunningVenue(config.with_name("data"), config, program=[*wrapper, *ordinal_command(tree)], detached=True)
     await stack.enter_context(venue).wait_until_open()
     return venue
 
 
 async def start_ordinal(
-    stack: AsyncExitStack, name: str, layout: str, members: VenueLayout, scratch: Path, tree: Path = ROOT
+    stack: AsyncExitStack,
+    name: str,
+    layout: str,
+    members: VenueLayout,
+    scratch: Path,
+    tree: Path = ROOT,
+    wrapper: Sequence[str] = (),
 ) -> Target:
     """Start a layout below `scratch`, and log on its members."""
     directory = scratch / "".join(filter(str.isalnum, name))
     config = write_config(directory, members, layout, read_limits(tree), tree)
-    return await start_target(stack, name, config, members, tree)
+    return await start_target(stack, name, config, members, tree, wrapper)
 
 
 async def start_target(
-    stack: AsyncExitStack, name: str, config: Path, members: VenueLayout, tree: Path = ROOT
+    stack: AsyncExitStack, name: str, config: Path, members: VenueLayout, tree: Path = ROOT, wrapper: Sequence[str] = ()
 ) -> Target:
     """Start the venue of a config, and log on its members."""
-    venue = await start_venue(stack, config, tree)
+    venue = await start_venue(stack, config, tree, wrapper)
     connected = await log_on(stack, members, venue.order_entry_port, venue.drop_copy_port)
     log = LogCursor(venue.data)
     stack.callback(log.close)

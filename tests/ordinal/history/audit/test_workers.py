@@ -31,7 +31,9 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.delattr(os, "fork")
 
-    def run(*names: str, progress: Progress = lambda *_: None, jobs: int = 2, longest: tuple[str, ...] = ()) -> list[tuple[str, int]]:
+    def run(
+        *names: str, progress: Progress = lambda *_: None, jobs: int = 2, longest: tuple[str, ...] = ()
+    ) -> list[tuple[str, int]]:
         return list(run_tasks(plan_tasks(tmp_path, *names), progress, jobs, MIN_RECORDS, longest).values())
 
     return run
