@@ -252,17 +252,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
-        if type(transaction.operation) is RecordsLost:
+        operation = transaction.operation
+        if type(operation) is RecordsLost:
             self.lost_ids.append((self.last_id + 1, transaction.id))
-        elif type(transaction.operation) is ClockAccepted:
+        elif type(operation) is ClockAccepted:
             self._limit_holds(transaction.time)
-        elif type(transaction.operation) is BudgetsClosed:
-            self._close_budgets(transaction.operation.account, transaction.source.removeprefix(TRADES_PREFIX))
-            self._confirm(transaction.operation.account, transaction.source, transaction.id)
-        elif type(transaction.operation) is BudgetReturned and self.unconfirmed:
-            self._confirm(transaction.operation.account, transaction.source, transaction.operation.recall)
-        elif type(transaction.operation) is LimitSet:
-            self._apply_limit(transaction.operation)
+        elif type(operation) is BudgetsClosed:
+            self._close_budgets(operation.account, transaction.source.removeprefix(TRADES_PREFIX))
+            self._confirm(operation.account, transaction.source, transaction.id)
+        elif type(operation) is BudgetReturned and self.unconfirmed:
+            self._confirm(operation.account, transaction.source, operation.recall)
+        elif type(operation) is LimitSet:
+            self._apply_limit(operation)
         if transaction.previous_use is not None:
             self.last_uses[hash_reference(transaction.reference)] = transaction.id
         details = transaction.details
@@ -270,12 +271,12 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self._apply_effect(effect, transaction.id)
             if type(effect) is Contract and self.rules >= Rules.RELEASE_1_1:
                 self._note_conversion(effect, transaction.source)
-        self.apply_entries(transaction.id, transaction.entries, isinstance(transaction.operation, _TRADING))
-        if type(transaction.operation) is ParticipantSet and self.rules >= Rules.RELEASE_1_1:
-            self._set_check(transaction.operation.participant)
-        elif type(transaction.operation) is SettleContract:  # its positions may be converted only at later ticks
+        self.apply_entries(transaction.id, transaction.entries, isinstance(operation, _TRADING))
+        if type(operation) is ParticipantSet and self.rules >= Rules.RELEASE_1_1:
+            self._set_check(operation.participant)
+        elif type(operation) is SettleContract:  # its positions may be converted only at later ticks
             for account in self.checked:
-                if transaction.operation.asset in self.accounts[account].balances:
+                if operation.asset in self.accounts[account].balances:
                     self._review(account)
         for alert in details.alerts:
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1

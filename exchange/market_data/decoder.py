@@ -61,6 +61,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     InstrumentStateChanged,
     ListingChanged,
     OpenInterestCounted,
+    OrderAccepted,
     OrderChange,
     OrderDisplayed,
     TapePayload,
@@ -160,10 +161,11 @@ class MarketDataDecoder:
             except DECODE_ERRORS:
                 self._emit(InputSkipped(position))
             else:
-                if isinstance(record, OrderChange):
-                    self._on_order_change(record)
-                elif type(record) is Trade:
+                # The exact types come first, because a test for a base class of a schema is slower.
+                if type(record) is Trade:
                     self._on_trade(record)
+                elif type(record) is OrderAccepted or isinstance(record, OrderChange):
+                    self._on_order_change(record)
                 else:
                     self._on_other_tape_record(record)
         elif stream == clock.HEARTBEAT_STREAM:
@@ -253,8 +255,10 @@ class MarketDataDecoder:
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: UtcNs) -> None:
-        now = min(now, self._now)  # venue time may have been set back since the matcher's input
         day = self._private.day
+        if day.next_end is not None and now < day.next_end:
+            return
+        now = min(now, self._now)  # venue time may have been set back since the matcher's input
         if day.next_end is None:
             day.set(CalendarSet(Calendar(day_end=_MIDNIGHT), UTC, initial=True), now)
         end = day.next_end or 0

@@ -58,9 +58,16 @@ class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
         """Charge for `records` and return None or, if nothing is left of the quota, return the reject."""
         if not self.records_per_s:
             return None
-        usage = self._drain(participant, work, now)
-        excess = usage.debt - _BURSTS_NS[work]
-        if excess >= 0:
+        if participant not in self.usage:
+            self.usage[participant] = [Usage(0, now) for _ in Work]
+        usage = self.usage[participant][work]
+        if now != usage.time:  # the records of one block share their time
+            if now > usage.time:
+                debt = usage.debt - (now - usage.time)
+                usage.debt = debt if debt > 0 else 0  # faster than `max`, and this runs for every order
+            usage.time = now
+        if usage.debt >= _BURSTS_NS[work]:
+            excess = usage.debt - _BURSTS_NS[work]
             detail = f"records_per_s is {self.records_per_s}; retry in {excess // MILLISECOND_NS + 1} ms"
             return Reject(RejectReason.THROTTLED, detail)
         usage.debt += records * SECOND_NS // self.records_per_s
@@ -73,14 +80,5 @@ class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     def charge(self, participant: str, work: Work, records: int, now: UtcNs) -> None:
         """Charge for work that has been done, even if it exceeds the quota."""
         if self.records_per_s:
-            self._drain(participant, work, now).debt += records * SECOND_NS // self.records_per_s
-
-    def _drain(self, participant: str, work: Work, now: UtcNs) -> Usage:
-        if participant not in self.usage:
-            self.usage[participant] = [Usage(0, now) for _ in Work]
-        usage = self.usage[participant][work]
-        if now > usage.time:  # the records of one block share their time
-            debt = usage.debt - (now - usage.time)
-            usage.debt = debt if debt > 0 else 0  # faster than `max`, and this runs for every order
-        usage.time = now
-        return usage
+            self.admit(participant, work, 0, now)  # which brings the usage up to date
+            self.usage[participant][work].debt += records * SECOND_NS // self.records_per_s

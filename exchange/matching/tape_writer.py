@@ -138,7 +138,8 @@ class TapeWriter:
             order.cl_ord_id, order.attributes, request.units, 0, order.leaves, 0, request.sequence_index,
             request.msg_seq_num, display=display, ends_event=display is not None,
         )  # fmt: skip
-        self._outputs.append((self._destination, encode(record)))
+        _encode_into(record, self._buffer)
+        self._outputs.append((self._destination, b"" + self._buffer))
         self._ordinal += 1
         self.activity.orders[order.attributes.symbol] += 1
 

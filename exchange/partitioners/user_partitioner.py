@@ -16,6 +16,7 @@ from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reference_data import ParticipantSet, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import (
     ContractSettled,
+    OrderAccepted,
     PositionSettled,
     Report,
     TapeRecord,
@@ -80,7 +81,7 @@ class UserPartitioner:
                 return ()
             if type(record) is Trade:
                 return self._deliver_fills(split_trade(record))
-            if isinstance(record, _ADDRESSED):
+            if type(record) is OrderAccepted or isinstance(record, _ADDRESSED):  # the first test is faster
                 destination = self._destinations.get(record.participant)
                 return () if destination is None else ((destination, payload),)
             if isinstance(record, ContractSettled):  # only the ledger knows which participants have a position

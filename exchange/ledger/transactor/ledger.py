@@ -126,7 +126,6 @@ class BookedTrades:
         trade = transaction.operation
         assert isinstance(trade, TradeExecuted)
         stream, key = transaction.source, (trade.cause, trade.number)
-        terms = trade.price, trade.price_decimals, trade.quantity, trade.quantity_decimals
         fees: list[tuple[str, str, Amount]] = []
         for index in range(ENTRIES_BEFORE_FEES, len(transaction.entries)):
             if transaction.is_fee(index):
@@ -135,10 +134,15 @@ class BookedTrades:
         if type(trade) is not TradeBusted and type(trade) is not TradeCorrected:
             if self._limit:
                 window = self._windows.get(stream) or self._open_window(stream)
-                window.add(trade.symbol, encode((key, BookedTrade(trade.base, trade.quote, *terms, fees))))
+                booked = BookedTrade(
+                    trade.base, trade.quote, trade.price, trade.price_decimals, trade.quantity, trade.quantity_decimals,
+                    fees,
+                )  # fmt: skip
+                window.add(trade.symbol, encode((key, booked)))
             return
         previous = self.find(stream, trade)
         assert previous is not None
+        terms = trade.price, trade.price_decimals, trade.quantity, trade.quantity_decimals
         corrected = BookedTrade(previous.base, previous.quote, *terms, fees[len(previous.fees) :])
         self._amended[stream, key] = None if type(trade) is TradeBusted else corrected
         forgotten = self._windows[stream].last_forgotten

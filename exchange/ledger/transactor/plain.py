@@ -9,7 +9,7 @@ from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
 from ordinal.exchange.records.ledger.operations import Transfer
 from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import NO_DETAILS, Details, Entry
+from ordinal.exchange.records.ledger.transactions import NO_DETAILS, Alert, Details, Entry
 
 
 def build_plain_transfer(state: LedgerState, transfer: Transfer) -> tuple[Entry, ...]:
@@ -59,14 +59,13 @@ def build_plain_trade(state: LedgerState, trade: TradeExecuted) -> tuple[tuple[E
     if not delivery or not payment:
         return None
     entries = delivery + payment
-    alerts = [
-        report_overdraft(entry.account, entry.asset, available, state.assets[entry.asset])
-        for entry in entries
-        if int(entry.amount) < 0 and (available := int(entry.total) - int(entry.held)) < 0
-    ]
-    if not alerts or trade.buyer == trade.seller:  # a self-trade lowers no balance
+    if trade.buyer == trade.seller:  # a self-trade lowers no balance
         return entries, NO_DETAILS
-    return entries, Details((), (), tuple(alerts), state.last_alert)
+    alerts: tuple[Alert, ...] = ()
+    for entry in entries:
+        if int(entry.amount) < 0 and (available := int(entry.total) - int(entry.held)) < 0:
+            alerts += (report_overdraft(entry.account, entry.asset, available, state.assets[entry.asset]),)
+    return entries, Details((), (), alerts, state.last_alert) if alerts else NO_DETAILS
 
 
 def _exchange_asset(
@@ -85,7 +84,7 @@ def _exchange_asset(
     buyer_total += amount
     if seller is not buyer:
         seller_total -= amount
-    if max(abs(amount), abs(buyer_total), abs(seller_total)) > MAX_INT:
+    if abs(amount) > MAX_INT or abs(buyer_total) > MAX_INT or abs(seller_total) > MAX_INT:
         return ()
     return (
         Entry(trade.buyer, asset, amount, buyer_total, buyer_held, buyer.last_id),

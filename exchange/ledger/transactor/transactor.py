@@ -265,8 +265,9 @@ class Transactor:
             and TRADE_FEE not in ledger.registry
             and (plain := build_plain_trade(ledger.state, record))
         ):
+            entries, details = plain
             transaction = Transaction(
-                ledger.state.last_id + 1, now, stream, stream_position, "", "", record, _OK, *plain
+                ledger.state.last_id + 1, now, stream, stream_position, "", "", record, _OK, entries, details
             )
             ledger.apply(transaction)
             self._outputs.append((self._destination, encode(transaction)))

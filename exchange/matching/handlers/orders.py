@@ -69,6 +69,8 @@ from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
 from ordinal.times import MILLISECOND_NS, UtcNs
 
 _ORDERS = Work.ORDERS
+_MIN_DELAY_NS = -MAX_CLOCK_STEP_NS
+_REQUESTED = CancelReason.REQUESTED
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _DELISTED = TradingPhase.DELISTED
 _PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL})
@@ -129,19 +131,13 @@ class OrderHandler:
         is_plain = instrument is not None and _is_plain(attributes, instrument)
         reject = None if parked else self._validate_request(source, request.cl_ord_id, delay_ns, stale)
         reject = reject or self._validate_order(source, request, attributes, instrument, is_plain, parked is None)
-        position = self._tape.cause if parked is None else parked.position
-        obstacle: Reject | Wait | None = reject
-        if reject is None and source.participant in self._market.credit:
-            obstacle = self._credit.check(source.participant, attributes, position)
-        if obstacle is not None and obstacle is not MUST_WAIT:
-            self._reject_order(source, request, obstacle, parked)
+        if reject is not None:
+            self._reject_order(source, request, reject, parked)
             return
         assert instrument is not None
+        position = self._tape.cause if parked is None else parked.position
         order = Order(source.participant, source.session, request.route, position, request.cl_ord_id, attributes)
-        if obstacle is MUST_WAIT:
-            parked = parked or self._build_parked(source, request, position)
-            if reject := self._credit.park(source.participant, parked, order):
-                self._reject_order(source, request, reject)
+        if source.participant in self._market.credit and not self._admit_on_credit(source, request, order, parked):
             return
         if is_plain:
             self._executor.enter_plain(instrument, order, request)
@@ -163,7 +159,7 @@ class OrderHandler:
         assert source.ids is not None and target is not None
         order = target.order
         source.ids.remember(request.cl_ord_id, order.position, None, self._market.remembered_orders)
-        self._live.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order), ends_event=True)
+        self._live.cancel(order, _REQUESTED, _accept_change(source, request, order), ends_event=True)
 
     def on_replace(
         self,
@@ -274,6 +270,19 @@ class OrderHandler:
         else:
             self.on_invalid(source, request, stale)
 
+    def _admit_on_credit(
+        self, source: OrderSource, request: NewOrder, order: Order, parked: ParkedRequest | None
+    ) -> bool:
+        """Return True if a valid new order has its funds. Otherwise park or reject it."""
+        obstacle = self._credit.check(source.participant, order.attributes, order.position)
+        if obstacle is MUST_WAIT:
+            parked = parked or self._build_parked(source, request, order.position)
+            if reject := self._credit.park(source.participant, parked, order):
+                self._reject_order(source, request, reject)
+        elif obstacle is not None:
+            self._reject_order(source, request, obstacle, parked)
+        return obstacle is None
+
     def _try_replace(
         self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder | None, position: int
     ) -> Reject | Wait | None:
@@ -326,7 +335,7 @@ class OrderHandler:
             return Reject(
                 RejectReason.LATE_ORDER, f"delay {delay_ns // MILLISECOND_NS} ms, limit {limit // MILLISECOND_NS} ms"
             )
-        if delay_ns < -MAX_CLOCK_STEP_NS:
+        if delay_ns < _MIN_DELAY_NS:
             return Reject(RejectReason.CLOCK_NOT_ACCEPTED)
         if stale:
             return Reject(RejectReason.STALE_ORDER)

@@ -4,8 +4,6 @@ A replay proves that the transactor wrote what its code computes, but repeats an
 none of it, and adds up the entries itself.
 """
 
-from collections import Counter
-
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.ledger.transactions import (
@@ -15,6 +13,8 @@ from ordinal.exchange.records.ledger.transactions import (
     decode_transaction,
     next_transaction_id,
 )
+
+_OK = Status.OK  # looking up an enum member is slow
 
 
 class BookkeepingError(Exception):
@@ -46,7 +46,7 @@ class BookkeepingAudit:
         if transaction.id != expected:
             raise BookkeepingError(f"id {expected}, not {transaction.id}")
         self._skipped_ids = expected - stream_position - 1
-        if transaction.status is not Status.OK and (transaction.entries or transaction.details.effects):
+        if transaction.status is not _OK and (transaction.entries or transaction.details.effects):
             raise BookkeepingError(f"no entries or effects with status {transaction.status.name}")
         _check_zero_sum(transaction)
         for entry in transaction.entries:
@@ -66,9 +66,9 @@ class BookkeepingAudit:
 
 
 def _check_zero_sum(transaction: Transaction) -> None:
-    sums: Counter[str] = Counter()
+    sums: dict[str, int] = {}  # a Counter is slow to create
     for entry in transaction.entries:
-        sums[entry.asset] += int(entry.amount)
+        sums[entry.asset] = sums.get(entry.asset, 0) + int(entry.amount)
     for asset, total in sums.items():
         if total:
             raise BookkeepingError(f"a sum of 0 in {asset!a}, not {total}")
