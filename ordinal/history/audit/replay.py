@@ -33,13 +33,14 @@ from ordinal.exchange.record_text import RecordJson, describe_payload, payload_t
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
-from ordinal.exchange.records.positions import End, Outputs, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import Destination, End, Outputs, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError, ReadRun
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest
 from ordinal.history.audit.recent_runs import RecentRuns
 from ordinal.history.audit.workers import Progress, Task, run_tasks
 from ordinal.history.venue_log import check_partition, check_symbol_partitions, observer_config, read_log
+from ordinal.times import LogTimeNs
 
 _REPORT_EVERY = 10_000
 
@@ -162,29 +163,40 @@ def audit_venue(
     selected = [name for name in venue.partitions if name in ends and only in (None, name)]
     # Other partitions hold no decoder output.
     audited = [name for name in selected if name in venue.audited_partitions]
+    # The user partitions are audited together, because the same decoders write to all of them.
+    users = [name for name in audited if name in venue.user_partitions]
+    groups = {", ".join(group): group for group in (users if name in users else [name] for name in audited)}
     tasks: dict[str, Task[Any]] = {} if plan is None else {**plan.tasks}
-    tasks |= {name: partial(_audit_partition, venue, log, ends, from_checkpoint, name) for name in audited}
-    # A user partition has many records, but they are the cheapest to derive.
-    longest = sorted(audited, key=lambda name: (name in venue.user_partitions, -ends[name]))
+    tasks |= {key: partial(_audit_group, venue, log, ends, from_checkpoint, group) for key, group in groups.items()}
+    # User partitions have many records, but these are the cheapest to derive.
+    longest = sorted(groups, key=lambda key: (groups[key] is users, -ends[groups[key][0]]))
     records = sum(ends[name] for name in (audited if plan is None else selected))
     results = run_tasks(tasks, progress, jobs, records, longest)
     digests = None if plan is None else plan.combine(results[name] for name in plan.tasks)
-    streams, unproved = [], []
-    for name in audited:
-        if isinstance(results[name], Exception):
-            raise results[name]
-        streams += results[name].streams
-        unproved += results[name].unproved
-    return AuditReport(unique_results(streams), list(dict.fromkeys(unproved)), digests)
+    reports: dict[str, AuditReport] = {}
+    for key in groups:
+        if isinstance(results[key], Exception):
+            raise results[key]
+        reports |= results[key]
+    streams = unique_results(entry for name in audited for entry in reports[name].streams)
+    unproved = dict.fromkeys(entry for name in audited for entry in reports[name].unproved)
+    return AuditReport(streams, list(unproved), digests)
 
 
-def _audit_partition(
-    venue: Venue, log: History, ends: Mapping[str, End], from_checkpoint: bool, partition: str, progress: Progress
-) -> AuditReport | CheckFailedError | LogError:
-    audit = PartitionAudit(log, partition, venue.decoders.values(), venue.partitions, from_checkpoint)
-    audit.advance(log, ends[partition], log_ends(log), progress)
+def _audit_group(
+    venue: Venue, log: History, ends: Mapping[str, End], from_checkpoint: bool, names: list[str], progress: Progress
+) -> dict[str, AuditReport] | CheckFailedError | LogError:
+    """Audit partitions with one replay of each decoder that writes to them."""
+    shared: _Sources = {}
+    audits = {
+        name: PartitionAudit(log, name, venue.decoders.values(), venue.partitions, from_checkpoint, shared)
+        for name in names
+    }
+    # In the order of time, so that a replay holds little output for one partition while another is compared.
+    for _ in merge(*(audit.step(log, ends[name], log_ends(log), progress) for name, audit in audits.items())):
+        pass
     try:
-        return AuditReport(audit.results(), audit.unproved)
+        return {name: AuditReport(audit.results(), audit.unproved) for name, audit in audits.items()}
     except (CheckFailedError, LogError) as error:
         return error  # raised last, because a difference in any partition's published output takes precedence
 
@@ -208,10 +220,11 @@ def published_input_end(log: History, spec: DecoderSpec, partition: str) -> End:
     end = End(0)
     for target in log.partitions:
         if spec.output_patterns(target, partition):
-            source = _Source(log, spec, partition, target, from_checkpoint=True)
+            source = _Source(log, spec, partition, from_checkpoint=True)
+            source.targets.add(target)
             source.extend_input(log, log_ends(log).get(partition, End(0)))
-            for record in source.read_output():
-                source.prove(_run_of(record), 0)
+            for record in source.read_output(target):
+                source.prove(target, _run_of(record), 0)
             end = max(end, source.replays[-1].proved_input)
     return end
 
@@ -226,10 +239,11 @@ def _run_of(record: Record) -> ReadRun:
 class _Source:
     """One decoder over one input partition: a replay from each checkpoint at which a version took over."""
 
-    def __init__(self, log: History, spec: DecoderSpec, name: str, target: str, from_checkpoint: bool) -> None:
+    def __init__(self, log: History, spec: DecoderSpec, name: str, from_checkpoint: bool) -> None:
         self.spec = spec
         self.name = name
-        self.target = target
+        self.targets: set[str] = set()
+        """The partitions whose records are compared. Other output is discarded."""
         self.log = log
         self.input_end = End(0)
         self.recent: RecentRuns | None = None
@@ -253,16 +267,17 @@ class _Source:
                 following = begin
         self.begin = self.replays[0].begin
 
-    def writes(self, stream: str) -> bool:
-        """Return whether a stream of the target partition is this decoder's output."""
-        return self.spec.writes(self.target, stream, self.name)
+    def writes(self, target: str, stream: str) -> bool:
+        """Return whether a stream of a partition is this decoder's output."""
+        return self.spec.writes(target, stream, self.name)
 
-    def read_output(self) -> Iterator[Record]:
+    def read_output(self, target: str) -> Iterator[Record]:
         """Iterate over the published output that the starting checkpoint does not cover, by position."""
-        names = self.log.partitions[self.target].stream_ends
+        names = self.log.partitions[target].stream_ends
         streams = (
-            self.log.stream_records(self.target, name, StreamPosition(self.begin.emitted.get((self.target, name), 0)))
-            for name in filter(self.writes, names)
+            self.log.stream_records(target, name, StreamPosition(self.begin.emitted.get((target, name), 0)))
+            for name in names
+            if self.writes(target, name)
         )
         return merge(*streams, key=lambda record: record.position)
 
@@ -282,7 +297,7 @@ class _Source:
             message = f"installed {self.kind} version {self.version} of {self.name} is not active"
             raise NotComparableError(f"{message}, {self.decisions.version or 'none'} is")
 
-    def prove(self, run: ReadRun, start: int) -> int:
+    def prove(self, target: str, run: ReadRun, start: int) -> int:
         """Compare output records from index `start` of a run, and return how many consecutive ones matched.
 
         The count may stop short of the run's end. It is 0 if the record at `start` precedes the first replay or lies in
@@ -290,9 +305,9 @@ class _Source:
         """
         stop = len(run.payloads)
         for replay in reversed(self.replays):
-            first = replay.first_outputs.get(run.stream, 0) - run.first
+            first = replay.begin.emitted.get((target, run.stream), 0) - run.first
             if first <= start:
-                return replay.prove(run, start, stop)
+                return replay.prove(target, run, start, stop)
             stop = min(stop, first)
         return 0
 
@@ -308,14 +323,10 @@ class _Replay:
         self._read = begin.end
         self.proved_input = begin.end
         """One past the last input position with a proved output record."""
-        self.first_outputs = {
-            stream: count for (partition, stream), count in begin.emitted.items() if partition == source.target
-        }
-        """The stream position of the first derived record, by stream."""
         self._steps: Iterator[bool] = iter(())
-        self._waiting: defaultdict[str, deque[_Derived]] = defaultdict(deque)
+        self._waiting: defaultdict[Destination, deque[_Derived]] = defaultdict(deque)
         """The derived records that are not compared yet, by stream."""
-        self._next_outputs = Counter(self.first_outputs)
+        self._next_outputs = Counter(begin.emitted)
         """The stream position of the first waiting record, by stream."""
         self._digest_cache: dict[str, bytes] = {}
         self.unproved: UnprovedRange | None = None
@@ -324,9 +335,9 @@ class _Replay:
     def _end(self) -> End:
         return self._source.input_end if self._following is None else min(self._source.input_end, self._following.end)
 
-    def prove(self, run: ReadRun, start: int, stop: int) -> int:
+    def prove(self, target: str, run: ReadRun, start: int, stop: int) -> int:
         """Compare the records of a run from index `start` to `stop`; see `_Source.prove`."""
-        stream, payloads = run.stream, run.payloads
+        stream, payloads = (target, run.stream), run.payloads
         waiting = self._waiting[stream]
         while not waiting and self._derive_more():
             pass
@@ -345,7 +356,7 @@ class _Replay:
         source = self._source
         payload, cause = waiting[0] if waiting else (None, self._end - 1)
         version = source.decisions.version_at(cause)
-        self._fail(cause, DifferenceError(run.record_at(start), source.target, source.name, payload, version))
+        self._fail(cause, DifferenceError(run.record_at(start), target, source.name, payload, version))
         return 0
 
     def _fail(self, position: int, error: CheckFailedError) -> None:
@@ -357,19 +368,18 @@ class _Replay:
         self.unproved = UnprovedRange(source.kind, source.name, self.begin.end, self._end, version, error.lines[0])
         self._waiting.clear()
 
-    def unwritten(self) -> dict[str, int]:
+    def unwritten(self, target: str) -> dict[str, int]:
         """Replay to the end of the input, and return the number of derived but uncompared records per stream."""
         while self._derive_more():
             pass
         if self._following is not None:
             self._check_all_written(self._following)
-        return {stream: len(waiting) for stream, waiting in self._waiting.items() if waiting}
+        return {stream: len(waiting) for (name, stream), waiting in self._waiting.items() if waiting and name == target}
 
     def _check_all_written(self, cut: Cut) -> None:
         """Fail if a derived record lies beyond the cut that closes the range: it will never be written."""
-        target = self._source.target
-        for stream, waiting in self._waiting.items():
-            for stream_position, (_, cause) in enumerate(waiting, self._next_outputs[stream]):
+        for (target, stream), waiting in self._waiting.items():
+            for stream_position, (_, cause) in enumerate(waiting, self._next_outputs[target, stream]):
                 if stream_position >= cut.emitted.get((target, stream), 0):
                     location = f"{target} {stream}[{stream_position}]"
                     self._fail(cause, CheckFailedError(f"{location} is derived but was never written"))
@@ -415,16 +425,16 @@ class _Replay:
             self._fail(crash.position, NotComparableError(f"{self._decoder.kind} crashed by {location} ({crash})"))
 
     def _apply(self, run: ReadRun) -> None:
-        """Apply a run and queue its output to the target partition. Raises DecoderCrashedError."""
+        """Apply a run and queue its output to the targets. Raises DecoderCrashedError."""
         outputs: list[Outputs] = []
-        target, waiting = self._source.target, self._waiting
+        targets, waiting = self._source.targets, self._waiting
         try:
             apply_run(self._decoder, run, outputs)
         finally:
             for cause, derived in enumerate(outputs, run.position):
-                for (partition, stream), payload in derived:
-                    if partition == target:
-                        waiting[stream].append((payload, cause))
+                for destination, payload in derived:
+                    if destination[0] in targets:
+                        waiting[destination].append((payload, cause))
 
     def _compare_state(self, checkpoint: LoggedCheckpoint) -> None:
         record, named = checkpoint
@@ -441,10 +451,15 @@ class _Replay:
         entry.equal += 1
 
 
+_Sources = dict[tuple[str, str], _Source]
+"""By the kind of decoder and its input partition."""
+
+
 class PartitionAudit:
     """Compares the records of one partition with replays of the decoders that write to it.
 
-    `decoders` and `partitions` are those of the whole venue. The verified range is `start` to `proved`.
+    `decoders` and `partitions` are those of the whole venue. The verified range is `start` to `proved`. Audits with
+    the same `shared` replay each decoder once. All of them must be created before any advances.
     """
 
     def __init__(
@@ -454,19 +469,23 @@ class PartitionAudit:
         decoders: Collection[DecoderSpec],
         partitions: Collection[str],
         from_checkpoint: bool,
+        shared: _Sources | None = None,
     ) -> None:
+        shared = {} if shared is None else shared
         self._partition = partition
         self._is_output = cache(lambda stream: any(spec.writes(partition, stream) for spec in decoders))
         self._streams: dict[str, AuditedStream] = {}
         self._writers: dict[str, _Source] = {}
         self._sources = [
-            _Source(log, spec, name, partition, from_checkpoint)
+            shared.get((spec.kind, name)) or _Source(log, spec, name, from_checkpoint)
             for spec in decoders
             for name in filter(spec.reads, partitions)
             if spec.output_patterns(partition, name)
             and (spec.required or logged_decisions(log, spec.kind, name).version_ranges)
         ]
         for source in self._sources:
+            shared[source.spec.kind, source.name] = source
+            source.targets.add(partition)
             optional = [output.pattern for output in source.spec.outputs if output.optional]
             for pattern in source.spec.output_patterns(partition, source.name):
                 if "*" not in pattern and pattern not in optional:  # report it even if it is empty
@@ -495,6 +514,11 @@ class PartitionAudit:
 
         Raises DifferenceError at the first mismatch.
         """
+        for _ in self.step(log, end, input_ends, progress):
+            pass
+
+    def step(self, log: History, end: End, input_ends: Mapping[str, End], progress: Progress) -> Iterator[LogTimeNs]:
+        """Do what `advance` does, and yield the sequencing time of each run before comparing it."""
         recent = RecentRuns(log, self._partition)
         for source in self._sources:
             shared = recent if source in self._followers else None
@@ -507,6 +531,7 @@ class PartitionAudit:
                     progress(self._partition, run.position, end)
                     report_at = run.position + _REPORT_EVERY
                 if self._is_output(run.stream):
+                    yield run.sequencing_time
                     self._compare(run)
             self.proved = stop
             # Unlike `runs`, `records` reads on to the next block, and so reports damage after the last record.
@@ -522,7 +547,7 @@ class PartitionAudit:
         writer = self._writers.get(run.stream) or self._find_writer(run)
         start = 0
         while start < len(run.payloads):
-            equal = writer.prove(run, start)
+            equal = writer.prove(self._partition, run, start)
             if equal:
                 self._result_for(run.stream, writer).equal += equal
             stop = start + (equal or 1)
@@ -545,7 +570,7 @@ class PartitionAudit:
         for source in self._sources:
             unwritten: Counter[str] = Counter()
             for replay in source.replays:
-                unwritten.update(replay.unwritten())
+                unwritten.update(replay.unwritten(self._partition))
             for stream, count in unwritten.items():
                 self._result_for(stream, source).unwritten = count
         states = [entry for source in self._sources for entry in source.states.values()]
@@ -560,12 +585,12 @@ class PartitionAudit:
         """Return the position of a source's first output that its starting checkpoint does not cover."""
         if source.begin.end == 0:
             return Position(0)
-        first = next(source.read_output(), None)
+        first = next(source.read_output(self._partition), None)
         return Position(log.partitions[self._partition].end) if first is None else first.position
 
     def _find_writer(self, run: ReadRun) -> _Source:
         """Return the source of an output stream. Raises DifferenceError if the venue does not have that pair."""
-        writer = next((source for source in self._sources if source.writes(run.stream)), None)
+        writer = next((source for source in self._sources if source.writes(self._partition, run.stream)), None)
         if writer is None:
             raise DifferenceError(run.record_at(0), self._partition, "the configured decoders", None, None)
         self._writers[run.stream] = writer

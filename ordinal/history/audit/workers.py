@@ -37,6 +37,8 @@ _IDLE_S = 30.0
 """How long a worker may be asleep or stopped. It outlasts the retries of a read from NATS."""
 _OVERDUE_S = 600.0
 """How long a busy worker may report no progress. The second worker of a task has twice as long."""
+_YOUNG_OBJECTS = 100_000
+"""The new objects after which garbage is collected. A replay makes many objects, and hardly any reference cycles."""
 _READ_BYTES = 64 * 1024
 _PROGRESS, _RETURNED, _RAISED = range(3)
 
@@ -62,9 +64,13 @@ def run_tasks(
 
 
 def _run_task(task: Task[_Result], progress: Progress) -> _Result:
-    result = task(progress)
-    gc.collect()  # frees this task's decoders before those of the next are built
-    return result
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_YOUNG_OBJECTS)
+    try:
+        return task(progress)
+    finally:
+        gc.set_threshold(*thresholds)
+        gc.collect()  # frees this task's decoders before those of the next are built
 
 
 class _Pool:
