@@ -427,14 +427,17 @@ class _Replay:
     def _apply(self, run: ReadRun) -> None:
         """Apply a run and queue its output to the targets. Raises DecoderCrashedError."""
         outputs: list[Outputs] = []
-        targets, waiting = self._source.targets, self._waiting
         try:
             apply_run(self._decoder, run, outputs)
         finally:
+            last = waiting = None
             for cause, derived in enumerate(outputs, run.position):
                 for destination, payload in derived:
-                    if destination[0] in targets:
-                        waiting[destination].append((payload, cause))
+                    if destination is not last:  # consecutive outputs usually share it
+                        last = destination
+                        waiting = self._waiting[destination] if destination[0] in self._source.targets else None
+                    if waiting is not None:
+                        waiting.append((payload, cause))
 
     def _compare_state(self, checkpoint: LoggedCheckpoint) -> None:
         record, named = checkpoint

@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -135,6 +136,23 @@ async def test_unwritten_output_is_counted_but_is_not_a_difference(tmp_path: Pat
             AuditedStream("user-2", "sym-1/BOLT", "sym-1", unwritten=2),
         ],
     )
+
+
+async def test_user_partitions_share_one_replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    await write_log(tmp_path, await sequence_trade(tmp_path))
+    applied: Counter[int] = Counter()
+    apply = UserPartitioner.apply
+    monkeypatch.setattr(UserPartitioner, "apply", lambda it, at, *rest: applied.update([at]) or apply(it, at, *rest))
+    audit(tmp_path)
+    assert set(applied.values()) == {1}
+
+
+@pytest.mark.parametrize("order", [("user-1", "user-2"), ("user-2", "user-1")])
+async def test_earliest_difference_of_the_user_partitions_is_reported(tmp_path: Path, order: tuple[str, str]) -> None:
+    await write_log(tmp_path, await sequence_trade(tmp_path))
+    for partition in order:
+        await write_log(tmp_path, [(partition, "sym-1/CRUX", "a", [b"invented"])])
+    assert re.fullmatch(rf"{order[0]} position \d+: sym-1/CRUX\[0\] differs from sym-1", difference(tmp_path)[0])
 
 
 async def test_one_partition_can_be_audited_alone(tmp_path: Path) -> None:
