@@ -9,6 +9,7 @@ import re
 import shutil
 import signal
 import subprocess
+import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
@@ -19,13 +20,15 @@ import uvloop
 
 from bench.latency import SESSIONS, tabulate
 from bench.machine import ROOT
-from bench.options import QUICKFIX, STANDARD, Options
+from bench.options import LAYOUTS, STANDARD, Options
 from bench.targets import Target, start_ordinal
 from bench.venues import check_out, plan_members
 from docs.generators.figures import Cell, Table
+from ordinal.exchange.hosting.status_client import NODE
 from tests.kit.load.order_program import OrderProgram, alternating_program, seeded_program
 
 LONE_ORDERS, SATURATED_ORDERS, WINDOW = 100, 4_000, 500
+IDLE_S = 5
 _PERF = ("perf", "stat", "--field-separator=,", "--event=instructions:u")
 _PERF_START_S = 0.5
 _VALGRIND = (
@@ -43,19 +46,20 @@ class Tool(NamedTuple):
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
-    """Return the instructions per order of each layout, in all and by process."""
+    """Return a table for each layout, by default only for `standard`."""
     if (tool := find_tool()) is None:
         return [Table("Not measured: perf cannot count instructions here, and valgrind is missing", ["Measure"], [])]
     trees = {"": ROOT}
     if options.baseline:
         trees[f" at {options.baseline}"] = check_out(options.baseline, scratch / "baseline")
-    columns = {
-        kind + suffix: uvloop.run(_measure(options, tool, kind + suffix, kind, tree, scratch))
-        for kind in options.targets or (STANDARD,)
-        for suffix, tree in trees.items()
-        if kind != QUICKFIX
-    }
-    return [tabulate(options, f"Thousands of instructions per order, counted by {tool.name}", columns)]
+    tables = []
+    for layout in filter(LAYOUTS.__contains__, options.targets or (STANDARD,)):
+        columns = {
+            layout + suffix: uvloop.run(_measure(options, tool, layout + suffix, layout, tree, scratch))
+            for suffix, tree in trees.items()
+        }
+        tables.append(tabulate(options, f"Thousands of instructions per order, counted by {tool.name}", columns))
+    return tables
 
 
 def find_tool() -> Tool | None:
@@ -67,23 +71,40 @@ def find_tool() -> Tool | None:
     return Tool("valgrind", _VALGRIND, _count_with_valgrind) if shutil.which("valgrind") else None
 
 
-async def _measure(options: Options, tool: Tool, name: str, kind: str, tree: Path, scratch: Path) -> dict[str, Cell]:
+async def _measure(options: Options, tool: Tool, name: str, layout: str, tree: Path, scratch: Path) -> dict[str, Cell]:
     async with AsyncExitStack() as stack:
-        target = await start_ordinal(stack, name, kind, plan_members(SESSIONS), scratch, tree, tool.wrapper)
+        target = await start_ordinal(stack, name, layout, plan_members(SESSIONS), scratch, tree, tool.wrapper)
         # Python specializes the code that it has run a few times.
         await target.run(seeded_program(options.resize(SATURATED_ORDERS) // 4, SESSIONS, prefix="w"), window=WINDOW)
         await target.run(alternating_program(options.resize(LONE_ORDERS // 4), 0, SESSIONS, "v"), window=1)
-        lone = await _count(tool, target, alternating_program(options.resize(LONE_ORDERS), 0, SESSIONS, "l"), 1)
-        saturated = await _count(tool, target, seeded_program(options.resize(SATURATED_ORDERS), SESSIONS), WINDOW)
+        idle = await _count_idle(tool, target, options.resize(IDLE_S))
+        program = alternating_program(options.resize(LONE_ORDERS), 0, SESSIONS, "l")
+        lone = await _count_orders(tool, target, program, 1, idle)
+        program = seeded_program(options.resize(SATURATED_ORDERS), SESSIONS)
+        saturated = await _count_orders(tool, target, program, WINDOW, idle)
     totals = {"One order at a time": sum(lone.values()), "Saturated": sum(saturated.values())}
     return {**totals, **{f"Saturated, `{process}`": count for process, count in saturated.items()}}
 
 
-async def _count(tool: Tool, target: Target, program: OrderProgram, window: int) -> dict[str, float]:
-    """Return the thousands of instructions per order, by process."""
+async def _count_idle(tool: Tool, target: Target, seconds: int) -> dict[str, float]:
+    """Return the instructions per second of each process that sees orders, while there are none."""
     async with tool.count(target.pids) as counts:
+        await asyncio.sleep(seconds)
+    return {name: count / seconds for name, count in counts.items() if name != NODE}
+
+
+async def _count_orders(
+    tool: Tool, target: Target, program: OrderProgram, window: int, idle: Mapping[str, float]
+) -> dict[str, float]:
+    """Return the thousands of instructions per order, by process.
+
+    The idle cost is subtracted, because valgrind makes a run so long that status polls would be a large part of it.
+    """
+    async with tool.count(target.pids) as counts:
+        start = time.monotonic()
         await target.run(program, window=window)
-    return {name: count / len(program) / 1000 for name, count in counts.items()}
+        seconds = time.monotonic() - start
+    return {name: (counts[name] - rate * seconds) / len(program) / 1000 for name, rate in idle.items()}
 
 
 @asynccontextmanager
