@@ -9,7 +9,8 @@ from time import monotonic
 import quickfix
 
 from ordinal.gateway.fix.dictionary.tags import Version
-from tests.kit.dictionaries import SPECS
+from tests.kit.dictionaries import SPECS, stock_dictionaries
+from tests.kit.wire import framed
 
 _DEADLINE_S = 20.0
 PAGE = (Path(__file__).parents[2] / "docs" / "members" / "engines.md").read_text().partition("\n## QuickFIX for")[2]
@@ -136,6 +137,11 @@ class StockClient:
         if timed:
             message.setField(quickfix.TransactTime())
         assert quickfix.Session.sendToTarget(message, self.session)
+
+    def send_text(self, text: str, version: Version) -> None:
+        """Send an application message that may have repeating groups, given from `35=` on with `|` for SOH."""
+        frame = framed(text, version.begin_string).decode("latin-1")
+        assert quickfix.Session.sendToTarget(quickfix.Message(frame, *stock_dictionaries(version), False), self.session)
 
     def report(self) -> dict[int, str]:
         """Return the fields of the next application message, without header and trailer."""

@@ -9,12 +9,21 @@ from types import SimpleNamespace
 from typing import Any
 
 from ordinal.client.sandbox import call_sandbox
+from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from ordinal.testing import TemporaryVenue
+from tests.kit.dictionaries import stock_dictionaries, validate_frame
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.program import ORDINAL
 
 MATRIX_TAGS = (11, 41, 150, 39, 38, 14, 151, 32)
 """ClOrdID, OrigClOrdID, ExecType, OrdStatus, OrderQty, CumQty, LeavesQty and LastQty."""
+VERSIONS = ("FIX.4.2", "FIX.4.4", "FIXT.1.1")
+
+
+def validate_reports(client: FixClient, version: str) -> None:
+    """Validate all messages after the Logon against the stock dictionaries."""
+    for frame in client.received.split(b"8=FIX")[2:]:
+        validate_frame(b"8=FIX" + frame, *stock_dictionaries(BY_BEGIN_STRING[version]))
 
 
 def rows(frames: list[str], *tags: int) -> list[str]:
@@ -31,6 +40,11 @@ class Trader:
 
     async def send(self, msg_type: str, body: str, header: str = "") -> None:
         await self.fix.send(self.fix.frame(msg_type, f"{header}{body}|55={self.symbol}|54=1|"))
+
+    async def say(self, text: str) -> None:
+        """Send a message as it is, given from `35=` on. `NOW` stands for the time."""
+        msg_type, _, body = text.removeprefix("35=").replace("=NOW", f"={utc_now()}").partition("|")
+        await self.fix.send(self.fix.frame(msg_type, f"{body}|"))
 
     async def order(self, cl_ord_id: str = "X", terms: str = "38=10000|40=2|44=50") -> None:
         await self.send("D", f"11={cl_ord_id}|60={utc_now()}|{terms}")

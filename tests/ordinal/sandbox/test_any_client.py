@@ -6,19 +6,11 @@ import json
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
-from tests.kit.dictionaries import SPECS, stock_dictionaries, validate_frame
+from tests.kit.dictionaries import SPECS, validate_frame
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.site_checks import assert_site_is_protected
 from tests.kit.waiting import until
-from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule
-
-VERSIONS = ("FIX.4.2", "FIX.4.4", "FIXT.1.1")
-
-
-def validate_reports(client: FixClient, version: str) -> None:
-    for frame in client.received.split(b"8=FIX")[2:]:
-        validate_frame(b"8=FIX" + frame, *stock_dictionaries(BY_BEGIN_STRING[version]))
+from tests.ordinal.sandbox.sandboxes import VERSIONS, RunningSandbox, Trader, rows, rule, validate_reports
 
 
 async def test_any_comp_ids_and_credentials_log_on_in_every_version(sandbox: RunningSandbox) -> None:

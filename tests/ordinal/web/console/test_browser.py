@@ -214,6 +214,11 @@ async def test_sandbox_view_fills_an_order_and_replaces_the_rules(page: Page) ->
         assert await client.read(2, 150, 14, 6) == ["G 30 49.5", "H 0 0"]
         await expect(page.locator(".sandbox-fills")).to_contain_text("No fills")
         await expect(page.locator("main img")).to_have_count(0)
+        await page.get_by_label("Session").fill("OMS")
+        await page.get_by_label("Message", exact=True).fill("35=B|148=Hello")
+        await page.get_by_role("button", name="Send").click()
+        assert await client.read(1, 35, 148) == ["B Hello"]
+        await expect(page.locator(".send-message .result")).to_have_text("1 message sent")
         await page.get_by_label("Rules in TOML").fill('[[rule]]\nsteps = ["reject"]')
         await page.get_by_role("button", name="Apply rules").click()
         await expect(page.locator(".rules .result")).to_have_text("The rules apply from the next request")

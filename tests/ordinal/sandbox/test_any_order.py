@@ -1,0 +1,197 @@
+"""Orders and requests that the venue would reject, and the tags that a step overrides."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.kit.fix_client import values
+from tests.kit.waiting import until
+from tests.ordinal.sandbox.sandboxes import VERSIONS, RunningSandbox, Trader, rows, rule, run_sandbox, validate_reports
+
+NEGATIVE = "38=100|40=2|44=-1.5"
+
+
+async def test_default_rules_fill_any_terms(sandbox: RunningSandbox) -> None:
+    expected = {
+        "55=A|54=1|60=NOW|38=5|40=2|44=0": "1 5 5 0",
+        "55=A|54=2|60=NOW|38=5|40=2|44=-37.63": "2 5 5 -37.63",
+        "55=A|54=1|60=NOW|152=1000|40=1": "1 10 10 100",
+        "55=A|54=1|60=NOW|152=100|40=2|44=3": "1 33.33333333 33.33333333 3",
+        "55=A|54=8|60=NOW|38=5|40=2|44=0.0000000001": "8 5 5 0.0000000001",
+        "55=A|54=1|60=NOW|38=500000000000|40=1|59=1": "1 500000000000 500000000000 100",
+        "55=A|54=1|38=5|40=Z|44=2": "1 5 5 2",
+    }
+    client = await sandbox.start()
+    for number, (terms, row) in enumerate(expected.items()):
+        await client.say(f"35=D|11={number}|{terms}")
+        assert (await client.read(2, 39, 54, 38, 32, 31))[1] == f"2 {row}"
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+async def test_kept_order_gets_the_same_reports_as_any_other(sandbox: RunningSandbox, version: str) -> None:
+    steps = (
+        '"pending", "accept", { do = "fill", quantity = "10%" }, { do = "correct", quantity = 5 }, "bust", "restate"'
+    )
+    rules = rule(f'{steps}, {{ do = "fill", quantity = 20 }}') + rule('"pending", "reject"', "replace", "quantity = 1")
+    rules += rule('"pending", "accept"', "replace") + rule(
+        '"pending", { do = "fill", quantity = 1 }, "accept"', "cancel"
+    )
+    copies = await sandbox.log_on("RISK", "drop_copy", version)
+    client = await sandbox.start(rules, version=version)
+    runs = []
+    for name, price in (("A", "5"), ("B", "-5")):
+        await client.order(name, f"38=100|40=2|44={price}")
+        await client.replace(f"{name}1", name, 1, price)
+        await client.replace(f"{name}2", name, 200, price)
+        await client.send("H", f"11={name}2")
+        await client.cancel(f"{name}3", f"{name}2")
+        await client.cancel(f"{name}4", f"{name}2")
+        await client.order(name, f"38=100|40=2|44={price}")
+        frames = await client.fix.frames(17)
+        assert len(set(values(frames[:-1], 37))) == 1
+        shown = rows(frames, 35, 11, 41, 20, 150, 39, 38, 14, 151, 32, 31, 6, 102, 103, 434)
+        runs.append([row.replace(f" {name}", " X").replace("-5", "5") for row in shown])
+    assert runs[0] == runs[1]
+    assert rows((await copies.frames(32))[16:], 11, 39) == rows(frames[:11] + frames[12:], 11, 39)
+    validate_reports(client.fix, version)
+    validate_reports(copies, version)
+
+
+async def test_kept_order_is_controlled_by_hand_and_stays_out_of_the_book(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"silent"') + rule('"silent"', "cancel"))
+    await client.order(terms=NEGATIVE)
+    await client.fix.heartbeat("sent")
+    assert [(it["status"], it["price"]) for it in sandbox.call("GET", "/orders")["orders"]] == [("received", "-1.5")]
+    assert sandbox.step("fill", quantity=30, price=-2)["status"] == "partly_filled"
+    assert [(it["quantity"], it["price"]) for it in sandbox.call("GET", "/fills")["fills"]] == [("30", "-2")]
+    await client.cancel()
+    assert sandbox.step("accept")["status"] == "ended"
+    assert await client.read(3, 150, 14, 6) == ["0 0 0", "F 30 -2", "4 30 -2"]
+    book = json.loads(sandbox.venue.run_command("book", "XYZ", "--json"))
+    assert (book["bids"], book["asks"]) == ([], [])
+    sandbox.audit()
+
+
+async def test_replace_or_fill_can_take_an_order_beyond_the_matcher(sandbox: RunningSandbox) -> None:
+    rules = rule('"accept", { do = "fill", price = "limit - 51" }', more='tags = { 11 = "N" }')
+    client = await sandbox.start(rules + rule('{ do = "fill", quantity = 10 }') + rule('"accept", "fill"', "G"))
+    await client.order(terms="38=100|40=2|44=50|9001=A")
+    await client.say("35=G|11=Y|41=X|55=XYZ|54=1|60=NOW|38=110|40=1")
+    frames = await client.fix.frames(4)
+    assert rows(frames[2:], 11, 41, 150, 39, 40, 44, 14, 151, 6, 9001) == [
+        "Y X 5 1 1 - 10 100 50 A", "Y - F 2 1 - 110 0 95.454545454545 A",
+    ]  # fmt: skip
+    sandbox.step("bust", "Y", fill=1)
+    assert await client.read(1, 37, 19, 14) == [f"{rows(frames, 37, 17)[1]} 100"]
+    await client.say("35=F|11=Z|41=Y")
+    assert await client.read(1, 11, 41, 39) == ["Z Y 4"]
+    await client.order("N")
+    assert await client.read(2, 150, 39, 31) == ["0 0 -", "F 2 -1"]
+    sandbox.audit()
+
+
+@pytest.mark.parametrize("step", ["accept", "match"])
+async def test_requests_need_only_the_ids(sandbox: RunningSandbox, step: str) -> None:
+    client = await sandbox.start(rule(f'"{step}"'))
+    await client.order()
+    for message in ("35=H|11=X", "35=G|11=Y|41=X|38=5", "35=F|11=Z|41=Y" if step == "accept" else "35=F|11=Z|41=X"):
+        await client.say(message)
+    await client.say("35=F|11=W|41=NONE")
+    await client.say("35=D|11=V|55=XYZ|54=1|38=1|40=1")
+    replaced, last = ("8 Y 0 5", "8 V 0 1") if step == "accept" else ("9 Y 0 -", "3 - - -")
+    assert [row.rpartition(" ")[0] if index == 3 else row for index, row in enumerate(await client.read(6, 35, 11, 39, 38))] == [
+        "8 X 0 10000", "8 X 0 10000", replaced, "8 Z 4", "9 W 8 -", last,
+    ]  # fmt: skip
+
+
+async def test_multileg_order_is_replaced_and_a_list_canceled(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"accept"', "E"), symbol="PARTIAL")
+    sandbox.set_rules(rule('"accept"', "E") + rule('"accept"', "AB"))
+    await client.say("35=AB|11=M|55=[N/A]|54=B|555=2|600=A|600=B|60=NOW|38=10|40=2|44=1")
+    await client.say("35=AC|11=N|41=M|55=[N/A]|54=B|555=1|600=C|60=NOW|38=20|40=2|44=0")
+    await client.say("35=E|66=L|394=3|68=2|73=2|11=L1|67=1|55=A|54=1|38=5|11=L2|67=2|55=B|54=2|38=6")
+    await client.say("35=F|11=C|41=L1")
+    await client.say("35=K|66=L|60=NOW")
+    frames = await client.fix.frames(6)
+    assert (rows(frames[1:2], 150, 38, 44, 555), values(frames[1:2], 600)) == (["5 20 0 1"], ["C"])
+    assert rows(frames[2:], 11, 39, 55, 66) == ["L1 0 A L", "L2 0 B L", "C 4 A L", "L2 4 B L"]
+
+
+async def test_mass_requests_and_cancel_on_disconnect_include_kept_orders(sandbox: RunningSandbox) -> None:
+    sandbox.set_rules(rule('"accept"'))
+    client = Trader(await sandbox.log_on(more="8013=Y|"))
+    await client.order("A")
+    await client.order("B", NEGATIVE)
+    await Trader(client.fix, "OTHER").order("C", NEGATIVE)
+    await client.read(3)
+    await client.say("35=AF|584=S|585=7")
+    assert await client.read(4, 11, 584, 911) == ["B S -", "C S -", "A S -", "- S 3"]
+    await client.send("q", "11=M|530=1|60=20270104-09:00:00")
+    assert await client.read(3, 11, 39, 533) == ["B 4 -", "A 4 -", "M - 2"]
+    client.fix.vanish()
+    await until(lambda: not sandbox.call("GET", "/orders")["orders"])
+
+
+async def test_order_that_a_template_has_answered_is_as_it_was_reported(sandbox: RunningSandbox) -> None:
+    report = "35=8|37=B-{11}|17={id}|11={11}|150=F|39=1|55={55}|54={54}|38={38}|32=1|31=7|14=1|151=9999|6=7"
+    client = await sandbox.start(rule(f'{{ do = "send", message = "{report}" }}'))
+    await client.order()
+    await client.read(1)
+    await client.say("35=H|37=B-X")
+    await client.say("35=F|11=Y|37=B-X")
+    assert await client.read(2, 37, 11, 150, 39, 14, 6) == ["B-X X I 1 1 7", "B-X Y 4 4 1 7"]
+
+
+async def test_kept_orders_and_overrides_outlast_a_restart(tmp_path: Path) -> None:
+    with run_sandbox("--data", str(tmp_path)) as (sandbox, _):
+        client = await sandbox.start(rule('{ do = "accept", tags = { 37 = "BRK" } }, { do = "fill", quantity = 1 }'))
+        await client.order("A")
+        await client.order("B", NEGATIVE)
+        await client.say("35=J|70=AL")
+        await client.read(5)
+    with run_sandbox("--data", str(tmp_path)) as (sandbox, _):
+        again = Trader(await sandbox.log_on(number=client.fix.number))
+        await again.cancel("C", "A")
+        await again.cancel("D", "B")
+        frames = [it for it in await again.fix.until("|11=D|") if it.startswith(("35=8|", "35=P|"))]
+        assert rows(frames, 37, 41, 39, 14) == ["BRK A 4 1", "BRK B 4 1"]
+
+
+@pytest.mark.parametrize("terms", ["38=100|40=2|44=5", NEGATIVE])
+async def test_overridden_ids_are_remembered(sandbox: RunningSandbox, terms: str) -> None:
+    steps = '"pending", { do = "accept", tags = { 37 = "BRK1", 198 = "EX" } }, { do = "fill", quantity = 1, tags = { 17 = "E1" } }'
+    copies = await sandbox.log_on("RISK", "drop_copy")
+    client = await sandbox.start(
+        rule(f'{steps}, "bust"') + rule('{ do = "accept", tags = { 37 = "BRK2" } }', "replace")
+    )
+    await client.order(terms=terms)
+    first = await client.read(4, 37, 198, 19)
+    assert first[1:] == ["BRK1 EX -", "BRK1 EX -", "BRK1 EX E1"]
+    await client.send("G", f"11=Y|37=BRK1|60=20270104-09:00:00|{terms}")
+    assert await client.read(1, 37, 198, 41, 150) == ["BRK2 EX X 5"]
+    assert [it["order_id"] for it in sandbox.call("GET", "/orders")["orders"]] == ["BRK2"]
+    await client.send("H", "11=Y|37=BRK2")
+    await client.send("F", "11=Z|41=Y|37=BRK2|60=20270104-09:00:00")
+    await client.send("F", "11=W|37=BRK2|60=20270104-09:00:00")
+    assert await client.read(3, 35, 37, 39) == ["8 BRK2 0", "8 BRK2 4", "9 BRK2 4"]
+    await client.fix.send(client.fix.frame("2", "7=2|16=5|"))
+    assert await client.read(4, 37, 198, 19) == first == rows(await copies.frames(4), 37, 198, 19)
+
+
+@pytest.mark.parametrize("terms", ["38=100|40=2|44=5", NEGATIVE])
+async def test_overridden_group_replaces_the_echoed_one(sandbox: RunningSandbox, terms: str) -> None:
+    echoed = "453=2|448=A|447=D|452=1|802=1|523=S|803=4|448=B|447=D|452=3"
+    expected = {
+        '447 = "C", 448 = "X", 452 = 7, 453 = 1': "453=1|448=X|447=C|452=7",
+        '448 = "X", 523 = "S", 803 = 1': "453=1|448=X|802=1|523=S|803=1",
+        '453 = "2|448=X|452=1|448=Y|452=7"': "453=2|448=X|452=1|448=Y|452=7",
+        "453 = 1": "453=1|448=A|447=D|452=1|802=1|523=S|803=4",
+        '453 = "", 382 = 1, 337 = "T", 375 = "CB"': "382=1|375=CB|337=T",
+    }
+    steps = ", ".join(f'{{ do = "fill", quantity = 1, tags = {{ {tags} }} }}' for tags in expected)
+    client = await sandbox.start(rule(steps), version="FIXT.1.1")
+    await client.order(terms=f"{terms}|{echoed}")
+    for frame, group in zip(await client.fix.frames(6), [echoed, *expected.values()], strict=True):
+        assert (f"|{group}|" in frame, frame.count("|448=")) == (True, group.count("448="))
+    validate_reports(client.fix, "FIXT.1.1")
