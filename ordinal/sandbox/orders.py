@@ -331,22 +331,31 @@ class ClientOrders:
         envelope = read_envelope(step.overrides) if step.is_rejected else None
         if envelope is not None and envelope.message and isinstance(step.request, CancelOrder):
             key = step.request.orig_cl_ord_id
-            if key and (order := self.kept.get(key) or self._keep(int(key.rpartition("-")[2]))):
+            if order := self.kept.get(key) or self._keep(key):
                 self._on_kept_report(order, envelope, request)
                 return
         if request is not None and request.kind == "replace":
             self._replaces[position] = request
-        if request is None or request.kind != "order":
-            return
-        for rejected in request.kept:  # whether by the venue or by a Reject(3)
-            rejected.ending = OrdStatus.REJECTED
-        if request.order is not None and isinstance(unwrap(step.request), NewOrder):
-            request.order.position = position
-            self._by_position[position] = request.order
+        elif request is not None and request.kind == "order":
+            if request.order is not None and isinstance(unwrap(step.request), NewOrder):
+                request.order.position = position
+                self._by_position[position] = request.order
+            else:
+                self._discard(request)
 
-    def _keep(self, position: int) -> KeptOrder | None:
-        """Let the sandbox continue the order of the request at a position."""
-        if (order := self.orders.pop(position, None)) is None:
+    def _discard(self, request: Request) -> None:
+        """End the orders of a request that the venue or a Reject(3) has refused, and leave their ClOrdIDs unused."""
+        orders: list[Order] = [*request.kept, *filter(None, [request.order])]
+        for order in orders:
+            if isinstance(order, KeptOrder):
+                order.ending = OrdStatus.REJECTED
+            if self._by_cl_ord_id.get((request.participant, order.cl_ord_id)) is order:
+                del self._by_cl_ord_id[request.participant, order.cl_ord_id]
+
+    def _keep(self, key: str) -> KeptOrder | None:
+        """Let the sandbox continue one of the matcher's orders, if one has this key."""
+        position = key.partition("-")[2]
+        if not position.isdigit() or (order := self.orders.pop(int(position), None)) is None:
             return None
         order.kept = self.kept[order.key] = order.convert()
         return order.kept
@@ -384,7 +393,7 @@ class ClientOrders:
 
     def _on_envelope(self, order: ClientOrder, cause: int, envelope: Envelope) -> None:
         """Remember the IDs that a step has set, or take over an order whose end only carries another report."""
-        if envelope.message and (kept := self._keep(order.entry.position)):
+        if envelope.message and (kept := self._keep(order.key)):
             report = index_fields(to_fix_4_4(envelope.message))
             changes = sorted(order.changes, key=lambda it: it.fields.get(Tag.CL_ORD_ID) != report.get(Tag.CL_ORD_ID))
             answered = next((it for it in changes if is_answer(report, it, is_reported=True)), None)

@@ -456,7 +456,7 @@ def _build_missing_tag_reject(request: Request, tag: bytes) -> list[Field]:
 def _build_reject(msg_type: bytes, request: Request, fields: Mapping[bytes, bytes]) -> list[Field]:
     head = {
         Tag.MSG_TYPE: msg_type,
-        Tag.REF_SEQ_NUM: request.fields[Tag.MSG_SEQ_NUM],
+        Tag.REF_SEQ_NUM: request.fields.get(Tag.MSG_SEQ_NUM, b""),
         Tag.REF_MSG_TYPE: request.msg_type,
     }
     return [field for field in {**head, **fields}.items() if field[1]]

@@ -253,7 +253,7 @@ def _is_extra(frame: Frame, field: Field) -> bool:
         return value != b"6"  # post-only
     if tag == Tag.PRICE and frame.find(Tag.ORD_TYPE) in (b"1", b"3", b"5"):
         return True  # many clients send a reference price with a market or stop order
-    return tag in _DATA_FIELD_TAGS or not (tag in HEADER_TAGS or tag in _VENUE_TAGS[frame.msg_type])
+    return tag in _DATA_FIELD_TAGS or not (tag in HEADER_TAGS or tag in _VENUE_TAGS.get(frame.msg_type, _ORDER_TAGS))
 
 
 def index_fields(fields: Sequence[Field]) -> Fields:

@@ -1,6 +1,7 @@
 """The latest messages between a sandbox and its clients, as they were on the wire, and what happened in between."""
 
 import itertools
+import re
 import time
 from collections import deque
 from collections.abc import Iterator
@@ -14,6 +15,17 @@ from ordinal.sandbox.wire import mask_credentials
 
 WIRE_LOG_BYTES = 8 * 1024 * 1024
 """Size of a sandbox's message log. Above it, the oldest entries are dropped."""
+_OTHER_MESSAGES = """
+6:IOI C:Email E:NewOrderList J:AllocationInstruction K:ListCancelRequest L:ListExecute M:ListStatusRequest N:ListStatus
+P:AllocationInstructionAck Q:DontKnowTrade R:QuoteRequest S:Quote T:SettlementInstructions Z:QuoteCancel
+c:SecurityDefinitionRequest d:SecurityDefinition s:NewOrderCross AB:NewOrderMultileg AC:MultilegOrderCancelReplace
+AG:QuoteRequestReject AJ:QuoteResponse AK:Confirmation AN:RequestForPositions AO:RequestForPositionsAck
+AP:PositionReport AR:TradeCaptureReportAck AS:AllocationReport AT:AllocationReportAck AU:ConfirmationAck BE:UserRequest
+BF:UserResponse BN:ExecutionAck
+"""
+_OTHER_NAMES = {msg_type: name for msg_type, _, name in (it.partition(":") for it in _OTHER_MESSAGES.split())}
+"""By MsgType, the names of common messages that the venue does not support."""
+_UNSUPPORTED = re.compile(r"UnsupportedMessage(?=\((\w*)\))")
 _ENTRY_BYTES = 200
 _NUMBERS = itertools.count(1)
 """Continues across resets, so that a client can keep following the log."""
@@ -73,4 +85,7 @@ class WireLog:
 def present_entry(entry: MessageLogEntry) -> LoggedMessage:
     """Convert an entry of a WireLog, which has its session as `gateway` and its number as `connection`."""
     values = entry_to_json(entry) | {"time": time_text(entry.time), "line": format_entry(entry, is_raw=False)}
+    if values.get("name") == "UnsupportedMessage" and (found := _UNSUPPORTED.search(line := str(values["line"]))):
+        name = _OTHER_NAMES.get(found[1], "Message")
+        values |= {"name": name, "line": line.replace(found[0], name, 1)}
     return msgspec.convert(values | {"number": entry.connection, "session": entry.gateway}, LoggedMessage)

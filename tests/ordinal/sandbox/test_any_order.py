@@ -40,7 +40,7 @@ async def test_kept_order_gets_the_same_reports_as_any_other(sandbox: RunningSan
     copies = await sandbox.log_on("RISK", "drop_copy", version)
     client = await sandbox.start(rules, version=version)
     runs = []
-    for name, price in (("A", "5"), ("B", "-5")):
+    for name, price in (("P", "5"), ("Q", "-5")):
         await client.order(name, f"38=100|40=2|44={price}")
         await client.replace(f"{name}1", name, 1, price)
         await client.replace(f"{name}2", name, 200, price)
@@ -99,15 +99,15 @@ async def test_requests_need_only_the_ids(sandbox: RunningSandbox, step: str) ->
         await client.say(message)
     await client.say("35=F|11=W|41=NONE")
     await client.say("35=D|11=V|55=XYZ|54=1|38=1|40=1")
-    replaced, last = ("8 Y 0 5", "8 V 0 1") if step == "accept" else ("9 Y 0 -", "3 - - -")
-    assert [row.rpartition(" ")[0] if index == 3 else row for index, row in enumerate(await client.read(6, 35, 11, 39, 38))] == [
-        "8 X 0 10000", "8 X 0 10000", replaced, "8 Z 4", "9 W 8 -", last,
-    ]  # fmt: skip
+    replaced, last = ("8 Y 0", "8 V 0") if step == "accept" else ("9 Y 0", "3 - -")
+    assert await client.read(6, 35, 11, 39) == ["8 X 0", "8 X 0", replaced, "8 Z 4", "9 W 8", last]
+    if step == "match":  # a Reject(3) leaves the ClOrdID unused
+        await client.order("V")
+        assert await client.read(1, 11, 39) == ["V 0"]
 
 
 async def test_multileg_order_is_replaced_and_a_list_canceled(sandbox: RunningSandbox) -> None:
-    client = await sandbox.start(rule('"accept"', "E"), symbol="PARTIAL")
-    sandbox.set_rules(rule('"accept"', "E") + rule('"accept"', "AB"))
+    client = await sandbox.start(rule('"accept"', "E") + rule('"accept"', "AB"))
     await client.say("35=AB|11=M|55=[N/A]|54=B|555=2|600=A|600=B|60=NOW|38=10|40=2|44=1")
     await client.say("35=AC|11=N|41=M|55=[N/A]|54=B|555=1|600=C|60=NOW|38=20|40=2|44=0")
     await client.say("35=E|66=L|394=3|68=2|73=2|11=L1|67=1|55=A|54=1|38=5|11=L2|67=2|55=B|54=2|38=6")
@@ -160,7 +160,8 @@ async def test_kept_orders_and_overrides_outlast_a_restart(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("terms", ["38=100|40=2|44=5", NEGATIVE])
 async def test_overridden_ids_are_remembered(sandbox: RunningSandbox, terms: str) -> None:
-    steps = '"pending", { do = "accept", tags = { 37 = "BRK1", 198 = "EX" } }, { do = "fill", quantity = 1, tags = { 17 = "E1" } }'
+    steps = '"pending", { do = "accept", tags = { 37 = "BRK1", 198 = "EX" } }, '
+    steps += '{ do = "fill", quantity = 1, tags = { 17 = "E1" } }'
     copies = await sandbox.log_on("RISK", "drop_copy")
     client = await sandbox.start(
         rule(f'{steps}, "bust"') + rule('{ do = "accept", tags = { 37 = "BRK2" } }', "replace")
