@@ -36,6 +36,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.exchange.streams.api import SEQUENCED, ReadRun, StreamClient
 from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.sandbox.envelope import Address
@@ -87,8 +88,8 @@ class Sessions(Protocol):
 class _Lane:
     """The work of one session. Whoever runs its steps has the `turn`."""
 
-    received: deque[Request | Order] = field(default_factory=deque)
-    """Requests, and the orders that a cancel on disconnect has missed."""
+    received: deque[Request | tuple[Order, Step]] = field(default_factory=deque)
+    """Requests, and the orders that the matcher would have ended if it had them, each with the step that does so."""
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     is_running: bool = False
     waits_for_client: bool = False
@@ -173,6 +174,8 @@ class RuleDriver:
         """See SubscriptionHandler."""
         self._finish_through(self._last_cause)
         self._renew_quotes()
+        for order in self.orders.take_expired(instant().wall):  # the clock's ticks call this at least once a second
+            self._enqueue(order.entry.session, (order, Step(do="expire")))
         self._progress.set()
 
     def _finish_through(self, cause: int) -> None:
@@ -193,7 +196,7 @@ class RuleDriver:
         self.orders.on_tape_record(record)
         if isinstance(record, ConnectionStateReported):
             for order in self.orders.on_connection_state(record):
-                self._enqueue(record.session, order)
+                self._enqueue(record.session, (order, _CANCEL_ON_DISCONNECT))
         for report in split_tape_record(record):
             if isinstance(report, RequestRejected) or (isinstance(report, StatusUnknown) and _is_carrier(report)):
                 self._last_reports[report.session] = Tag.CL_ORD_ID, report.cl_ord_id.encode("latin-1", "replace")
@@ -268,7 +271,7 @@ class RuleDriver:
                 self._tasks = None
                 self._progress.set()
 
-    def _enqueue(self, session: str, work: Request | Order) -> None:
+    def _enqueue(self, session: str, work: Request | tuple[Order, Step]) -> None:
         lane = self._lanes[session]
         lane.received.append(work)
         self._start(lane)
@@ -283,7 +286,7 @@ class RuleDriver:
             async with lane.turn:
                 for _ in range(min(len(lane.received), _REQUESTS_PER_TURN)):
                     work = lane.received.popleft()
-                    await (self._answer(work) if isinstance(work, Request) else self._cancel_on_disconnect(work))
+                    await (self._answer(work) if isinstance(work, Request) else self._end(*work))
             if lane.received:
                 await self._wait_for_outcomes()  # other sessions' steps would otherwise queue behind a whole burst
         lane.is_running = False
@@ -332,11 +335,11 @@ class RuleDriver:
         self._enqueue(sender.session, request)
         return True
 
-    async def _cancel_on_disconnect(self, order: Order) -> None:
+    async def _end(self, order: Order, step: Step) -> None:
         await self._wait_for_outcomes()
         if order.is_open:
             run = _Run(self._open_script(None, order), order.entry.session)
-            await self._run_until_delay(run, (_CANCEL_ON_DISCONNECT,))
+            await self._run_until_delay(run, (step,))
 
     def _select_steps(self, request: Request) -> Sequence[Step]:
         if request.is_refused or isinstance(request.subject, MassRequest):
@@ -413,15 +416,14 @@ class RuleDriver:
             await self._inject(run.session, step)
             return
         if script.kept or step.do == "send" or order is None or script.exceeds_matcher(step):
-            await self._run_own_step(run, step)
+            for kept in script.kept if step.do == "fill" else ():
+                self._check_phase(kept.entry.symbol)
+            await self._publish_own(run, script.plan(step))
             return
         is_entry = order.entry is script.request and not run.is_manual
         for record in script.plan(step):
-            if (
-                isinstance(record, FillOrder)
-                and (phase := self.orders.get_phase(order.attributes.symbol)) not in ACCEPTED
-            ):
-                raise StepError(f"the instrument is {phase.name.lower()}; it can be filled only while it trades")
+            if isinstance(record, FillOrder):
+                self._check_phase(order.attributes.symbol)
             published = self._publish(record, order)
             is_assumed = is_entry and order.assume_success(record)
             if is_assumed or (is_last and _ends_step(script, step, record)):
@@ -431,10 +433,10 @@ class RuleDriver:
             if isinstance(published.answer, CommandRejected):
                 raise _explain_reject(published.answer)
 
-    async def _run_own_step(self, run: _Run, step: Step) -> None:
-        """Run a step whose messages the sandbox writes itself. It waits only for the reports of an order."""
+    async def _publish_own(self, run: _Run, records: Iterable[ScriptStep]) -> None:
+        """Publish records that the matcher only passes on or rejects. It waits only for the reports of an order."""
         script = run.script
-        for record in script.plan(step):
+        for record in records:
             if self._sessions.send_directly(run.session, record):
                 continue
             published = self._publish(record, script.order)
@@ -442,6 +444,10 @@ class RuleDriver:
                 await self._wait_for_order(script.order)
             if isinstance(published.answer, CommandRejected):
                 raise _explain_reject(published.answer)
+
+    def _check_phase(self, symbol: str) -> None:
+        if (phase := self.orders.get_phase(symbol)) not in ACCEPTED:
+            raise StepError(f"the instrument is {phase.name.lower()}; it can be filled only while it trades")
 
     def _needs_outcomes(self, script: Script, order: ClientOrder, step: Step, is_last: bool) -> bool:
         """Return whether the records of a step depend on the results of the steps that are under way."""
@@ -489,13 +495,22 @@ class RuleDriver:
             return follow(order)
 
     async def send(self, to: Address, step: Step) -> int:
-        """Run a `send` step that answers no request, and return the number of its messages. Raises StepError."""
+        """Run a `send` step by hand, and return the number of its messages. Raises StepError.
+
+        A message with the ClOrdID of one of the session's orders or requests counts as it would in a rule for that.
+        """
         async with self._lanes[to.session].turn:
-            script = self._open_script(None, None, to)
-            count = len(script.render(step))
-            await self._run_own_step(_Run(script, to.session), step)
+            messages = self._open_script(None, None, to).render(step)
+            for message in messages:
+                await self._wait_for_outcomes()
+                cl_ord_id = Frame(b"", message).find(Tag.CL_ORD_ID).decode("latin-1")
+                order = self.orders.find_sent(to, cl_ord_id)
+                requests = () if order is None else (order.entry, *order.changes)
+                request = next((it for it in requests if not it.is_answered and it.cl_ord_id == cl_ord_id), None)
+                script = self._open_script(request, order, to)
+                await self._publish_own(_Run(script, to.session), [script.send(message)])
             await self._wait_for_outcomes()
-            return count
+            return len(messages)
 
     # --- the counterparty
 

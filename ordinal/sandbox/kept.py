@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import NamedTuple
 
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.exchange.records.trading.order_entry import OrdStatus, TimeInForce
+from ordinal.gateway.fix.codec.fields import Fields, parse_timestamp
 from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
@@ -62,6 +62,8 @@ class KeptOrder:
     is_done_for_day: bool = False
     is_for_cash: bool = False
     """Whether its quantity follows from CashOrderQty(152) and the price."""
+    scheduled_expiry: int = -1
+    """The `expire_time` for which the sandbox waits."""
 
     def find(self, tag: bytes) -> bytes:
         """Return the value of one of its terms, or nothing."""
@@ -81,6 +83,12 @@ class KeptOrder:
     def is_open(self) -> bool:
         """Whether the order awaits its first answer, or is live."""
         return self.ending is None and not 0 < self.quantity <= self.cum_qty
+
+    @property
+    def expire_time(self) -> int:
+        """ExpireTime(126) in nanoseconds if the order is good till then, and otherwise -1."""
+        is_dated = self.find(Tag.TIME_IN_FORCE) == b"%d" % TimeInForce.GOOD_TILL_DATE
+        return parse_timestamp(self.find(Tag.EXPIRE_TIME)) if is_dated else -1
 
     def is_for_cash_after(self, request: Request) -> bool:
         """Return `is_for_cash` as a replace leaves it."""

@@ -1,5 +1,6 @@
 """The requests and orders of a sandbox's clients, as they follow from its symbol partition. Sans-I/O."""
 
+import heapq
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
@@ -46,13 +47,14 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_MASS_CANCEL_REPORT,
     Tag,
 )
-from ordinal.sandbox.envelope import Envelope, apply_patch, read_envelope
+from ordinal.sandbox.envelope import Address, Envelope, apply_patch, read_envelope
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.instruments import Instruments, describe, may_mean
 from ordinal.sandbox.kept import KeptFill, KeptOrder, format_number, is_answer, list_orders, merge_terms, set_terms
 from ordinal.sandbox.quotes import HouseBook
 from ordinal.sandbox.requests import Request, find_pending_status, read_request
 from ordinal.sandbox.wire import Frame, index_fields, to_fix_4_4
+from ordinal.times import UtcNs
 
 _BUYING_SIDES = (b"1", b"3", b"B")
 """Buy, buy minus, and a multileg order as it is defined."""
@@ -222,6 +224,8 @@ class ClientOrders:
         self._by_cl_ord_id: dict[tuple[str, str], Order] = {}
         self._by_order_id: dict[tuple[str, bytes], Order] = {}
         """The orders whose OrderID(37) is not the venue's own. Several may have had one; the latest has it now."""
+        self._expiries: list[tuple[int, str]] = []
+        """A heap of the times at which kept orders expire, with their keys. A replace can make an item obsolete."""
         self._has_overridden_ids = False
         self._replaces: dict[int, Request] = {}
         """By the position of its step, each replace whose outcome is not known yet."""
@@ -306,6 +310,11 @@ class ClientOrders:
         )
         return follow(found) if found is not None and found.entry.participant == participant else None
 
+    def find_sent(self, sender: Address, cl_ord_id: str) -> Order | None:
+        """Return the order for which a session has used a ClOrdID."""
+        order = self._by_cl_ord_id.get((sender.participant, cl_ord_id))
+        return follow(order) if order is not None and order.entry.session == sender.session else None
+
     def _find_by_own_id(self, order_id: bytes) -> ClientOrder | None:
         partition, position = split_order_id(order_id.decode("latin-1"))
         return self._by_position.get(position) if partition == DEFAULT_SYMBOL_PARTITION else None
@@ -363,6 +372,9 @@ class ClientOrders:
     def _on_kept_report(self, order: KeptOrder, envelope: Envelope, answered: Request | None) -> None:
         if envelope.message[0][1] == EXECUTION_REPORT:
             order.on_report(index_fields(to_fix_4_4(envelope.message)) | _list_ids(envelope), answered)
+            if order.is_open and order.expire_time not in (-1, order.scheduled_expiry):
+                order.scheduled_expiry = order.expire_time
+                heapq.heappush(self._expiries, (order.expire_time, order.key))
             self._by_order_id[order.entry.participant, order.order_id] = order
             self._take_answered(order.entry.position)
 
@@ -505,6 +517,13 @@ class ClientOrders:
                 del self._missed_totals[next(iter(self._missed_totals))]
         return selected
 
+    def take_expired(self, now: UtcNs) -> Iterator[KeptOrder]:
+        """Yield each kept order once whose ExpireTime(126) has come."""
+        while self._expiries and self._expiries[0][0] <= now:
+            expire_time, key = heapq.heappop(self._expiries)
+            if (order := self.kept.get(key)) is not None and order.expire_time == expire_time:
+                yield order
+
     def _list_kept(self, request: Request) -> Iterator[KeptOrder]:
         """Yield the kept orders that a request's participant has sent before it."""
         entered = ((order, order.entry) for order in self.kept.values())
@@ -536,6 +555,8 @@ class ClientOrders:
             else:
                 del self.orders[order.entry.position]
         orders = self.list_all()
+        expiries = {(it, key) for it, key in self._expiries if key in self.kept and self.kept[key].expire_time == it}
+        self._expiries = sorted(expiries)
         self._by_position = {order.position: order for order in self.orders.values() if order.position is not None}
         self._by_cl_ord_id = {(order.entry.participant, order.cl_ord_id): order for order in reversed(orders)}
         renamed = (order for order in orders if isinstance(order, KeptOrder) or order.overridden_ids)

@@ -135,6 +135,12 @@ class Request:
         return getattr(self.subject, "cl_ord_id", "")
 
     @property
+    def symbol(self) -> str:
+        """The symbol in its record, which is the venue's if the gateway has read the message."""
+        subject = self.subject
+        return subject.attributes.symbol if isinstance(subject, NewOrder) else getattr(subject, "symbol", None) or ""
+
+    @property
     def route(self) -> bytes:
         """The header fields of a reply."""
         subject = self.subject

@@ -39,7 +39,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
     LIST_CANCEL_REQUEST,
-    REJECT,
     Tag,
 )
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
@@ -48,7 +47,7 @@ from ordinal.sandbox.groups import MEMBERS, Field
 from ordinal.sandbox.kept import KeptOrder, format_number, is_answer
 from ordinal.sandbox.kept_script import KeptScript, Report, count_quantity
 from ordinal.sandbox.orders import IDENTIFIER_TAGS, ClientOrder, Order, identify_trade
-from ordinal.sandbox.requests import Request
+from ordinal.sandbox.requests import KINDS, Request
 from ordinal.sandbox.rules import ACCEPT, Settings, Step
 from ordinal.sandbox.steps import (
     ENDINGS,
@@ -119,9 +118,11 @@ class Script:
             return
         if step.do == "send":
             for message in self.render(step):
-                yield self._send(message)
+                yield self.send(message)
         elif step.do == "reject" and self.request is not None and self.request.is_free:
-            yield self._send(_build_business_reject(self.request, step))
+            yield self.send(_build_business_reject(self.request, step))
+        elif self._lacks_cl_ord_id():
+            raise StepError("the request has no ClOrdID(11)")
         elif self.kept:
             yield from self._plan_kept(step)
         elif self.exceeds_matcher(step):
@@ -143,7 +144,12 @@ class Script:
         """Return the step that answers the request of a rule that has failed, if it still needs an answer."""
         if self.request is not None and self.request.msg_type == LIST_CANCEL_REQUEST:
             return Step(do="reject", text=f"the list cannot be canceled: {error}")
+        if self._lacks_cl_ord_id():
+            return _reject_missing(Tag.CL_ORD_ID)
         return None if self._find_unanswered() is None else ACCEPT  # which may find that it is too late
+
+    def _lacks_cl_ord_id(self) -> bool:
+        return self.request is not None and self.request.is_free and self.request.msg_type in KINDS
 
     def _find_unanswered(self) -> Request | None:
         request = self.request
@@ -205,7 +211,7 @@ class Script:
         orders: list[Order] = [*self.kept] or [*filter(None, [self.order])]
         return next((it for it in orders if text in (it.cl_ord_id, *(each.cl_ord_id for each in it.changes))), None)
 
-    def _send(self, message: list[Field]) -> ScriptStep:
+    def send(self, message: list[Field]) -> ScriptStep:
         """Return the record that sends a message. If that answers the request, no later step does."""
         report, request = index_fields(to_fix_4_4(message)), self._find_unanswered()
         is_event = report[Tag.MSG_TYPE] == EXECUTION_REPORT and report.get(Tag.EXEC_TYPE) != b"I"
@@ -238,7 +244,7 @@ class Script:
                 yield self.release(request, step)  # the venue gives its own reason
                 return
             if (tag := find_obstacle(Frame(request.version, request.terms))) and tag not in request.fields:
-                yield self._send(_build_missing_tag_reject(request, tag))
+                yield from self.plan(_reject_missing(tag))
                 return
             step = Step(do="reject", text=getattr(request.subject, "detail", ""))
         orders = [order for order in self.kept if order.is_open] if len(self.kept) > 1 else []
@@ -436,30 +442,21 @@ def _aim_at(order: ClientOrder, request: Request, is_rejected: bool) -> SessionR
 
 def _build_business_reject(request: Request, step: Step) -> list[Field]:
     fields = {
+        Tag.MSG_TYPE: BUSINESS_MESSAGE_REJECT,
+        Tag.REF_SEQ_NUM: request.fields.get(Tag.MSG_SEQ_NUM, b""),
+        Tag.REF_MSG_TYPE: request.msg_type,
         Tag.BUSINESS_REJECT_REF_ID: request.fields.get(BUSINESS_ID_TAGS.get(request.msg_type, b""), b""),
         Tag.BUSINESS_REJECT_REASON: b"%d" % choose_reason(step, Tag.BUSINESS_REJECT_REASON),
         Tag.TEXT: (step.text or "").encode("latin-1"),
     }
-    return apply_patch(_build_reject(BUSINESS_MESSAGE_REJECT, request, fields), list_changes(step))
+    return apply_patch([field for field in fields.items() if field[1]], list_changes(step))
 
 
-def _build_missing_tag_reject(request: Request, tag: bytes) -> list[Field]:
+def _reject_missing(tag: bytes) -> Step:
+    """Return the step that answers a request with the Reject(3) of the venue for a missing tag."""
     code = SessionRejectReason.REQUIRED_TAG_MISSING
-    fields = {
-        Tag.REF_TAG_ID: tag,
-        Tag.SESSION_REJECT_REASON: b"%d" % code.reason,
-        Tag.TEXT: code.format().text.encode(),
-    }
-    return _build_reject(REJECT, request, fields)
-
-
-def _build_reject(msg_type: bytes, request: Request, fields: Mapping[bytes, bytes]) -> list[Field]:
-    head = {
-        Tag.MSG_TYPE: msg_type,
-        Tag.REF_SEQ_NUM: request.fields.get(Tag.MSG_SEQ_NUM, b""),
-        Tag.REF_MSG_TYPE: request.msg_type,
-    }
-    return [field for field in {**head, **fields}.items() if field[1]]
+    message = f"35=3|45={{34}}|371={int(tag)}|372={{35}}|373={code.reason}|58={code.format().text}"
+    return Step(do="send", message=message)
 
 
 def _format_now() -> bytes:

@@ -51,7 +51,7 @@ def test_stock_quickfix_completes_a_multileg_order_an_allocation_and_a_dk(
         ack = client.report()
         assert (ack[35], ack[70], ack[87], client.rejected) == ("P", "AL1", "0", [])
     sandbox.venue.assert_no_protocol_errors()
-    assert " in DontKnowTrade(Q) " in repr(sandbox.venue.wait_for_message("DontKnowTrade"))
+    assert " DontKnowTrade(Q) " in repr(sandbox.venue.wait_for_message("DontKnowTrade"))
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.gateway.http.errors import ApiError
 from tests.kit.fix_client import values
 from tests.kit.waiting import until
 from tests.ordinal.sandbox.sandboxes import VERSIONS, RunningSandbox, Trader, rows, rule, run_sandbox, validate_reports
@@ -26,6 +27,8 @@ async def test_default_rules_fill_any_terms(sandbox: RunningSandbox) -> None:
     for number, (terms, row) in enumerate(expected.items()):
         await client.say(f"35=D|11={number}|{terms}")
         assert (await client.read(2, 39, 54, 38, 32, 31))[1] == f"2 {row}"
+    await client.say("35=D|55=A|54=1|60=NOW|38=5|40=1")
+    assert await client.read(1, 35, 371, 372, 373) == ["3 11 D 1"]
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -133,6 +136,17 @@ async def test_mass_requests_and_cancel_on_disconnect_include_kept_orders(sandbo
     await until(lambda: not sandbox.call("GET", "/orders")["orders"])
 
 
+async def test_kept_order_expires_and_is_not_filled_during_a_halt(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"accept"'))
+    await client.order(terms=f"{NEGATIVE}|59=6|126=22000101-00:00:00")
+    await client.read(1)
+    sandbox.venue.run_command("admin", "instrument", "halt", "XYZ")
+    with pytest.raises(ApiError, match="the instrument is halted"):
+        sandbox.step("fill")
+    await client.say("35=G|11=Y|41=X|126=NOW")
+    assert await client.read(2, 11, 39) == ["Y 0", "Y C"]
+
+
 async def test_order_that_a_template_has_answered_is_as_it_was_reported(sandbox: RunningSandbox) -> None:
     report = "35=8|37=B-{11}|17={id}|11={11}|150=F|39=1|55={55}|54={54}|38={38}|32=1|31=7|14=1|151=9999|6=7"
     client = await sandbox.start(rule(f'{{ do = "send", message = "{report}" }}'))
@@ -141,6 +155,17 @@ async def test_order_that_a_template_has_answered_is_as_it_was_reported(sandbox:
     await client.say("35=H|37=B-X")
     await client.say("35=F|11=Y|37=B-X")
     assert await client.read(2, 37, 11, 150, 39, 14, 6) == ["B-X X I 1 1 7", "B-X Y 4 4 1 7"]
+
+
+async def test_report_that_is_sent_by_hand_answers_its_request(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"silent"') + rule('"silent"', "cancel"))
+    await client.order()
+    await client.cancel()
+    await client.fix.heartbeat("sent")
+    sandbox.venue.send("OMS", "35=8|37=B|17=1|11=X|150=0|39=0")
+    assert [(it["order_id"], it["requests"]) for it in sandbox.call("GET", "/orders")["orders"]] == [("B", ["Y"])]
+    sandbox.venue.send("OMS", "35=8|37=B|17=2|11=Y|41=X|150=4|39=4")
+    assert (await client.read(2, 39), await client.status()) == (["0", "4"], "X - I 4 10000 0 0 -")
 
 
 async def test_kept_orders_and_overrides_outlast_a_restart(tmp_path: Path) -> None:
