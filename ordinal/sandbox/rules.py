@@ -172,13 +172,10 @@ class Condition(Table, frozen=True, kw_only=True):
 
     def matches(self, fields: Fields) -> bool:
         """Return whether a request matches, apart from `message` and `nth`."""
-        patterns = {tag.encode(): str(value) for tag, value in (self.tags or {}).items()}
-        if self.session is not None:
-            patterns[Tag.SENDER_COMP_ID] = self.session
-        if self.symbol is not None:
-            patterns[Tag.SYMBOL] = self.symbol
         return (
-            all(tag in fields and fnmatchcase(fields[tag].decode("latin-1"), it) for tag, it in patterns.items())
+            (self.symbol is None or _fits(fields.get(Tag.SYMBOL), self.symbol))
+            and (self.session is None or _fits(fields.get(Tag.SENDER_COMP_ID), self.session))
+            and (not self.tags or all(_fits(fields.get(tag.encode()), str(it)) for tag, it in self.tags.items()))
             and (self.side is None or fields.get(Tag.SIDE) in _SIDES[self.side])
             and _satisfies(fields.get(Tag.ORDER_QTY, b""), self.quantity)
             and _satisfies(fields.get(Tag.PRICE, b""), self.price)
@@ -344,6 +341,10 @@ def _find_line(text: str, rule: int, key: str) -> int:
         steps = re.compile(r"""\{(?:[^{}]|\{[^{}]*\})*\}|["']""").finditer(code, at, end)
         at = next((step.start() for number, step in enumerate(steps, 1) if number == int(index)), at)
     return text.count("\n", 0, at) + 1
+
+
+def _fits(value: bytes | None, pattern: str) -> bool:
+    return value is not None and fnmatchcase(value.decode("latin-1"), pattern)
 
 
 def _satisfies(value: bytes, condition: str | None) -> bool:

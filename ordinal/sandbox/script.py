@@ -367,14 +367,14 @@ class Script:
         leaves = order.attributes.quantity - order.cum_qty
         if not leaves:
             raise OrderEndedError("the order is filled")
-        quantity = min(leaves, _count_lots(order, step.quantity or "100%"))
+        quantity = min(leaves, _count_lots(order, step.quantity)) if step.quantity else leaves
         return FillOrder(
             order.entry.participant,
             order.position,
             _encode_overrides(step, fields),
             order.find_status(),
             quantity,
-            self._count_ticks(order, step.price or "limit+0"),
+            (not step.price and order.attributes.price) or self._count_ticks(order, step.price or "limit+0"),
             is_late=not order.is_open,
         )
 
