@@ -13,7 +13,7 @@ from statistics import median
 import uvloop
 
 from bench.machine import ROOT, read_cpu_us, read_resident_mib
-from bench.options import SINGLE, Options
+from bench.options import Options
 from bench.rounds import SATURATED_IN_FLIGHT
 from bench.targets import DEADLINE_S, paused_collector, start_venue
 from bench.venues import plan_members, read_limits, write_config
@@ -25,6 +25,7 @@ from tests.kit.load.order_program import BUY, DAY, MIDDLE_TICKS, ROUND_LOT, SELL
 from tests.kit.ports import HOST
 from tests.kit.program import ORDINAL
 
+SINGLE = "single"
 BURST_ORDERS = 10_000
 _QUIET_S = 0.3
 

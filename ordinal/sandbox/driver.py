@@ -2,8 +2,8 @@
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -287,6 +287,7 @@ class RuleDriver:
                 for _ in range(min(len(lane.received), _REQUESTS_PER_TURN)):
                     work = lane.received.popleft()
                     await (self._answer(work) if isinstance(work, Request) else self._end(*work))
+            self._progress.set()
             if lane.received:
                 await self._wait_for_outcomes()  # other sessions' steps would otherwise queue behind a whole burst
         lane.is_running = False
@@ -380,6 +381,7 @@ class RuleDriver:
             await asyncio.sleep(float(steps[0].after))
             async with self._lanes[run.session].turn:
                 steps = await self._run_until_delay(run, steps, has_waited=True)
+            self._progress.set()
 
     async def _run_until_delay(self, run: _Run, steps: Sequence[Step], has_waited: bool = False) -> Sequence[Step]:
         """Run the steps that are due, and return the rest. A step that fails ends its script."""
@@ -482,9 +484,20 @@ class RuleDriver:
 
     # --- manual control
 
+    @asynccontextmanager
+    async def _interrupt(self, session: str) -> AsyncIterator[None]:
+        """Run between two requests of a session, or at once if a fault of its rule waits for the client."""
+        lane = self._lanes[session]
+        await self._wait_until(lambda: lane.waits_for_client or not lane.turn.locked())
+        async with nullcontext() if lane.waits_for_client else lane.turn:
+            try:
+                yield
+            finally:
+                self._progress.set()
+
     async def run_manual_step(self, order: Order, step: Step) -> Order:
         """Run a step for an order, or for its oldest unanswered request, and return the order. Raises StepError."""
-        async with self._lanes[order.entry.session].turn:
+        async with self._interrupt(order.entry.session):
             await self._wait_for_order(order if isinstance(order, ClientOrder) else None)
             order = follow(order)
             is_pending_new = not order.is_acknowledged and bool(order.order_id)
@@ -499,7 +512,7 @@ class RuleDriver:
 
         A message with the ClOrdID of one of the session's orders or requests counts as it would in a rule for that.
         """
-        async with self._lanes[to.session].turn:
+        async with self._interrupt(to.session):
             messages = self._open_script(None, None, to).render(step)
             for message in messages:
                 await self._wait_for_outcomes()

@@ -191,11 +191,12 @@ class Proxy:
         self.add_event(name, f"sequence numbers set: {listed}")
 
     def has_unread_input(self) -> bool:
-        """Return whether the gateway has yet to read a message that is in the log."""
+        """Return whether the gateway has yet to read a message in the log, unless its client holds that up."""
         sessions = self.gateway.ports["order_entry"].registry.sessions
         return any(
-            name in sessions and (sessions[name].numbers[0] or 0) <= relay.client.last_seq_num
+            owned.fix.next_in <= relay.client.last_seq_num and not owned.is_input_delayed
             for name, relay in self.relays.items()
+            if name in sessions and (owned := sessions[name].owned) is not None
         )
 
     def find_faults(self, session: str) -> FaultScript:
