@@ -112,6 +112,8 @@ class _Published:
     position: int = -1
     answer: TapePayload | None = None
     unawaited: tuple[_Run, Step] | None = None
+    is_applied: bool = False
+    """Whether the orders already show its result, which does not depend on the matcher."""
 
 
 class RuleDriver:
@@ -158,9 +160,12 @@ class RuleDriver:
                 self._on_tape_record(decode_tape(payload))
             elif run.stream == scripts.STREAM:
                 self._last_step = position
-                if self._unread:  # otherwise an earlier run has published it
-                    self._unread[0].position = position
-                    self._unfinished.append(self._unread.popleft())
+                published = self._unread.popleft() if self._unread else None  # or else an earlier run's
+                if published is not None:
+                    published.position = position
+                    self._unfinished.append(published)
+                if published is not None and published.is_applied:
+                    continue
                 if isinstance(step := decode_script_step(payload), ReleaseRequest):
                     self.orders.on_release(position, step)
             elif run.stream.startswith("orders/"):
@@ -218,6 +223,7 @@ class RuleDriver:
             order.last_step = self._published
         if isinstance(record, ReleaseRequest):
             self.orders.on_answered(record.held)
+            published.is_applied = self.orders.apply_kept_report(record)
         return published
 
     async def _wait_for_outcomes(self) -> None:
@@ -442,7 +448,7 @@ class RuleDriver:
             if self._sessions.send_directly(run.session, record):
                 continue
             published = self._publish(record, script.order)
-            if script.order is not None or script.kept:
+            if not published.is_applied and (script.order is not None or script.kept):
                 await self._wait_for_order(script.order)
             if isinstance(published.answer, CommandRejected):
                 raise _explain_reject(published.answer)

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
+from functools import lru_cache
 from typing import NamedTuple
 
 from ordinal.exchange.records.trading.order_entry import OrdStatus, TimeInForce
@@ -194,6 +195,7 @@ def set_terms(terms: Sequence[Field], values: Mapping[bytes, bytes]) -> list[Fie
     return [*values.items(), *(field for field in terms if field[0] not in values)]
 
 
+@lru_cache(maxsize=1_024)
 def parse_number(text: bytes) -> Fraction | None:
     """Return the value of a price or quantity, or None if it is absent or malformed."""
     return Fraction(text.decode()) if _NUMBER.fullmatch(text) else None

@@ -334,6 +334,15 @@ class ClientOrders:
         self.on_answered(position)
         return None if position is None else self.unanswered.pop(position, None)
 
+    def apply_kept_report(self, step: ReleaseRequest) -> bool:
+        """If a step only carries the report of a kept order, apply it without waiting for the log, and return True."""
+        order = self.kept.get(step.request.orig_cl_ord_id) if isinstance(step.request, CancelOrder) else None
+        envelope = read_envelope(step.overrides) if order is not None and step.is_rejected else None
+        if order is None or envelope is None or not envelope.message:
+            return False
+        self._on_kept_report(order, envelope, self._take_answered(step.held))
+        return True
+
     def on_release(self, position: int, step: ReleaseRequest) -> None:
         """Note that a request's answer is in the log. A new order gets the step's position."""
         request = self._take_answered(step.held)

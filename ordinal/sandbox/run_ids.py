@@ -13,6 +13,7 @@ from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
 from ordinal.sandbox.wire import Frame
 
 _PARTITION = DEFAULT_SYMBOL_PARTITION.encode()
+_ID_START, _STREAM_START = _PARTITION + b"-", _PARTITION + b"/"
 _DIGITS = string.digits + string.ascii_lowercase
 _RANDOM_DIGITS = 3
 _UNCHANGED_TAGS = frozenset((
@@ -40,6 +41,7 @@ class RunIds:
         self.suffix = suffix
         self._suffix = suffix.encode()
         self._named = _PARTITION + self._suffix
+        self._id_start, self._stream_start = self._named + b"-", self._named + b"/"
 
     def present(self, identifier: str) -> str:
         """Return an ID of the log as the clients know it."""
@@ -65,4 +67,4 @@ class RunIds:
         return Frame(frame.begin_string, fields)
 
     def _add_suffix(self, value: bytes) -> bytes:
-        return value.replace(_PARTITION + b"-", self._named + b"-").replace(_PARTITION + b"/", self._named + b"/")
+        return value.replace(_ID_START, self._id_start).replace(_STREAM_START, self._stream_start)
