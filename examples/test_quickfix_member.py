@@ -64,12 +64,14 @@ class Member(fix.Application):
         return tuple(report.get(str(tag)) for tag in tags)
 
 
-@pytest.fixture
-def member(ordinal_venue, tmp_path):
-    ordinal_venue.run_command("dictionary", "--directory", ".")
-    (tmp_path / "quickfix.cfg").write_text(SETTINGS.format(venue=ordinal_venue))
-    settings, store = fix.SessionSettings(str(tmp_path / "quickfix.cfg")), fix.MemoryStoreFactory()
-    application = Member(ordinal_venue.password)
+@pytest.fixture(scope="module")
+def member(ordinal_sandbox):
+    """Log on once. `ordinal_venue` resets the same sandbox before each test, and keeps this connection."""
+    ordinal_sandbox.run_command("dictionary", "--directory", ".")
+    config = ordinal_sandbox.directory / "quickfix.cfg"
+    config.write_text(SETTINGS.format(venue=ordinal_sandbox))
+    settings, store = fix.SessionSettings(str(config)), fix.MemoryStoreFactory()
+    application = Member(ordinal_sandbox.password)
     initiator = fix.ThreadedSocketInitiator(application, store, settings)
     initiator.start()
     try:

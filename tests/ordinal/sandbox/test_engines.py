@@ -108,6 +108,7 @@ async def test_tls_uses_a_generated_authority_that_outlasts_a_restart(tmp_path: 
                 connections.append((reader, writer))
                 writer.write(build_logon("FIX.4.4"))
                 await reader.readuntil(b"\x0135=A\x01")
+            sandbox.call("POST", "/reset", {"keep_sessions": True})
             order = f"11=X|55=A|54=1|60={utc_now()}|38=1|40=1|9001={'x' * 15_000}|"
             writer.write(framed(f"35=D|49=OMS|50=DESK|56=BROKER|34=2|52={utc_now()}|{order}"))
             for reader, _ in connections:

@@ -1,6 +1,7 @@
 """A reset under a client that stays up, the numbers of a first Logon, and sessions that differ only in their SubIDs."""
 
 import asyncio
+import json
 import re
 from pathlib import Path
 
@@ -38,6 +39,7 @@ def list_ids(frames: list[str]) -> set[str]:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.long
 async def test_sessions_of_every_port_continue_with_new_ids(sandbox: RunningSandbox, version: str) -> None:
     client = await sandbox.start(version=version)
     copies = await sandbox.log_on("DC", "drop_copy", version)
@@ -61,6 +63,7 @@ async def test_sessions_of_every_port_continue_with_new_ids(sandbox: RunningSand
     assert rows(await client.fix.heartbeat("kept"), 34) == ["8"]
 
 
+@pytest.mark.long
 async def test_ids_differ_after_any_reset_and_in_a_new_process(sandbox: RunningSandbox) -> None:
     async def collect(sandbox: RunningSandbox) -> set[str]:
         copies = await sandbox.log_on("DC", "drop_copy", "FIXT.1.1")
@@ -89,6 +92,7 @@ def test_ids_that_count_messages_get_the_suffix_and_those_of_the_client_do_not()
     assert [value for _, value in shown.fields] == [b"BX", b"1-2.run", b"sym-1.run/OMS", b"sym-1-7", b"sym-10-7"]
 
 
+@pytest.mark.long
 async def test_id_names_its_order_only_in_its_own_run(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(symbol="PARTIAL")
     await client.order()
@@ -133,6 +137,24 @@ async def test_nothing_that_was_pending_arrives_after_a_reset(sandbox: RunningSa
     sandbox.audit()
 
 
+async def test_reset_forgets_quotes_contracts_kept_orders_and_overrides(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('{ do = "accept", tags = { 37 = "BRK1" } }'))
+    sandbox.call("PUT", "/quotes/XYZ", {"bid": "9", "ask": "11"})
+    await client.order("KEPT", "38=1|40=2|44=-1")
+    await client.order("FUTURE", "38=1|40=2|44=1|167=FUT|200=202703")
+    await client.read(2)
+    sandbox.call("POST", "/sessions/OMS/send", {"message": "35=B|148=old|33=1|58=old|"})
+    await client.read(1)
+    keep(sandbox)
+    assert (sandbox.call("GET", "/orders")["orders"], sandbox.call("GET", "/quotes")["quotes"]) == ([], [])
+    await client.send("H", "37=BRK1|11=OTHER")
+    await client.order("KEPT", "38=1|40=2|44=-1")
+    await client.order("FUTURE", "38=1|40=1")
+    assert await client.read(5, 11, 39, 31, 200) == [
+        "OTHER 8 - -", "KEPT 0 - -", "KEPT 2 -1 -", "FUTURE 0 - -", "FUTURE 2 100 -",
+    ]  # fmt: skip
+
+
 async def test_resend_across_a_reset_gap_fills_the_earlier_reports(sandbox: RunningSandbox) -> None:
     client = await sandbox.start()
     await client.order("OLD")
@@ -149,6 +171,7 @@ async def test_resend_across_a_reset_gap_fills_the_earlier_reports(sandbox: Runn
     assert (rows(again, 34, 36, 11), values(again, 17)) == (["2 4 -", "4 - NEW", "5 - NEW"], values(first, 17))
 
 
+@pytest.mark.long
 async def test_burst_before_a_reset_is_forgotten_and_input_during_it_is_answered(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"silent"'))
     await client.fix.send(b"".join(client.fix.order_frame(f"O{n}", "buy 1 XYZ 1") for n in range(1_500)))
@@ -161,6 +184,7 @@ async def test_burst_before_a_reset_is_forgotten_and_input_during_it_is_answered
     assert numbers(replies) == [*range(2, 2 + len(replies))]
 
 
+@pytest.mark.long
 async def test_cancel_on_disconnect_outlasts_a_reset_and_is_not_caused_by_it(sandbox: RunningSandbox) -> None:
     copies = await sandbox.log_on("DC", "drop_copy")
     declared = {"session": [{"comp_id": "OMS", "participant": "OMS", "cancel_on_disconnect": True}]}
@@ -175,6 +199,7 @@ async def test_cancel_on_disconnect_outlasts_a_reset_and_is_not_caused_by_it(san
     assert rows(await copies.frames(2), 11, 150) == ["NEW 0", "NEW 4"]
 
 
+@pytest.mark.long
 async def test_client_that_was_away_at_a_reset_continues_or_starts_again(sandbox: RunningSandbox) -> None:
     client = await sandbox.log_on()
     await client.log_off()
@@ -202,6 +227,7 @@ async def test_new_client_replaces_one_that_an_earlier_test_left_connected(sandb
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.long
 async def test_first_logon_adopts_a_high_number_and_asks_for_nothing(sandbox: RunningSandbox, version: str) -> None:
     client = Trader(await connect(sandbox, 57, version=version))
     (high,) = numbers(await client.fix.frames(1))
@@ -215,11 +241,13 @@ async def test_first_logon_adopts_a_high_number_and_asks_for_nothing(sandbox: Ru
 
 
 @pytest.mark.parametrize("version", VERSIONS[1:])
+@pytest.mark.long
 async def test_first_logon_gets_the_number_that_it_expects(sandbox: RunningSandbox, version: str) -> None:
     client = await connect(sandbox, 57, "789=112|", version)
     assert rows(await client.heartbeat("in step"), 35, 34, 789) == ["A 112 58", "0 113 -"]
 
 
+@pytest.mark.long
 async def test_logout_for_a_low_number_decides_the_next_logon(sandbox: RunningSandbox) -> None:
     client = await connect(sandbox, 1)
     await client.frames(1)
@@ -240,6 +268,7 @@ def test_guess_exceeds_what_an_earlier_sandbox_has_sent_and_fits_in_31_bits() ->
     ]  # fmt: skip
 
 
+@pytest.mark.long
 async def test_either_number_is_set_on_a_live_session(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"accept"'))
     await client.order("A")
@@ -282,6 +311,7 @@ async def test_numbers_that_are_set_before_the_first_logon_are_not_adopted(sandb
     assert rows(await (await connect(sandbox, 57)).frames(2), 35, 34, 7) == ["A 9 -", "2 10 4"]
 
 
+@pytest.mark.long
 async def test_restart_keeps_adopted_numbers_and_the_ids_of_open_orders(tmp_path: Path) -> None:
     with run_sandbox("--data", str(tmp_path)) as (sandbox, process):
         client = Trader(await connect(sandbox, 57, "789=112|"), "PARTIAL")
@@ -290,6 +320,8 @@ async def test_restart_keeps_adopted_numbers_and_the_ids_of_open_orders(tmp_path
         await client.fix.log_off()
         process.terminate()
         process.wait()
+    names = tmp_path / "data" / "sandbox" / "clients.json"
+    names.write_text(json.dumps({"OMS": json.loads(names.read_text())["OMS"][:4]}))  # as release 1.0 wrote it
     with run_sandbox("--data", str(tmp_path)) as (sandbox, _):
         client = Trader(await connect(sandbox, client.fix.number), "PARTIAL")
         await client.send("F", f"11=Y|41=X|37={order_id}|60={utc_now()}")
@@ -297,6 +329,7 @@ async def test_restart_keeps_adopted_numbers_and_the_ids_of_open_orders(tmp_path
 
 
 @pytest.mark.parametrize(("tag", "reply_tag"), [(50, 57), (57, 50), (142, 143), (143, 142)])
+@pytest.mark.long
 async def test_sessions_differ_in_a_sub_id_or_location(sandbox: RunningSandbox, tag: int, reply_tag: int) -> None:
     clients = []
     for value in ("A", "B"):

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ordinal.gateway.fix.dictionary.tags import Version
-from tests.kit.quickfix_binding import skip_without_quickfix
+from tests.kit.stock_quickfix import StockClient
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, rule
 
 pytestmark = pytest.mark.long
