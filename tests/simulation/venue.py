@@ -170,6 +170,8 @@ class SimulatedVenue:
                 self.world.later(50 * MILLISECOND, self._start_operator)
             else:
                 task.result()
+                if self._operator_tasks:  # one was queued after the last had finished, but before this callback
+                    self._start_operator()
 
         start(process, self._run_operator_tasks, ended)
 

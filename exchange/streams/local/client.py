@@ -181,21 +181,22 @@ class LocalClient(asyncio.Protocol):
     async def close(self) -> None:
         """Send staged records, then disconnect permanently."""
         self._closing = True
-        if self._task is not None:
-            self._task.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await self._task
-        if self._transport is not None:
-            self._flush()
-            self._is_half_closed = True
-            # Half-close: a write to a fully closed socket would make the sequencer drop our last frames unread.
-            with contextlib.suppress(RuntimeError):  # the peer may have closed before uvloop reports it
-                if self._transport.can_write_eof():
-                    self._transport.write_eof()
-                else:  # TLS has no half-close, but sends buffered data first
-                    self._transport.close()
-            if self._lost is not None:
-                await asyncio.wait((self._lost,), timeout=_LINGER_S)
+        try:
+            if self._task is not None:
+                self._task.cancel()
+                await asyncio.wait((self._task,))  # suppressing its CancelledError would also swallow the caller's
+            if self._transport is not None:
+                self._flush()
+                self._is_half_closed = True
+                # Half-close: a write to a fully closed socket would make the sequencer drop our last frames unread.
+                with contextlib.suppress(RuntimeError):  # the peer may have closed before uvloop reports it
+                    if self._transport.can_write_eof():
+                        self._transport.write_eof()
+                    else:  # TLS has no half-close, but sends buffered data first
+                        self._transport.close()
+                if self._lost is not None:
+                    await asyncio.wait((self._lost,), timeout=_LINGER_S)
+        finally:
             if self._transport is not None:
                 self._transport.abort()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol, cast
@@ -82,8 +81,7 @@ class CommitterLink(asyncio.Protocol):
         """Send buffered data, then disconnect permanently."""
         if self._task is not None:
             self._task.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await self._task
+            await asyncio.wait((self._task,))
         if self._transport is not None:
             self._transport.close()
             await asyncio.wait((self._lost,), timeout=_LINGER_S)

@@ -293,3 +293,14 @@ async def test_process_fails_on_foreign_records_in_its_stream(tmp_path: Path) ->
         writer._transport.abort()
         with pytest.raises(ForeignRecordsError, match="orders/A/1 ends at 1, beyond its only writer's position 0"):
             await writer.failed
+
+
+async def test_a_task_can_be_canceled_while_it_closes_its_client(tmp_path: Path) -> None:
+    async with sequencer(tmp_path) as running, client(tmp_path, "writer") as connected:
+        await until(lambda: connected.connected)
+        closing = asyncio.create_task(connected.close())
+        await asyncio.sleep(0)
+        closing.cancel()
+        await asyncio.wait((closing,))
+        assert closing.cancelled()
+        await until(lambda: not running.peers)
