@@ -96,9 +96,10 @@ log = logger()
 
 
 class Handover(NamedTuple):
-    """What a reset keeps: the connections that are logged on, and the numbers of the clients that are not."""
+    """What a reset keeps: connections that are logged on, those that have sent nothing yet, and earlier numbers."""
 
     relays: "list[_Relay]"
+    silent: "list[_Relay]"
     earlier_numbers: dict[Identity, Numbers]
 
 
@@ -152,15 +153,22 @@ class Proxy:
 
     async def detach(self) -> Handover:
         """Take the connections that are logged on from this venue, once it has read what their clients have sent."""
+        silent = [relay for relay in self.connections if not relay.has_begun]
+        for relay in silent:
+            await relay.hold_logon()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_INPUT_WAIT_S):
+                while any(relay.is_logging_on for relay in self.connections):  # noqa: ASYNC110
+                    await asyncio.sleep(_POLL_S)
         relays = [*self.relays.values()]
         # No connection ends before all are ready, or a drop copy would show another's cancel on disconnect.
         await asyncio.gather(*(relay.stop_input() for relay in relays))
         await asyncio.gather(*(relay.stop_output() for relay in relays))
         kept = [relay for relay in relays if relay.is_suspended and not relay.task.done()]
-        self.connections.difference_update(kept)
+        self.connections.difference_update(kept, silent)
         numbers = {identity: self.get_numbers(name) for identity, name in self.first_use.names.items()}
         earlier = {key: it for key, it in self.earlier_numbers.items() if key not in numbers} | numbers
-        return Handover(kept, dict([*earlier.items()][-MAX_SESSIONS:]))
+        return Handover(kept, silent, dict([*earlier.items()][-MAX_SESSIONS:]))
 
     async def resume(self, handover: Handover) -> None:
         """Continue the sessions of an earlier venue in this one. Their clients notice nothing."""
@@ -168,6 +176,8 @@ class Proxy:
         with suppress(ApiError, CommandError):  # each connection then tries again, and reports its own error
             await self.first_use.open_sessions({relay.identity: relay.session for relay in handover.relays})
         await asyncio.gather(*(relay.resume(self) for relay in handover.relays))
+        for relay in handover.silent:
+            relay.move_to(self)
 
     def get_numbers(self, name: str) -> Numbers:
         """Return the numbers with which a session continues. They are None if its first Logon will decide them."""
@@ -258,6 +268,8 @@ class _Relay:
     def __init__(self, proxy: Proxy, client: socket.socket, purpose: Purpose) -> None:
         self.session = UNIDENTIFIED
         self.outbox = Outbox()
+        self.has_begun = self.is_logging_on = False
+        """Whether the client has sent its first message, and whether that still awaits its answer."""
         self.is_suspended = False
         """Whether the client's connection outlasts the present one to the gateway."""
         self._proxy = proxy
@@ -293,7 +305,10 @@ class _Relay:
         with suppress(OSError):  # which includes a timeout
             self._socket.setblocking(False)
             inbound = self._read_frames(self._socket)
-            first = await asyncio.wait_for(anext(inbound, None), LOGON_TIMEOUT_S)
+            async with asyncio.timeout(LOGON_TIMEOUT_S):  # wait_for can swallow the cancellation of a reset
+                first = await anext(inbound, None)
+            async with self._forwarding:
+                self.has_begun = self.is_logging_on = True
             if first is not None and await self._identify(first[0]):
                 await self._relay(first, inbound)
 
@@ -498,7 +513,7 @@ class _Relay:
 
     def _on_logon(self) -> bool:
         """Note the gateway's Logon, and return whether the client must get it."""
-        self._proxy.relays[self.session] = self
+        self._proxy.relays[self.session], self.is_logging_on = self, False
         is_adopted, is_repeated = self._proxy.next_logons.on_logon(self.session), self._is_logon_repeated
         self._is_number_adopted, self._is_logon_repeated = is_adopted, False
         return not is_repeated
@@ -590,13 +605,23 @@ class _Relay:
         """Log on to the gateway of a new venue with the session's numbers, and repeat the client's subscriptions."""
         self._proxy, self.is_suspended, self.client.is_unused = proxy, False, True
         if not self.task.done():
-            proxy.connections.add(self)
             try:
                 async with asyncio.timeout(LOGON_TIMEOUT_S):
                     if not (await self._open_session(self.session) and await self._log_on_again()):
                         self.outbox.close()
             except OSError:  # which includes the timeout
                 self.outbox.close()
+        self.move_to(proxy)
+
+    async def hold_logon(self) -> None:
+        """Leave the Logon of a client that has sent nothing yet for the venue that `move_to` will name."""
+        await self._forwarding.acquire()
+
+    def move_to(self, proxy: Proxy) -> None:
+        """Forward the client's input to a new venue."""
+        self._proxy = proxy
+        if not self.task.done():
+            proxy.connections.add(self)
         self._forwarding.release()
 
     async def _log_on_again(self) -> bool:

@@ -177,13 +177,17 @@ class Sandbox:
             except OSError:  # there are no descriptors left
                 client.close()
 
-    def _serve_http(self, venue: SandboxVenue, application: web.Application, limits: ListenerLimits) -> None:
-        """Serve a venue's application in place of the previous one, which may still answer the request to reset."""
+    def _serve_http(self, application: web.Application, limits: ListenerLimits) -> None:
+        """Serve a venue's application in place of the previous one, which may still answer the request to reset.
+
+        aiohttp caches each application with its middlewares, so these must not refer to the venue and its orders.
+        """
+        self._application = application
 
         @web.middleware
         async def wait_until_open(request: web.Request, handler: Handler) -> web.StreamResponse:
             await self._is_open.wait()
-            if venue is not self._venue:
+            if application is not self._application:
                 raise ApiError("not_ready", "the sandbox was reset; repeat the request on a new connection")
             return await handler(request)
 

@@ -72,7 +72,7 @@ records_per_s = 1_000_000_000
 _NAME = re.compile(rf'^name = "{SANDBOX_NAME}(|\.[0-9a-z]+)"$', re.MULTILINE)
 _CREDENTIALS = f'[tokens.{DEMO}]\nrole = "administrator"\nsha256 = "{hash_token(DEMO)}"\n'
 
-Serve = Callable[["SandboxVenue", web.Application, ListenerLimits], None]
+Serve = Callable[[web.Application, ListenerLimits], None]
 """Serves the monitor's application on the sandbox's HTTP port."""
 
 
@@ -198,7 +198,7 @@ class SandboxVenue:
     def serve(self, application: web.Application, operator: OperatorService, limits: ListenerLimits) -> None:
         """See Extension."""
         self.operator = operator
-        self._serve(self, application, limits)
+        self._serve(application, limits)
 
 
 def _plan_process(venue: Venue, data_dir: Path) -> ProcessConfig:

@@ -212,6 +212,15 @@ async def test_client_that_was_away_at_a_reset_continues_or_starts_again(sandbox
     assert rows(await (await connect(sandbox, 1)).heartbeat("new"), 35, 34) == ["A 1", "0 2"]
 
 
+async def test_client_that_is_about_to_log_on_stays_connected(sandbox: RunningSandbox) -> None:
+    silent = await FixClient.connect(sandbox.venue.order_entry_port, "LATER")
+    early = await connect(sandbox, 1)
+    keep(sandbox)
+    await silent.log_on()
+    for client in (silent, early):
+        assert rows(await client.heartbeat("kept"), 35, 34) == ["A 1", "0 2"]
+
+
 async def test_new_client_replaces_one_that_an_earlier_test_left_connected(sandbox: RunningSandbox) -> None:
     left = await sandbox.start()
     await left.order()
