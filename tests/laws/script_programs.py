@@ -15,6 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
 from tests.laws.partitions import SequencedPartition, corrupt, request_on
 
@@ -31,6 +32,7 @@ def script_program(seed: int, length: int) -> list[Record]:
         participant_set(scripts.COUNTERPARTY),
         LimitSet("remembered_orders", choice.choice((4, 1000))),
         day_end_at(60_000),
+        LimitSet(RULES, Rules.RELEASE_1_1),
     ):
         sequence.put("refdata", encode(record))
     phases = {20: TradingPhase.OPENING_AUCTION, 28: TradingPhase.CONTINUOUS}
@@ -56,7 +58,8 @@ def _choose_step(choice: random.Random, sequence: SequencedPartition, cl_ord_id:
         sequence.put("orders/ACME/ACME-1", encode(HeldRequest(order, b"35=D\x01")))
         return scripts.ReleaseRequest("ACME", None, overrides, None, "ACME-1", position, order, choice.random() < 0.1)
     target = choice.choice(sequence.accepted[-5:])
-    head = "ACME", target.order_position, overrides, choice.choice(_PENDING)
+    named = target.order_position if position % 5 else scripts.LATEST_ORDER
+    head = "ACME", named, overrides, choice.choice(_PENDING)
     steps = [
         scripts.ReleaseRequest(
             *head, "ACME-1", None, request_on(choice, position, cl_ord_id, target), choice.random() < 0.2
