@@ -183,6 +183,34 @@ class OwnedSession:
         self.store.request_state(mark_sent)
         self.flush()
 
+    @property
+    def is_fresh(self) -> bool:
+        """Whether the session has received nothing, and has nothing to resend."""
+        return self.journal.state.is_fresh
+
+    def renumber(self, next_in: int | None, next_out: int | None) -> None:
+        """Change either sequence number, and journal it. Only a sandbox does this (decision 197).
+
+        A lower number would identify two messages, so the earlier messages can then no longer be resent.
+        """
+        fix, store, state = self.fix, self.store, self.journal.state
+        next_in, next_out = next_in or fix.next_in, next_out or fix.next_out
+        if (next_in, next_out) == (fix.next_in, fix.next_out):
+            return
+        is_lower = next_in < fix.next_in or next_out < fix.next_out
+        store.record_sent()
+        if is_lower:
+            self.journal.acknowledge(fix.next_out - 1)
+        fix.renumber(next_in, next_out, starts_sequence=is_lower)
+
+        def update_state() -> None:
+            changed = fix.numbers
+            state.sequence_index, state.next_out = changed.sequence_index, changed.next_out
+            state.acked_seq_num, state.last_application = changed.acked_seq_num, changed.last_application
+
+        store.request_state(update_state)
+        store.record_sent()
+
     # --- input
 
     def on_data(self, data: bytes, now: Instant) -> None:

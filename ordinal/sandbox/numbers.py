@@ -13,7 +13,7 @@ from ordinal.gateway.sessions.handler import SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.ports.registry import Application
 from ordinal.sandbox.wire import Frame
-from ordinal.times import Instant
+from ordinal.times import Instant, UtcSeconds
 
 _CLOCK_ORIGIN_S = 1_700_000_000
 _LOWEST_GUESS, _HIGHEST_GUESS = 1_000_000, 2_000_000_000
@@ -39,7 +39,7 @@ def read_number(frame: Frame, tag: bytes = Tag.MSG_SEQ_NUM) -> int:
     return max(0, parse_unsigned(frame.find(tag), SEQ_NUM_DIGITS))
 
 
-def adopt_numbers(logon: Frame, earlier: Numbers, now_s: int) -> Numbers:
+def adopt_numbers(logon: Frame, earlier: Numbers, now: UtcSeconds) -> Numbers:
     """Return the numbers that a session's first Logon implies. `earlier` has those from before a reset, if any."""
     number = read_number(logon)
     if logon.find(Tag.RESET_SEQ_NUM_FLAG) == b"Y" or not number:
@@ -52,7 +52,7 @@ def adopt_numbers(logon: Frame, earlier: Numbers, now_s: int) -> Numbers:
         return Numbers(number, earlier.next_out)
     # A number that is too high costs a gap fill, but one that is too low ends the session. The guess must also exceed
     # that of an earlier process and all that it has sent since, so it rises with the time and with the client's number.
-    guess = max(_LOWEST_GUESS, now_s - _CLOCK_ORIGIN_S) + number * _ANSWERS_PER_MESSAGE
+    guess = max(_LOWEST_GUESS, now - _CLOCK_ORIGIN_S) + number * _ANSWERS_PER_MESSAGE
     return Numbers(number, min(guess, _HIGHEST_GUESS))
 
 
@@ -60,30 +60,6 @@ def find_expected_number(message: Frame) -> int | None:
     """If a message is a client's Logout for a MsgSeqNum that was too low, return the number that it has expected."""
     match = _TOO_LOW.search(message.find(Tag.TEXT)) if message.msg_type == LOGOUT else None
     return None if match is None else int(match[1])
-
-
-def renumber(owned: OwnedSession, numbers: Numbers) -> None:
-    """Change the numbers of a session, and journal them.
-
-    A lower number would then identify two messages, so the earlier messages can no longer be resent.
-    """
-    fix, store, journal = owned.fix, owned.store, owned.journal
-    next_in, next_out = numbers.next_in or fix.next_in, numbers.next_out or fix.next_out
-    if (next_in, next_out) == (fix.next_in, fix.next_out):
-        return
-    is_lower = next_in < fix.next_in or next_out < fix.next_out
-    store.record_sent()
-    if is_lower:
-        journal.acknowledge(fix.next_out - 1)
-    fix.renumber(next_in, next_out, starts_sequence=is_lower)
-
-    def update_state() -> None:
-        state, changed = journal.state, fix.numbers
-        state.sequence_index, state.next_out = changed.sequence_index, changed.next_out
-        state.acked_seq_num, state.last_application = changed.acked_seq_num, changed.last_application
-
-    store.request_state(update_state)
-    store.record_sent()
 
 
 class NextLogons:
@@ -98,7 +74,7 @@ class NextLogons:
 
     def offer(self, session: str, logon: Frame, earlier: Numbers) -> None:
         """Note the numbers of a client's Logon, which the gateway is about to get."""
-        self._offered[session] = adopt_numbers(logon, earlier, int(time.time()))
+        self._offered[session] = adopt_numbers(logon, earlier, UtcSeconds(int(time.time())))
 
     def start_afresh(self, session: str) -> None:
         """Treat the next Logon of a session as its first."""
@@ -112,14 +88,14 @@ class NextLogons:
 
     def apply(self, owned: OwnedSession) -> None:
         """Set the numbers of a session that the gateway has acquired, before it checks the Logon."""
-        if owned.journal.state.is_fresh:
+        if owned.is_fresh:
             self._adopting.add(owned.name)
         numbers = self._offered.pop(owned.name, Numbers())
         numbers = numbers if owned.name in self._adopting else Numbers()
         if chosen := self.chosen.pop(owned.name, None):
             self._adopting.discard(owned.name)
             numbers = chosen.over(numbers)
-        renumber(owned, numbers)
+        owned.renumber(*numbers)
 
 
 class NumberedApplication:

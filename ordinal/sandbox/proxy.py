@@ -54,7 +54,6 @@ from ordinal.sandbox.numbers import (
     Numbers,
     find_expected_number,
     read_number,
-    renumber,
 )
 from ordinal.sandbox.outbox import Outbox
 from ordinal.sandbox.rules import SERVED_TYPES, Step
@@ -189,7 +188,7 @@ class Proxy:
         """Set a session's numbers now or, if it is not logged on, for its next Logon. Raises StepError."""
         session, chosen = self.find_session(name), self.next_logons.chosen
         if session is not None and session.owned is not None and session.is_logged_on:
-            renumber(session.owned, numbers)
+            session.owned.renumber(*numbers)
             session.owned.flush()
             if name in self.relays:
                 self.relays[name].on_renumbered(numbers)
@@ -638,7 +637,7 @@ class _Relay:
         while session is not None and not self._reading.done():
             owned = session.owned
             if owned is not None and not self._is_logon_repeated and owned.fix.next_in > len(frames):
-                renumber(owned, Numbers(next_in=self._next_in))
+                owned.renumber(self._next_in, None)
                 owned.flush()
                 self._proxy.add_event(self.session, "the reset has kept the session")
                 return True

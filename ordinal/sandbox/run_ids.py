@@ -21,7 +21,7 @@ _UNCHANGED_TAGS = frozenset((
     *DATA_TAGS.values(),
 ))  # fmt: skip
 """The fields whose values the client chooses, and those whose length is stated."""
-_COUNTED_IDS = {b"BX": Tag.APPL_RESPONSE_ID, b"BY": b"1356"}
+_COUNTED_IDS = {b"BX": Tag.APPL_RESPONSE_ID, b"BY": Tag.APPL_REPORT_ID}
 """By MsgType, the IDs that derive from sequence numbers: ApplResponseID(1353) and ApplReportID(1356)."""
 
 

@@ -274,6 +274,7 @@ class Tag:
     APPL_RESPONSE_ID: Final = b"1353"
     APPL_RESPONSE_ERROR: Final = b"1354"
     REF_APPL_ID: Final = b"1355"
+    APPL_REPORT_ID: Final = b"1356"
     REF_APPL_LAST_SEQ_NUM: Final = b"1357"
     NO_FILLS: Final = b"1362"
     FILL_EXEC_ID: Final = b"1363"

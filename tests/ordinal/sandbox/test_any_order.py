@@ -177,6 +177,8 @@ async def test_kept_orders_and_overrides_outlast_a_restart(tmp_path: Path) -> No
         await client.read(5)
     with run_sandbox("--data", str(tmp_path)) as (sandbox, _):
         again = Trader(await sandbox.log_on(number=client.fix.number))
+        # The kill may precede the journal's record of the last input, which the sandbox would then request again.
+        await again.fix.send(again.fix.frame("4", f"36={again.fix.number + 1}|"))
         await again.cancel("C", "A")
         await again.cancel("D", "B")
         frames = [it for it in await again.fix.until("|11=D|") if it.startswith(("35=8|", "35=P|"))]
