@@ -141,8 +141,13 @@ MANY_SESSIONS = Load("FIRM", _ROUND[:1], {b"0": 1}, rounds=5, round_ns=50 * MILL
 
 def measure_calls_per_order(layout: str, load: Load) -> dict[str, float]:
     """Send a load to an otherwise quiet venue. Return the calls per order, by process."""
+    with deferred_gc():  # the venue must be garbage when this ends, so another function holds it
+        return _send_load(layout, load)
+
+
+def _send_load(layout: str, load: Load) -> dict[str, float]:
     world = World(seed=1)
-    with deferred_gc(), hosted(world, ()), captured_log(world, []):
+    with hosted(world, ()), captured_log(world, []):
         venue = SimulatedVenue(world, layout)
         for client in (*venue.clients, *venue.ledger_users):
             client.quiet = True
