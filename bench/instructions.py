@@ -21,14 +21,16 @@ import uvloop
 from bench.latency import SESSIONS, tabulate
 from bench.machine import ROOT
 from bench.options import LAYOUTS, STANDARD, Options
-from bench.targets import Target, start_ordinal
-from bench.venues import check_out, plan_members
+from bench.targets import Target, start_target
+from bench.venues import check_out, plan_members, read_limits, write_config
 from docs.generators.figures import Cell, Table
 from ordinal.exchange.hosting.status_client import NODE
 from tests.kit.load.order_program import OrderProgram, alternating_program, seeded_program
 
 LONE_ORDERS, SATURATED_ORDERS, WINDOW = 100, 4_000, 500
 IDLE_S = 5
+_PATIENT_LIMITS = {"hang_timeout_s": 600}
+"""Under valgrind, a burst can keep a process from answering the supervisor for longer than the default."""
 _PERF = ("perf", "stat", "--field-separator=,", "--event=instructions:u")
 _PERF_START_S = 0.5
 _VALGRIND = (
@@ -72,8 +74,10 @@ def find_tool() -> Tool | None:
 
 
 async def _measure(options: Options, tool: Tool, name: str, layout: str, tree: Path, scratch: Path) -> dict[str, Cell]:
+    members, limits = plan_members(SESSIONS), read_limits(tree) | _PATIENT_LIMITS
+    config = write_config(scratch / "".join(filter(str.isalnum, name)), members, layout, limits, tree)
     async with AsyncExitStack() as stack:
-        target = await start_ordinal(stack, name, layout, plan_members(SESSIONS), scratch, tree, tool.wrapper)
+        target = await start_target(stack, name, config, members, tree, tool.wrapper)
         # Python specializes the code that it has run a few times.
         await target.run(seeded_program(options.resize(SATURATED_ORDERS) // 4, SESSIONS, prefix="w"), window=WINDOW)
         await target.run(alternating_program(options.resize(LONE_ORDERS // 4), 0, SESSIONS, "v"), window=1)

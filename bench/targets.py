@@ -134,18 +134,12 @@ async def start_venue(
 
 
 async def start_ordinal(
-    stack: AsyncExitStack,
-    name: str,
-    layout: str,
-    members: VenueLayout,
-    scratch: Path,
-    tree: Path = ROOT,
-    wrapper: Sequence[str] = (),
+    stack: AsyncExitStack, name: str, layout: str, members: VenueLayout, scratch: Path, tree: Path = ROOT
 ) -> Target:
     """Start a layout below `scratch`, and log on its members."""
     directory = scratch / "".join(filter(str.isalnum, name))
     config = write_config(directory, members, layout, read_limits(tree), tree)
-    return await start_target(stack, name, config, members, tree, wrapper)
+    return await start_target(stack, name, config, members, tree)
 
 
 async def start_target(
