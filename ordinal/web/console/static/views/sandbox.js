@@ -101,9 +101,9 @@ export function showSandbox(root, _query, signal) {
   }
 
   const inputsOf = { fill: { quantity, price, text }, bust: {}, correct: { quantity: newQuantity, price: newPrice } };
-  function runStep({ target }) {
+  function runStep({ target, detail }) {
     const { id, action, fill } = target.dataset;
-    if (!action) return;
+    if (!action || detail > 1) return; // the second click of a double click may land on a row that has just moved up
     const inputs = Object.entries(inputsOf[action] ?? { text });
     const keys = Object.fromEntries(inputs.map(([key, input]) => [key, input.value.trim()]).filter(([, value]) => value));
     if (fill) keys.fill = Number(fill);
