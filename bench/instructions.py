@@ -9,7 +9,6 @@ import re
 import shutil
 import signal
 import subprocess
-import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
@@ -28,7 +27,6 @@ from ordinal.exchange.hosting.status_client import NODE
 from tests.kit.load.order_program import OrderProgram, alternating_program, seeded_program
 
 LONE_ORDERS, SATURATED_ORDERS, WINDOW = 100, 4_000, 500
-IDLE_S = 5
 _PATIENT_LIMITS = {"hang_timeout_s": 600}
 """Under valgrind, a burst can keep a process from answering the supervisor for longer than the default."""
 _PERF = ("perf", "stat", "--field-separator=,", "--event=instructions:u")
@@ -81,34 +79,17 @@ async def _measure(options: Options, tool: Tool, name: str, layout: str, tree: P
         # Python specializes the code that it has run a few times.
         await target.run(seeded_program(options.resize(SATURATED_ORDERS) // 4, SESSIONS, prefix="w"), window=WINDOW)
         await target.run(alternating_program(options.resize(LONE_ORDERS // 4), 0, SESSIONS, "v"), window=1)
-        idle = await _count_idle(tool, target, options.resize(IDLE_S))
-        program = alternating_program(options.resize(LONE_ORDERS), 0, SESSIONS, "l")
-        lone = await _count_orders(tool, target, program, 1, idle)
-        program = seeded_program(options.resize(SATURATED_ORDERS), SESSIONS)
-        saturated = await _count_orders(tool, target, program, WINDOW, idle)
+        lone = await _count(tool, target, alternating_program(options.resize(LONE_ORDERS), 0, SESSIONS, "l"), 1)
+        saturated = await _count(tool, target, seeded_program(options.resize(SATURATED_ORDERS), SESSIONS), WINDOW)
     totals = {"One order at a time": sum(lone.values()), "Saturated": sum(saturated.values())}
     return {**totals, **{f"Saturated, `{process}`": count for process, count in saturated.items()}}
 
 
-async def _count_idle(tool: Tool, target: Target, seconds: int) -> dict[str, float]:
-    """Return the instructions per second of each process that sees orders, while there are none."""
+async def _count(tool: Tool, target: Target, program: OrderProgram, window: int) -> dict[str, float]:
+    """Return the thousands of instructions per order, by process. The supervisor sees no order."""
     async with tool.count(target.pids) as counts:
-        await asyncio.sleep(seconds)
-    return {name: count / seconds for name, count in counts.items() if name != NODE}
-
-
-async def _count_orders(
-    tool: Tool, target: Target, program: OrderProgram, window: int, idle: Mapping[str, float]
-) -> dict[str, float]:
-    """Return the thousands of instructions per order, by process.
-
-    The idle cost is subtracted, because valgrind makes a run so long that status polls would be a large part of it.
-    """
-    async with tool.count(target.pids) as counts:
-        start = time.monotonic()
         await target.run(program, window=window)
-        seconds = time.monotonic() - start
-    return {name: (counts[name] - rate * seconds) / len(program) / 1000 for name, rate in idle.items()}
+    return {name: count / len(program) / 1000 for name, count in counts.items() if name != NODE}
 
 
 @asynccontextmanager
