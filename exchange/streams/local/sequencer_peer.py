@@ -218,10 +218,10 @@ class Peer(asyncio.Protocol):
     def _on_leave_group(self, body: bytes) -> None:
         """Serve a subscription on its own from now on. If it was the lead, a standby replaces it."""
         (number,) = typed_fields(body, int)
+        self._sequencer.flush()  # standbys in other processes must receive only blocks that are written
         subscription = self._subscriptions.get(number)
         if subscription is None or subscription.interval_ms:
             return  # a reader that must rewind has no subscription until it subscribes again
-        self._sequencer.flush()  # standbys in other processes must receive only blocks that are written
         table = self._sequencer.subscriptions
         table.remove(subscription)
         subscription.replica_group = ""
@@ -286,14 +286,16 @@ class Peer(asyncio.Protocol):
         """Send the blocks that were not served at once, the ends of the streams this peer writes, and level changes."""
         if self._writer is None or self._paused:
             return  # a paused peer is updated when it resumes
-        # Blocks come first: a replica does not publish output that it knows to be settled, so it would not be compared.
         behind = [
             each
             for each in self._subscriptions.values()
             if each.sent_position < each.appender.levels[SEQUENCED] and not each.interval_ms
         ]
+        # Blocks come first: a replica does not publish output that it knows to be settled, so it would not be compared.
         for subscription in behind:
-            self.queue_blocks(subscription)
+            # After a failed write, the last sequenced blocks are not in the log. Their reader would have to rewind.
+            if subscription.level != SEQUENCED or self._sequencer.failed is None:
+                self.queue_blocks(subscription)
         self._queued += self._writer.take_progress()
         if behind and self._subscriptions:  # a failed delivery ends all subscriptions
             self._queued += take_level_updates(behind)

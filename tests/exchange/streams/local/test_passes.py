@@ -22,12 +22,15 @@ ORDERS = "orders/A/1"
 
 
 class WatchedDisk(Disk):
-    """Keeps the bytes of each write."""
+    """Keeps the bytes of each write. Writes fail once it is full."""
 
     def __init__(self) -> None:
         self.writes: list[bytes] = []
+        self.is_full = False
 
     def write(self, descriptor: int, pieces: Sequence[bytes]) -> int:
+        if self.is_full:
+            raise OSError(28, "No space left on device")
         self.writes.append(b"".join(pieces))
         return super().write(descriptor, pieces)
 
@@ -87,6 +90,28 @@ async def test_an_append_is_written_before_it_is_acknowledged_in_memory(tmp_path
         journal.stage([b"<sent>"])
         await until(lambda: seen)
         assert seen == [[[b"<sent>"]]]
+
+
+@pytest.mark.parametrize("replica_group", ["", "matcher"])
+async def test_a_block_whose_write_failed_is_not_sent_with_a_progress_update(
+    tmp_path: Path, replica_group: str
+) -> None:
+    disk = WatchedDisk()
+    async with (
+        sequencer(tmp_path, NO_PROGRESS_UPDATES, disk) as running,
+        client(tmp_path, "writer") as writer,
+        client(tmp_path, "observer") as outside,
+    ):
+        orders = writer.publication("sym-1", ORDERS, None)
+        reader = Recorder(SEQUENCED, Position(0)).subscribe(outside, replica_group=replica_group)
+        orders.stage([b"written"])
+        await reader.wait_for(ORDERS, 1)
+        disk.is_full = True
+        orders.stage([b"lost"])
+        await until(lambda: running.failed)
+        running._send_progress()
+        await outside.state("sym-1")  # the reply follows whatever the update has sent
+        assert reader.of(ORDERS) == [(0, b"written")]
 
 
 async def test_only_the_readers_of_a_block_are_served_before_the_next_progress_update(
