@@ -110,6 +110,7 @@ class DecoderDriver:
         )
 
     def _wants(self, stream: str) -> bool:
+        """Select the streams to receive. Both engines ask before they deliver a stream, which fills `_unread_ticks`."""
         if self.decoder.reads(stream):
             return True
         if self._has_ticks(stream):

@@ -103,7 +103,7 @@ class MemoryTransport(asyncio.Transport):
         other = self.other
         if other is None:
             return
-        if not other._received:
+        if not other._received:  # `call_soon`, inlined because every pass of an order does this twice
             self._server.queue.append(other._deliver)
             if not self._server.is_due:
                 self._server.wake()

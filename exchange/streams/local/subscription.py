@@ -78,6 +78,7 @@ class ServedSubscription:
         frames: list[Frame] = []
         appender = self.appender
         end = appender.levels[self.level]
+        # A reader either lists the streams that it wants, or takes all but those that it has asked to ignore.
         wanted = None if self.streams is None else self._find_numbers(self.streams)
         is_unwanted = self._ignored.issuperset if wanted is None else wanted.isdisjoint
         while self.next < end and budget > 0:
@@ -211,7 +212,7 @@ class SubscriptionTable:
         self.at_live_edge: dict[ServedSubscription, None] = {}
         """The subscriptions at level SEQUENCED that have a new block. The sequencer serves and clears them."""
         self._awaiting_commit: dict[ServedSubscription, End] = {}
-        """The others that have one, with the end of the last such block."""
+        """The subscriptions at a commit level that have a new block, with the end of the last such block."""
 
     def add(self, subscription: ServedSubscription) -> None:
         """Start delivering to a subscription."""

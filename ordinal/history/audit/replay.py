@@ -163,12 +163,14 @@ def audit_venue(
     selected = [name for name in venue.partitions if name in ends and only in (None, name)]
     # Other partitions hold no decoder output.
     audited = [name for name in selected if name in venue.audited_partitions]
-    # The user partitions are audited together, because the same decoders write to all of them.
     users = [name for name in audited if name in venue.user_partitions]
-    groups = {", ".join(group): group for group in (users if name in users else [name] for name in audited)}
+    groups: dict[str, list[str]] = {}
+    for name in audited:
+        group = users if name in users else [name]  # together, because the same decoders write to all of them
+        groups[", ".join(group)] = group
     tasks: dict[str, Task[Any]] = {} if plan is None else {**plan.tasks}
     tasks |= {key: partial(_audit_group, venue, log, ends, from_checkpoint, group) for key, group in groups.items()}
-    # User partitions have many records, but these are the cheapest to derive.
+    # The largest first, but the user partitions last: their many records are the cheapest to derive.
     longest = sorted(groups, key=lambda key: (groups[key] is users, -ends[groups[key][0]]))
     records = sum(ends[name] for name in (audited if plan is None else selected))
     results = run_tasks(tasks, progress, jobs, records, longest)
@@ -494,7 +496,10 @@ class PartitionAudit:
                 if "*" not in pattern and pattern not in optional:  # report it even if it is empty
                     self._result_for(pattern, source)
         self._followers = [source for source in self._sources if source.name == partition and source.begin.end == 0]
-        """The sources whose input is read together with the output. That of a checkpoint begins before its output."""
+        """The sources whose input is read together with the output.
+
+        A source that starts at a checkpoint is not among them, because its input begins before the compared range.
+        """
         self.start = min((self._first_output_position(log, source) for source in self._sources), default=Position(0))
         self.proved = End(self.start)
         self._bookkeeping = None
@@ -524,8 +529,8 @@ class PartitionAudit:
         """Do what `advance` does, and yield the sequencing time of each run before comparing it."""
         recent = RecentRuns(log, self._partition)
         for source in self._sources:
-            shared = recent if source in self._followers else None
-            source.extend_input(log, input_ends.get(source.name, End(0)), shared)
+            input_end = input_ends.get(source.name, End(0))
+            source.extend_input(log, input_end, recent if source in self._followers else None)
         first, stop = Position(self.proved), min(end, log.partitions[self._partition].end)
         if first < stop:
             report_at: int = first
