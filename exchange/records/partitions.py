@@ -56,12 +56,6 @@ class PartitionKind(Enum):
         return tuple(filter(self._pattern.fullmatch, partitions))
 
 
-def find_reported_partition(user_stream: str) -> str | None:
-    """Return the symbol partition whose reports a user stream holds, or None for the stream of its heartbeats."""
-    partition, _, participant = user_stream.partition("/")
-    return None if participant == "*" else partition
-
-
 def select_by_ticks(partitions: Iterable[str], ticks: Ticks) -> tuple[str, ...]:
     """Return the partitions that clock ticks reach in the given way, in the given order."""
     return tuple(name for name in partitions if (kind := PartitionKind.of(name)) is not None and kind.ticks is ticks)

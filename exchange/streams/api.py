@@ -356,11 +356,13 @@ class StreamClient(Protocol):
         acknowledged: bool = False,
         is_wanted: bool = False,
         preempts: bool = False,
+        participant: str = "",
     ) -> ExclusivePublication:
         """Take ownership of a stream, at its end. The claim and all earlier records are settled on return.
 
         NEXT_TOKEN is rejected while another live process holds the stream, unless `preempts` is set. An explicit higher
-        token always preempts the holder.
+        token always preempts the holder. For a journal, `participant` says whose reports it records, so that the engine
+        can hold back market data until they have left (decision 192).
         Waits while the engine is unreachable. Raises ClaimRejectedError.
         """
 

@@ -85,7 +85,7 @@ class SessionAcquirer:
         If `is_wanted` is set, the current owner checks whether its client is still alive. A new session treats `resets`
         as already applied. Raises ClaimRejectedError if another gateway owns the session, unless `preempts` is set.
         """
-        writer = await self._claim(entry.comp_id, is_wanted, preempts)
+        writer = await self._claim(entry, is_wanted, preempts)
         try:
             state, reason = await self._recover_state(entry, writer, profile)
             if not writer.next:
@@ -137,18 +137,20 @@ class SessionAcquirer:
     def _epoch(self) -> Epoch:
         return self._clients[SESSION].epoch(SESSION) or Epoch(0)
 
-    async def _claim(self, name: str, is_wanted: bool, preempts: bool) -> ExclusivePublication:
+    async def _claim(self, entry: entities.Session, is_wanted: bool, preempts: bool) -> ExclusivePublication:
         """Claim a session's journal, retrying while another gateway may be releasing it.
 
         After a sequencer restart, the previous owner has `owner_grace_ms` to reclaim it. On JetStream, a claim with
         `is_wanted` takes the journal over once its owner has been silent for that long.
         """
         deadline = asyncio.get_running_loop().time() + _RELEASE_WAIT_S
+        participant = entry.participant if entry.purpose == "order_entry" else ""
         while True:
             try:
                 return await self._clients[SESSION].claim(
-                    SESSION, name, acknowledged=True, is_wanted=is_wanted, preempts=preempts
-                )
+                    SESSION, entry.comp_id, acknowledged=True, is_wanted=is_wanted, preempts=preempts,
+                    participant=participant,
+                )  # fmt: skip
             except ClaimRejectedError as error:
                 is_releasing = (
                     error.reject_reason == ClaimRejectReason.HELD and asyncio.get_running_loop().time() <= deadline

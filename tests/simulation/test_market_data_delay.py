@@ -9,11 +9,12 @@ from ordinal.config.process_plan import OBSERVER
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.streams.api import ReadRun
 from tests.simulation import venue as simulated
+from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import hosted
 from tests.simulation.network import Network
 from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
-from tests.simulation.world import MILLISECOND, SECOND, World
+from tests.simulation.world import MILLISECOND, SECOND, SimulatedProcess, World
 
 _ORDER = b"11=%d\x0154=1\x0138=10\x0144=9.90\x0155=ALFA\x0160=20260105-09:00:00\x0140=2\x01"
 
@@ -42,8 +43,21 @@ def _quiet_venue(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         yield
 
 
+def find_gateway(venue: SimulatedVenue, session: str) -> SimulatedProcess:
+    gateways = [process for process in venue.processes.values() if process.gateway]
+    return next(each for each in gateways if each.gateway.ports["order_entry"].registry.sessions[session].owned)
+
+
+def send_test_request(client: FixClient) -> None:
+    client._send(b"1", b"112=TEST\x01")
+    client._write()
+
+
 def send_orders(layout: str, count: int, spacing_ms: int, gateway_pause_ms: int = 0) -> Times:
-    """Send orders that rest, from 5 ms after a delivery timer. The gateway pauses after it has forwarded the first."""
+    """Send orders that rest, from 5 ms after a delivery timer.
+
+    Their gateway pauses after it has forwarded the first. Meanwhile, each other participant sends a TestRequest.
+    """
     world, times = World(1), Times()
     with hosted(world, ()), captured_log(world, []), pytest.MonkeyPatch.context() as patch:
         venue = SimulatedVenue(world, layout)
@@ -71,11 +85,15 @@ def send_orders(layout: str, count: int, spacing_ms: int, gateway_pause_ms: int 
         assert venue.subscriber.feed is not None
         venue.subscriber.feed.listeners.append(lambda _: times.updates.append(world.now))
         if gateway_pause_ms:
-            gateway = venue.processes["gateway-1"]
+            gateway = find_gateway(venue, member.name)
+            for other in venue.members:
+                if not other.name.startswith("ACME"):
+                    world.call_at(world.now + 2 * MILLISECOND, other.process, send_test_request, other)
             world.call_at(world.now + MILLISECOND // 10, gateway, gateway.block_for, gateway_pause_ms * MILLISECOND)
         for _ in range(count):
             world.call_at(world.now, member.process, send_order)
             world.run(world.now + spacing_ms * MILLISECOND)
+    assert world.escaped is None
     return times
 
 
@@ -86,8 +104,9 @@ def test_update_on_a_quiet_market_follows_the_report_at_once(layout: str) -> Non
         assert report < update < order + 3 * MILLISECOND  # the next delivery timer is at least 5 ms away
 
 
-def test_update_waits_for_the_report_of_a_slow_gateway() -> None:
-    times = send_orders("standard", 1, spacing_ms=40, gateway_pause_ms=10)
+@pytest.mark.parametrize("layout", ["standard", "separate"])  # the second has another gateway, which keeps journaling
+def test_update_waits_for_the_report_of_a_slow_gateway(layout: str) -> None:
+    times = send_orders(layout, 1, spacing_ms=40, gateway_pause_ms=10)
     (order,), (report,), (update,) = times.orders, times.reports, times.updates
     assert order + 10 * MILLISECOND < report < update
 

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 
-from ordinal.exchange.records.partitions import find_reported_partition
+from ordinal.exchange.records.trading.user_feed import ALL_PARTICIPANTS
 from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.subscription import ServedSubscription, serve
 
@@ -11,14 +11,18 @@ class EarlyDeliveries:
     """Serves the first event after a quiet interval as soon as its reports are on their way to the members.
 
     A partition is quiet while it causes no reports, so clock ticks, heartbeats and market data do not count. Its
-    readers become due when the next reports are sequenced. They are served after the next journal append is
-    acknowledged, because a gateway sends reports at that moment.
+    readers become due when the next reports are sequenced. They are served once a journal of each participant with
+    such a report has been appended to, because a gateway sends reports when that append is acknowledged.
     """
 
     def __init__(self) -> None:
-        self._quiet: defaultdict[str | None, dict[ServedSubscription, bool]] = defaultdict(dict)
-        """By partition: the subscriptions with no report in their current interval, and whether the last had none."""
-        self.due: dict[ServedSubscription, None] = {}
+        self._quiet: defaultdict[str, dict[ServedSubscription, bool]] = defaultdict(dict)
+        """By partition: the subscriptions with no report in their current interval.
+
+        The value is whether the previous interval had none either. Only then may the current one end early.
+        """
+        self.due: dict[ServedSubscription, set[str]] = {}
+        """The subscriptions to serve early, each with the participants whose reports it still waits for."""
 
     def start_interval(self, subscription: ServedSubscription) -> None:
         """Note that the timer is serving a subscription."""
@@ -34,12 +38,24 @@ class EarlyDeliveries:
     def on_sequenced(self, user_partition: Appender, streams: frozenset[int]) -> None:
         """Note that a block of a user partition, with these streams, is sequenced."""
         for number in streams:
-            partition = find_reported_partition(user_partition.streams[number].name)
+            partition, _, participant = user_partition.streams[number].name.partition("/")
+            if participant == ALL_PARTICIPANTS:  # heartbeats
+                continue
             for subscription, was_quiet in self._quiet.pop(partition, {}).items():
                 if was_quiet:
-                    self.due[subscription] = None
+                    self.due[subscription] = set()
+            for subscription, participants in self.due.items():
+                if subscription.appender.name == partition:
+                    participants.add(participant)
+
+    def on_journaled(self, participant: str) -> None:
+        """Note an append to the journal of one of a participant's order-entry sessions."""
+        for participants in self.due.values():
+            participants.discard(participant)
 
     def serve(self) -> None:
-        """Send the subscriptions that are due their blocks, in one write for each connection."""
-        due, self.due = self.due, {}
-        serve(due)
+        """Send their blocks to the subscriptions that are due and wait for no more reports."""
+        ready = [subscription for subscription, participants in self.due.items() if not participants]
+        for subscription in ready:
+            del self.due[subscription]
+        serve(ready)

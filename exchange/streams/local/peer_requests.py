@@ -79,6 +79,8 @@ class _OpenStream:
     tag: str | None
     is_acknowledged: bool = False
     """Whether the client waits for each append, as for a journal."""
+    participant: str = ""
+    """The participant whose reports this journal records, if any."""
     is_lost: bool = False
     """Whether the stream has a new owner. The client's further writes are dropped."""
 
@@ -158,10 +160,12 @@ class PeerWriter:
         request, name, stream_name, fencing_token, acknowledged, is_wanted = typed_fields(
             body, int, str, str, int, bool, bool
         )
+        preempts, participant = False, ""
+        if len(control_fields(body, 0)) > 6:  # a client of release 1.0 does not send these fields
+            *_, preempts, participant = typed_fields(body, int, str, str, int, bool, bool, bool, str)
         appender = _find_appender(self._sequencer, name)
         stream = self._bind_for_writing(request, appender, stream_name)
         holder = stream.writers.get(None)
-        preempts = control_fields(body, 0)[6:7] == (True,)  # a client of release 1.0 does not send this field
         if preempts and fencing_token == NEXT_TOKEN:
             fencing_token = stream.fencing_token + 1
         owner_may_reconnect = fencing_token == NEXT_TOKEN and self._sequencer.owner_may_reconnect(
@@ -177,7 +181,7 @@ class PeerWriter:
             raise RequestFailedError(request, reject_reason, reason)
         if holder is not None and holder is not self:
             holder.fence_out(appender, stream)
-        self._register_writer(appender, _OpenStream(stream, None, acknowledged))
+        self._register_writer(appender, _OpenStream(stream, None, acknowledged, participant))
         reply = partial(self._reply_to_claim, request, appender, stream, stream.fencing_token)
         self._sequencer.add_claim(PendingClaim(appender, stream, reply))
 
@@ -249,6 +253,8 @@ class PeerWriter:
                 self._report_difference(appender, stream)
             if opened.is_acknowledged:
                 self._appended[number][run.stream] = stream.end
+                if sequencer.early_deliveries.due:
+                    sequencer.early_deliveries.on_journaled(opened.participant)
         sequencer.schedule_flush(appender, self._connection if self._appended else None)
 
     def take_acknowledgements(self) -> list[bytes]:

@@ -130,7 +130,7 @@ class Sequencer:
             appender = self._add_appender(name)
             log.info("epoch started", partition=name, epoch=appender.epoch, position=appender.end)
         self._flush_due = False
-        self._awaited = False
+        self._awaited = False  # whether a reader or a claim waits for the next commit
         self._progress_due = False
         self._claims: list[PendingClaim] = []
         self._reconnects = ReconnectTracker(limits.owner_grace_ms / 1000)
@@ -267,9 +267,6 @@ class Sequencer:
         self._flush_due = False
         if self.failed is not None:
             return
-        # Before sealing, since the journal of new reports comes in a later flush than they do.
-        if self._acknowledging and self.early_deliveries.due:
-            self._loop.call_soon(self.early_deliveries.serve)  # a gateway in this process sends its reports first
         for appender in self.appenders.values():
             if appender.open_size:
                 self._seal(appender)
@@ -293,6 +290,8 @@ class Sequencer:
             serve(readers)
         for peer in acknowledged:
             peer.write_queued()
+        if acknowledged and self.early_deliveries.due:
+            self._loop.call_soon(self.early_deliveries.serve)  # a gateway in this process sends its reports first
         # Sync after delivery, so that readers at the live edge work in parallel with the disk. If no reader or claim is
         # waiting, defer to the next sync or progress update: an order thus shares a sync with its trade tape records.
         if self._awaited and self._unsynced:

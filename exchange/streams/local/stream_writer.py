@@ -183,13 +183,17 @@ class OwnedWriter(StreamWriter):
     """The local engine's `ExclusivePublication`. Once it is lost, the new owner must recover unsettled records."""
 
     __slots__ = (
-        "acknowledged", "appended", "fencing_token", "on_appended", "on_lost", "on_resumed", "on_wanted", "yielded",
+        "acknowledged", "appended", "fencing_token", "on_appended", "on_lost", "on_resumed", "on_wanted",
+        "participant", "yielded",
     )  # fmt: skip
 
-    def __init__(self, connection: WriterConnection, partition: str, name: str, acknowledged: bool) -> None:
+    def __init__(
+        self, connection: WriterConnection, partition: str, name: str, acknowledged: bool, participant: str = ""
+    ) -> None:
         super().__init__(connection, partition, name, None, from_end=True)
         self.yielded = False
         self.acknowledged = acknowledged
+        self.participant = participant
         self.fencing_token = 0
         self.appended = StreamEnd(0)
         self.on_appended: Callable[[], None] | None = None
