@@ -172,13 +172,15 @@ def _send_load(layout: str, load: Load) -> dict[str, float]:
 
 
 @pytest.fixture(autouse=True)
-def _without_random_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+def _without_random_settings(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(simulated, "_limits", lambda _: {})
     monkeypatch.setattr(simulated, "draw_schedule", lambda _: None)
     monkeypatch.setattr(simulated, "draw_terms", lambda _, venue: venue)
     monkeypatch.setattr(simulated, "DURABILITIES", ((0, 1),))
     monkeypatch.setattr(simulated, "GATEWAYS", (1,))
     monkeypatch.setattr(simulated, "COLLUSION_PROBABILITY", 0)
+    with deferred_gc():  # around the whole test, so that nothing refers to its venue when the garbage is collected
+        yield
 
 
 @pytest.mark.parametrize("layout", MAX_CALLS_PER_ORDER)
