@@ -93,12 +93,10 @@ def _run(
         directory = (data or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ordinal-")))).absolute()
 
         def announce(ports: Mapping[str, int]) -> None:
-            tls = (
-                [f"  TLS              required on the FIX ports; trust {directory / AUTHORITY_NAME}"] if has_tls else []
-            )
-            print_banner(
-                "the sandbox", [*_describe(host, ports, rules_file, directory, is_temporary=data is None), *tls]
-            )
+            lines = [*_describe(host, ports, rules_file, directory, is_temporary=data is None)]
+            if has_tls:
+                lines.append(f"  TLS              required on the FIX ports; trust {directory / AUTHORITY_NAME}")
+            print_banner("the sandbox", lines)
 
         async def run() -> None:
             await Sandbox(directory, host, port_base, rules, dialect.value, has_tls).run(announce)

@@ -41,7 +41,7 @@ from ordinal.gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.instruments import Instruments
-from ordinal.sandbox.orders import ClientOrder, ClientOrders, Order, follow
+from ordinal.sandbox.orders import ClientOrder, ClientOrders, Order, as_kept, follow
 from ordinal.sandbox.requests import Request, build_free_request
 from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
 from ordinal.sandbox.script import Script, check_fill_quantity
@@ -325,9 +325,7 @@ class RuleDriver:
                 script = self._open_script(None, order, request.sender)
                 await self._run_until_delay(_Run(script, order.entry.session), (cancel,))
             else:
-                script = self._open_script(
-                    None, order.convert() if isinstance(order, ClientOrder) else order, request.sender
-                )
+                script = self._open_script(None, as_kept(order), request.sender)
                 self._publish(script.report_status({Tag.MASS_STATUS_REQ_ID: mass.request_id}), None)
 
     def _open_script(self, request: Request | None, order: Order | None, to: Address | None = None) -> Script:
@@ -356,14 +354,11 @@ class RuleDriver:
         if request.is_duplicate:
             return (_DUPLICATE_REJECT,)
         if problem := self._find_excess(request):
-            return (
-                ACCEPT
-                if request.kind in ("cancel", "status") and not request.is_free
-                else Step(do="reject", text=problem),
-            )
+            needs_no_room = request.kind in ("cancel", "status") and not request.is_free
+            return (ACCEPT if needs_no_room else Step(do="reject", text=problem),)
         if request.kind == "status" and request.msg_type != ORDER_STATUS_REQUEST:
             return (ACCEPT,)  # an order that is resent
-        order: Order | None = request.kept[0] if request.kept else request.order
+        order = request.first_order
         if order is None or order.entry is request:
             return self.rules.select_steps(request.fields)
         return self.rules.select_steps(index_fields(order.terms) | request.fields)

@@ -4,8 +4,6 @@ A step puts the message in a private field of a report, and the proxy takes it o
 a client that is away, resent and copied like any report.
 """
 
-import itertools
-import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -25,12 +23,11 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
+from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.wire import ENVELOPE_TAG, NO_SYMBOL, Frame, encode_all, to_fix_4_4, translate_report
 
 MAX_MESSAGE_BYTES = 60_000
 """Maximum size of a message that a step sends."""
-_PROCESS = secrets.token_hex(5).upper()
-_NUMBERS = itertools.count(1)
 
 
 class Envelope(msgspec.Struct, array_like=True, frozen=True):
@@ -61,11 +58,6 @@ class Address(NamedTuple):
     route: bytes = b""
 
 
-def new_id() -> bytes:
-    """Return an ID that no sandbox has used, whether before a reset or in another process."""
-    return b"%b-%d" % (_PROCESS.encode(), next(_NUMBERS))
-
-
 def build_carrier(to: Address, envelope: Envelope, answered: int | None = None, order: str = "") -> ReleaseRequest:
     """Return a step whose only effect is a reject that carries an envelope.
 
@@ -81,7 +73,7 @@ def build_carrier(to: Address, envelope: Envelope, answered: int | None = None, 
     return ReleaseRequest(to.participant, None, b"", None, to.session, answered, status)
 
 
-def unload(carrier: ReleaseRequest) -> bytes:
+def encode_carried_fields(carrier: ReleaseRequest) -> bytes:
     """Return the fields that the reject of a carrier would have for the proxy: its route, and the envelope."""
     assert isinstance(carrier.request, CancelOrder | StatusRequest)
     return carrier.request.route + carrier.overrides
@@ -117,8 +109,10 @@ def _replace_body(frame: Frame, message: Sequence[Field], is_copy: bool) -> list
     if is_resent and msg_type in ADMIN_MSG_TYPES and msg_type != REJECT:  # FIX never resends these
         following = b"%d" % (int(frame.find(Tag.MSG_SEQ_NUM)) + 1)
         return [(Tag.MSG_TYPE, SEQUENCE_RESET), *header, (Tag.GAP_FILL_FLAG, b"Y"), (Tag.NEW_SEQ_NO, following)]
-    fixed = HEADER_TAGS if is_copy else (Tag.POSS_DUP_FLAG, Tag.ORIG_SENDING_TIME) if is_resent else ()
-    own = [field for field in fields if field[0] in HEADER_TAGS and field[0] not in fixed]
+    # A template may have header fields of its own, but not in a drop copy, and not those that mark a resend.
+    own = [] if is_copy else [field for field in fields if field[0] in HEADER_TAGS]
+    if is_resent:
+        own = [field for field in own if field[0] not in (Tag.POSS_DUP_FLAG, Tag.ORIG_SENDING_TIME)]
     return [
         message[0],
         *(field for field in header if field[0] not in dict(own)),

@@ -107,7 +107,7 @@ class FirstUse:
         )
         return [replace(it, scope_participants=trading) for it in own if it.participant == it.comp_id]
 
-    async def list_instruments(self, named: Iterable[tuple[Description, Use]]) -> list[str]:
+    async def open_instruments(self, named: Iterable[tuple[Description, Use]]) -> list[str]:
         """Return the venue's symbol for each instrument, which then exists. Raises like `open_sessions`."""
         listings = [self.instruments.resolve(*each) for each in named]
         if new := {listing.symbol: listing for listing in listings if listing.symbol not in self._listed}:

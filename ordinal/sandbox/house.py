@@ -53,7 +53,7 @@ class Quote(Struct, frozen=True):
 async def enter_orders(venue: SandboxVenue, orders: list[str]) -> None:
     """Enter all orders that are valid, and raise ApiError if any is not."""
     terms, rejects = [_split_order(text) for text in orders], []
-    symbols = await venue.proxy.first_use.list_instruments([(named, Use.QUOTE) for _, _, named, _ in terms])
+    symbols = await venue.proxy.first_use.open_instruments([(named, Use.QUOTE) for _, _, named, _ in terms])
     for text, (side, quantity, _, price), symbol in zip(orders, terms, symbols, strict=True):
         units = _find_units(venue, symbol)
         try:
@@ -79,7 +79,7 @@ def _split_order(text: str) -> tuple[Side, bytes, Description, bytes]:
 async def set_quote(venue: SandboxVenue, name: str, prices: QuotePrices) -> Quote:
     """Replace the orders of HOUSE in an instrument with a bid and an ask. Raises ApiError."""
     await venue.wait_until_idle()  # the orders that clients have sent get the old price
-    (symbol,) = await venue.proxy.first_use.list_instruments([(parse_name(name), Use.QUOTE)])
+    (symbol,) = await venue.proxy.first_use.open_instruments([(parse_name(name), Use.QUOTE)])
     if (phase := venue.driver.orders.get_phase(symbol)) not in ACCEPTED:
         raise ApiError("conflict", f"{name} is {phase.name.lower()}; it can be quoted only while it trades")
     units, records = _find_units(venue, symbol), [build_withdrawal(symbol)]

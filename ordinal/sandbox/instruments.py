@@ -29,13 +29,14 @@ COMPONENT_TAGS = (
 """The qualifiers that are in the Instrument component, in its order up to FIX 4.4."""
 QUALIFIER_TAGS = frozenset((*COMPONENT_TAGS, Tag.CURRENCY, Tag.SETTL_DATE))
 """The tags that can tell two instruments with the same Symbol(55) apart."""
-_TERMS = frozenset((Tag.SYMBOL_SFX, Tag.MATURITY_MONTH_YEAR, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE))
+_DEFINING_TAGS = frozenset((Tag.SYMBOL_SFX, Tag.MATURITY_MONTH_YEAR, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE))
 """The traits whose absence also means something: a share has no maturity, and a future has no strike."""
 _NUMBERS = (Tag.STRIKE_PRICE, Tag.CONTRACT_MULTIPLIER, Tag.COUPON_RATE)
 _PUT_OR_CALL_OF_CFI = {"OP": "0", "OC": "1"}
 _NAME = re.compile(r"(.+?)((?:\|[0-9]+=[^|]+)*)", re.DOTALL)
 
 _Traits = dict[bytes, str]
+"""Qualifiers in a form that can be compared; see `_read_traits`."""
 
 
 class Description(NamedTuple):
@@ -80,9 +81,9 @@ class Use(Enum):
     """What a request does with the instrument that it names."""
 
     ORDER = auto()
-    """It must have all the instrument's terms, and it settles what the instrument is."""
+    """It must have all the instrument's _DEFINING_TAGS, and it defines an instrument that was only a symbol."""
     WATCH = auto()
-    """It may omit terms, as a request for market data does."""
+    """It may omit qualifiers, as a request for market data does."""
     QUOTE = auto()
     """As WATCH, for a quote or an order of the counterparty."""
     REFER = auto()
@@ -92,14 +93,14 @@ class Use(Enum):
 class Listing(msgspec.Struct):
     """An instrument: the venue's `symbol` for it, the clients' one, and each qualifier that they have given it.
 
-    Until it `is_settled`, it stands for whichever contract with that symbol is named first. `quoted_as` is the name in
+    Until it `is_defined`, it stands for whichever contract with that symbol is named first. `quoted_as` is the name in
     its latest quote. If that has no qualifier, the quote also applies to the other instruments with its symbol.
     """
 
     symbol: str
     client_symbol: str
     qualifiers: dict[str, str] = {}
-    is_settled: bool = False
+    is_defined: bool = False
     quoted_as: str = ""
 
     @property
@@ -148,15 +149,15 @@ class Instruments:
         """Return the instrument that fits a description best. Of those that fit equally well, it is the oldest."""
         traits, fitting = _read_traits(named), self.list_fitting(named, use)
         if use is Use.QUOTE and named.qualifiers:  # the quote of one contract must not replace that of all
-            fitting = [listing for listing in fitting if listing.is_settled or not listing.is_default]
+            fitting = [listing for listing in fitting if listing.is_defined or not listing.is_default]
         elif use is Use.QUOTE:
             fitting = [it for it in fitting if it.is_default] or [it for it in fitting if not it.quoted_as]
 
         def rank(listing: Listing) -> tuple[bool, bool, int, bool]:
             own = self._traits[listing.symbol]
-            is_used = listing.is_settled or bool(listing.quoted_as)
-            has_same_terms = _TERMS.intersection(own) == _TERMS.intersection(traits)
-            return is_used, has_same_terms, len(own.keys() & traits), listing.is_default
+            is_used = listing.is_defined or bool(listing.quoted_as)
+            has_same_tags = _DEFINING_TAGS.intersection(own) == _DEFINING_TAGS.intersection(traits)
+            return is_used, has_same_tags, len(own.keys() & traits), listing.is_default
 
         return max(fitting, key=rank, default=None)
 
@@ -166,7 +167,7 @@ class Instruments:
         return [
             it
             for it in self._siblings.get(named.symbol, ())
-            if _fits(traits, self._traits[it.symbol], it.is_settled, use)
+            if _fits(traits, self._traits[it.symbol], it.is_defined, use)
         ]
 
     def list_price_sources(self, named: Description) -> Iterator[str]:
@@ -214,7 +215,7 @@ class Instruments:
         before, traits = msgspec.structs.astuple(listing), _read_traits(named)
         qualifiers = {tag.decode(): value.decode("latin-1") for tag, value in named.qualifiers}
         listing.qualifiers = qualifiers | listing.qualifiers
-        listing.is_settled |= use is Use.ORDER or not _TERMS.isdisjoint(traits)
+        listing.is_defined |= use is Use.ORDER or not _DEFINING_TAGS.isdisjoint(traits)
         if use is Use.QUOTE:
             listing.quoted_as = named.name
         self._traits[listing.symbol] |= traits
@@ -227,15 +228,15 @@ def may_mean(named: Description, order: Description | None) -> bool:
     return order is not None and order.symbol == named.symbol and _fits(_read_traits(named), _read_traits(order))
 
 
-def _fits(traits: _Traits, own: _Traits, is_settled: bool = True, use: Use = Use.REFER) -> bool:
+def _fits(traits: _Traits, own: _Traits, is_defined: bool = True, use: Use = Use.REFER) -> bool:
     """Return whether the traits in a request fit an instrument's `own`."""
     shared = own.keys() & traits.keys()
     if any(own[key] != traits[key] for key in shared):
         return False
-    if not is_settled or any(key.startswith(Tag.SECURITY_ID + b"/") for key in shared):
+    if not is_defined or any(key.startswith(Tag.SECURITY_ID + b"/") for key in shared):
         return True
-    own_terms, terms = _TERMS.intersection(own), _TERMS.intersection(traits)
-    return terms == own_terms if use is Use.ORDER else terms <= own_terms
+    needed, given = _DEFINING_TAGS.intersection(own), _DEFINING_TAGS.intersection(traits)
+    return given == needed if use is Use.ORDER else given <= needed
 
 
 def build_alias(symbol: str) -> str:

@@ -10,6 +10,7 @@ from fractions import Fraction
 from functools import lru_cache
 from typing import NamedTuple
 
+from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.records.trading.order_entry import OrdStatus, TimeInForce
 from ordinal.gateway.fix.codec.fields import Fields, parse_timestamp
 from ordinal.gateway.fix.dictionary.tags import (
@@ -30,8 +31,10 @@ _STATUSES = {b"%X" % status: status for status in OrdStatus}
 _ENDINGS = (OrdStatus.CANCELED, OrdStatus.EXPIRED, OrdStatus.REJECTED, OrdStatus.DONE_FOR_DAY)
 _PENDING = (OrdStatus.PENDING_NEW, OrdStatus.PENDING_CANCEL, OrdStatus.PENDING_REPLACE)
 _AMOUNT_TAGS = (Tag.ORDER_QTY, Tag.CASH_ORDER_QTY)
-REPLACED = b"%d" % 5
+REPLACED = b"5"
 """The ExecType(150) of an accepted replace."""
+OVERNIGHT_CODES = tuple(b"%d" % time_in_force for time_in_force in OVERNIGHT)
+"""The values of TimeInForce(59) that outlast the trading day."""
 
 
 class KeptFill(NamedTuple):

@@ -7,22 +7,30 @@ from typing import NamedTuple
 
 from ordinal.exchange.records.trading.order_entry import OrdStatus, TimeInForce
 from ordinal.gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_CANCEL_REJECT, Tag
-from ordinal.sandbox.envelope import new_id
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.kept import REPLACED, KeptOrder, format_number, merge_terms, parse_number, set_terms
+from ordinal.sandbox.kept import (
+    OVERNIGHT_CODES,
+    REPLACED,
+    KeptOrder,
+    format_number,
+    merge_terms,
+    parse_number,
+    set_terms,
+)
 from ordinal.sandbox.requests import Request
 from ordinal.sandbox.rules import ACCEPT, Settings, Step
+from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.steps import ENDINGS, OrderEndedError, StepError, choose_reason, count_share, select_fill
-from ordinal.sandbox.wire import NO_SYMBOL, index_fields, list_echoed
+from ordinal.sandbox.wire import NO_SYMBOL, UNPRICED_TYPES, index_fields, list_echoed
 
 _TERMS = (
     Tag.ACCOUNT, Tag.SYMBOL, Tag.SIDE, Tag.ORDER_QTY, Tag.ORD_TYPE, Tag.PRICE, Tag.STOP_PX, Tag.TIME_IN_FORCE,
     Tag.EXPIRE_DATE, Tag.EXPIRE_TIME, Tag.EXEC_INST, Tag.MIN_QTY, Tag.MAX_FLOOR,
 )  # fmt: skip
 """The terms that the venue would report itself. The others are echoed."""
-_UNDISCLOSED_SIDE, _MULTILEG_SECURITY, _TOO_LATE = 7, 3, 0
-_OVERNIGHT = (b"%d" % TimeInForce.GOOD_TILL_CANCEL, b"%d" % TimeInForce.GOOD_TILL_DATE)
-_UNPRICED_TYPES = tuple(b"%d" % order_type for order_type in (1, 3, 5))
+_UNDISCLOSED_SIDE = 7
+_MULTILEG_SECURITY = 3
+_TOO_LATE_TO_CANCEL = 0
 _LOT = Fraction(1, 10**8)
 """The precision of a quantity that follows from a share or from a cash amount."""
 
@@ -107,7 +115,7 @@ class KeptScript:
             **ids,
             Tag.ORD_STATUS: _find_status(self.order, request),
             Tag.CXL_REJ_RESPONSE_TO: 1 if request.kind == "cancel" else 2,
-            Tag.CXL_REJ_REASON: _TOO_LATE if is_late else choose_reason(step, Tag.CXL_REJ_REASON),
+            Tag.CXL_REJ_REASON: _TOO_LATE_TO_CANCEL if is_late else choose_reason(step, Tag.CXL_REJ_REASON),
             Tag.TRANSACT_TIME: self._now(),
             Tag.TEXT: "ORDER_ENDED: the order is no longer open" if is_late else step.text,
         }
@@ -139,7 +147,7 @@ class KeptScript:
             return self._restate(step)
         status = ENDINGS[step.do]
         after = self._end(status)
-        if status is OrdStatus.DONE_FOR_DAY and after.find(Tag.TIME_IN_FORCE) in _OVERNIGHT:
+        if status is OrdStatus.DONE_FOR_DAY and after.find(Tag.TIME_IN_FORCE) in OVERNIGHT_CODES:
             after.ending, after.is_done_for_day = None, True
         if status is OrdStatus.REJECTED:
             return self._report(after, status, step, {Tag.ORD_REJ_REASON: choose_reason(step, Tag.ORD_REJ_REASON)})
@@ -158,7 +166,9 @@ class KeptScript:
         quantity = count_quantity(after, step.quantity or "100%")
         if not quantity:
             raise StepError("the order has no OrderQty(38); give the step a quantity")
-        if after.quantity and not (quantity := min(quantity, after.quantity - after.cum_qty)) > 0:
+        if after.quantity:
+            quantity = min(quantity, after.quantity - after.cum_qty)
+        if quantity <= 0:
             raise OrderEndedError("the order is filled")
         after.cum_qty, after.notional = after.cum_qty + quantity, after.notional + quantity * price
         return self._report(after, b"F", step, self._describe_trade(quantity, price))
@@ -196,14 +206,17 @@ class KeptScript:
         price = Fraction(text.removeprefix("limit").replace(" ", ""))
         if not text.startswith("limit"):
             return price
-        limit = None if order.find(Tag.ORD_TYPE) in _UNPRICED_TYPES else parse_number(order.find(Tag.PRICE))
-        return price + (parse_number(order.find(Tag.STOP_PX)) or self._market_price() if limit is None else limit)
+        limit = None if order.find(Tag.ORD_TYPE) in UNPRICED_TYPES else parse_number(order.find(Tag.PRICE))
+        if limit is None:
+            limit = parse_number(order.find(Tag.STOP_PX)) or self._market_price()
+        return limit + price
 
     def _convert_cash(self, order: KeptOrder, price: Fraction) -> None:
         """Give an order for a cash amount the quantity that this buys (FIX 4.4 vol. 4, matrix L.1.b)."""
         cash = parse_number(order.find(Tag.CASH_ORDER_QTY))
         if cash and price > 0 and order.is_for_cash:
-            _set_quantity(order, order.cum_qty + max(0, (cash - order.notional) / price // _LOT) * _LOT)
+            affordable_lots = max(0, (cash - order.notional) / price // _LOT)
+            _set_quantity(order, order.cum_qty + affordable_lots * _LOT)
 
     def _report(
         self,
@@ -251,8 +264,11 @@ def _set_quantity(order: KeptOrder, quantity: Fraction) -> None:
 
 
 def _find_status(order: KeptOrder, answered: Request | None) -> OrdStatus:
-    implied = OrdStatus.FILLED if not order.is_open else OrdStatus.PARTLY_FILLED if order.cum_qty else OrdStatus.NEW
-    return order.find_status(answered) or implied
+    if status := order.find_status(answered):
+        return status
+    if not order.is_open:
+        return OrdStatus.FILLED
+    return OrdStatus.PARTLY_FILLED if order.cum_qty else OrdStatus.NEW
 
 
 def _list_fields(values: Mapping[bytes, object]) -> list[Field]:

@@ -29,8 +29,8 @@ class Numbers(NamedTuple):
     next_in: int | None = None
     next_out: int | None = None
 
-    def over(self, other: "Numbers") -> "Numbers":
-        """Return these numbers, with those of `other` in place of a missing one."""
+    def fill_from(self, other: "Numbers") -> "Numbers":
+        """Return these numbers, with that of `other` in place of a missing one."""
         return Numbers(self.next_in or other.next_in, self.next_out or other.next_out)
 
 
@@ -94,7 +94,7 @@ class NextLogons:
         numbers = numbers if owned.name in self._adopting else Numbers()
         if chosen := self.chosen.pop(owned.name, None):
             self._adopting.discard(owned.name)
-            numbers = chosen.over(numbers)
+            numbers = chosen.fill_from(numbers)
         owned.renumber(*numbers)
 
 

@@ -7,7 +7,7 @@ from fractions import Fraction
 
 from msgspec.structs import replace
 
-from ordinal.exchange.matching.order_types import OVERNIGHT, RESTING, TIMES_IN_FORCE
+from ordinal.exchange.matching.order_types import RESTING, TIMES_IN_FORCE
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
@@ -50,7 +50,16 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.sandbox.envelope import Address, Envelope, apply_patch, read_envelope
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.instruments import Instruments, describe, may_mean
-from ordinal.sandbox.kept import KeptFill, KeptOrder, format_number, is_answer, list_orders, merge_terms, set_terms
+from ordinal.sandbox.kept import (
+    OVERNIGHT_CODES,
+    KeptFill,
+    KeptOrder,
+    format_number,
+    is_answer,
+    list_orders,
+    merge_terms,
+    set_terms,
+)
 from ordinal.sandbox.quotes import HouseBook
 from ordinal.sandbox.requests import Request, find_pending_status, read_request
 from ordinal.sandbox.wire import Frame, index_fields, to_fix_4_4
@@ -65,7 +74,6 @@ IDENTIFIER_TAGS = (*_ORDER_ID_TAGS, Tag.EXEC_ID)
 """The tags whose value is remembered if a step sets it."""
 _MASS_REQUESTS = 1_000
 """The number of mass requests whose totals stay correct in a resend."""
-_OVERNIGHT_CODES = tuple(b"%d" % time_in_force for time_in_force in OVERNIGHT)
 
 
 @dataclass(slots=True, eq=False)
@@ -149,7 +157,8 @@ class ClientOrder:
 
     def convert(self) -> KeptOrder:
         """Return the order in its present state as one that the sandbox could keep. Both have the same `changes`."""
-        tick, lot = (Fraction(self.units[at], 10 ** self.units[at + 1]) for at in (0, 2))
+        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = self.units
+        tick, lot = Fraction(tick_mantissa, 10**tick_decimals), Fraction(lot_mantissa, 10**lot_decimals)
         values = {Tag.ORDER_QTY: format_number(self.attributes.quantity * lot)}
         if self.attributes.price is not None:
             values[Tag.PRICE] = format_number(self.attributes.price * tick)
@@ -326,7 +335,7 @@ class ClientOrders:
         request = None if position is None else self.unanswered.get(position)
         if request is not None and not request.is_answered:
             request.is_answered = True
-            order: Order | None = request.kept[0] if request.kept else request.order
+            order = request.first_order
             if order is not None and request in order.changes:
                 order.changes.remove(request)
 
@@ -423,7 +432,7 @@ class ClientOrders:
             order.overridden_ids[cause], self._has_overridden_ids = ids, True
             self._by_order_id[order.entry.participant, order.order_id] = order
 
-    def correct(self, session: str, frame: Frame) -> Frame:
+    def adapt_report(self, session: str, frame: Frame) -> Frame:
         """Return a message of the venue with the IDs that steps have set, and with the kept orders in its totals."""
         changes: dict[bytes, bytes] = {}
         if self._has_overridden_ids and (order := self._find_by_own_id(frame.find(Tag.ORDER_ID))):
@@ -553,7 +562,7 @@ class ClientOrders:
             if order.entry.session == report.session
             and order.entry.position < report.cause
             and (isinstance(order, KeptOrder) or order.position is None or order.position > report.cause)
-            and (report.good_till_cancel or dict(order.terms).get(Tag.TIME_IN_FORCE) not in _OVERNIGHT_CODES)
+            and (report.good_till_cancel or dict(order.terms).get(Tag.TIME_IN_FORCE) not in OVERNIGHT_CODES)
         ]
 
     def _forget_ended(self) -> None:
@@ -577,8 +586,18 @@ class ClientOrders:
 
 
 def follow(order: Order) -> Order:
-    """Return an order as it continues."""
-    return order.kept or order if isinstance(order, ClientOrder) else order
+    """Return the kept order that has taken an order's place, or else the order itself."""
+    return order.kept if isinstance(order, ClientOrder) and order.kept is not None else order
+
+
+def as_kept(order: Order) -> KeptOrder:
+    """Return an order of either kind with FIX fields and decimal amounts, to read its state."""
+    return order if isinstance(order, KeptOrder) else order.convert()
+
+
+def is_busted(fill: Fill | FillAmended | KeptFill) -> bool:
+    """Return whether the latest report of a trade has busted it."""
+    return not isinstance(fill, Fill) and fill.quantity == 0
 
 
 def _attach(request: Request, order: Order) -> None:

@@ -43,7 +43,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.sandbox.client_session import SUB_ID_TAGS, ClientSession
 from ordinal.sandbox.driver import RuleDriver
 from ordinal.sandbox.engines import find_remedy, refuse_version
-from ordinal.sandbox.envelope import Address, open_envelope, unload
+from ordinal.sandbox.envelope import Address, encode_carried_fields, open_envelope
 from ordinal.sandbox.faults import Fault, FaultScript
 from ordinal.sandbox.first_use import MAX_SESSIONS, FirstUse, Identity
 from ordinal.sandbox.market_data import omit_unserved
@@ -182,7 +182,7 @@ class Proxy:
         """Return the numbers with which a session continues. They are None if its first Logon will decide them."""
         session = self.find_session(name)
         current = Numbers() if session is None else Numbers(*session.numbers)
-        return self.next_logons.chosen.get(name, Numbers()).over(current)
+        return self.next_logons.chosen.get(name, Numbers()).fill_from(current)
 
     def set_numbers(self, name: str, numbers: Numbers) -> None:
         """Set a session's numbers now or, if it is not logged on, for its next Logon. Raises StepError."""
@@ -193,7 +193,7 @@ class Proxy:
             if name in self.relays:
                 self.relays[name].on_renumbered(numbers)
         elif name in chosen or len(chosen) < 2 * MAX_SESSIONS:
-            chosen[name] = numbers.over(chosen.get(name, Numbers()))
+            chosen[name] = numbers.fill_from(chosen.get(name, Numbers()))
         else:
             raise StepError(f"{len(chosen)} sessions have numbers for their next Logon; reset the sandbox")
         listed = ", ".join(f"{key} {number}" for key, number in numbers._asdict().items() if number)
@@ -234,7 +234,7 @@ class Proxy:
         if context.owned is None or not context.is_logged_on:
             raise StepError(f"session {session} is not logged on")
         assert isinstance(record, ReleaseRequest)
-        context.owned.fix.send_stored(ORDER_CANCEL_REJECT, unload(record), instant())
+        context.owned.fix.send_stored(ORDER_CANCEL_REJECT, encode_carried_fields(record), instant())
         context.owned.flush()
         return True
 
@@ -437,7 +437,7 @@ class _Relay:
                 self._proxy.next_logons.chosen[self.session] = Numbers(next_out=expected)
 
     async def _adapt_all(self, frames: list[Frame]) -> list[bytes]:
-        listed = zip(frames, await self._list_instruments(frames), strict=True)
+        listed = zip(frames, await self._open_instruments(frames), strict=True)
         return [self._adapt_inbound(self._proxy.ids.to_venue(frame), symbols).encode() for frame, symbols in listed]
 
     def _adapt_inbound(self, frame: Frame, symbols: Symbols) -> Frame:
@@ -462,17 +462,17 @@ class _Relay:
             self._proxy.add_event(self.session, (b"request %b is served without %b" % request).decode("latin-1"))
         return adapted
 
-    async def _list_instruments(self, frames: list[Frame]) -> list[Symbols]:
-        """List the instruments of several messages at once, because each change of the reference data takes time."""
+    async def _open_instruments(self, frames: list[Frame]) -> list[Symbols]:
+        """Create the instruments of several messages at once, because each change of the reference data takes time."""
         first_use, named = self._proxy.first_use, [*map(list_named, frames)]
         try:
-            symbols = iter(await first_use.list_instruments(chain.from_iterable(named)))
+            symbols = iter(await first_use.open_instruments(chain.from_iterable(named)))
             return [{description: next(symbols).encode() for description, _ in each} for each in named]
         except (ApiError, CommandError) as error:
             if len(frames) == 1:
                 self._warn("instrument not created", error)
                 return [{description: first_use.instruments.name_unlisted(description) for description, _ in named[0]}]
-        return [(await self._list_instruments([frame]))[0] for frame in frames]
+        return [(await self._open_instruments([frame]))[0] for frame in frames]
 
     def _warn(self, event: str, error: ApiError | CommandError | str) -> None:
         log.warning(event, session=self.session, reason=str(error))
@@ -519,7 +519,7 @@ class _Relay:
 
     def _adapt_outbound(self, frame: Frame) -> Frame:
         source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""
-        frame = self._proxy.driver.orders.correct(source.decode() or self.session, frame)
+        frame = self._proxy.driver.orders.adapt_report(source.decode() or self.session, frame)
         instruments = self._proxy.first_use.instruments
         if frame.msg_type in (SNAPSHOT_FULL_REFRESH, INCREMENTAL_REFRESH, SECURITY_STATUS):
             frame = add_qualifiers(frame, lambda symbol: self._watched.get(symbol, ()))
@@ -566,8 +566,10 @@ class _Relay:
 
     def on_renumbered(self, numbers: Numbers) -> None:
         """Note that the session's numbers have been set, so that a reset keeps the new ones."""
-        self.client.last_seq_num = (numbers.next_in or self.client.last_seq_num + 1) - 1
-        self.outbox.next_out = numbers.next_out or self.outbox.next_out
+        if numbers.next_in:
+            self.client.last_seq_num = numbers.next_in - 1
+        if numbers.next_out:
+            self.outbox.next_out = numbers.next_out
 
     # --- a reset that keeps the session
 

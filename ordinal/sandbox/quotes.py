@@ -1,6 +1,5 @@
 """The orders of the counterparty HOUSE in the real book, whose best prices are the quotes (decision 199). Sans-I/O."""
 
-import secrets
 from collections import defaultdict
 from collections.abc import Iterator
 from fractions import Fraction
@@ -20,6 +19,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY, ReleaseRequest
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderRejected, OrderReport, Report
 from ordinal.exchange.records.trading.user_feed import FillAmended
+from ordinal.sandbox.run_ids import new_id
 from ordinal.times import UtcNs
 
 QUOTE_SIZE = 1_000_000_000
@@ -102,4 +102,4 @@ def _release(request: MemberRequest) -> ReleaseRequest:
 
 
 def _create_id(prefix: str = "") -> str:
-    return prefix + secrets.token_hex(8)
+    return prefix + new_id().decode()

@@ -108,6 +108,11 @@ class Request:
         return _parse(self.message)[1]
 
     @property
+    def first_order(self) -> "ClientOrder | KeptOrder | None":
+        """The order that it is about, of either kind, or the first of several."""
+        return self.kept[0] if self.kept else self.order
+
+    @property
     def subject(self) -> SessionRecord:
         """The record without the wrapper of a possible duplicate."""
         return unwrap(self.record)

@@ -27,7 +27,7 @@ from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.faults import Fault
 from ordinal.sandbox.kept import KeptOrder, format_number
 from ordinal.sandbox.numbers import Numbers
-from ordinal.sandbox.orders import Order
+from ordinal.sandbox.orders import Order, as_kept, is_busted
 from ordinal.sandbox.rules import MAX_RULES_BYTES, Action, InvalidRulesError, Rules, Step, load_defaults, parse_json
 from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.steps import StepError
@@ -238,7 +238,7 @@ async def list_fills(context: Context, parameters: _OrderQuery) -> SandboxFills:
         for order in orders
         if parameters.session in ("", order.entry.session)
         for number in range(len(order.fills), 0, -1)
-        if getattr(order.fills[number - 1], "quantity", None) != 0
+        if not is_busted(order.fills[number - 1])
     ]
     return SandboxFills(
         [_present_fill(context.venue.proxy.ids, *fill) for fill in fills[: parameters.limit]], len(fills)
@@ -274,10 +274,7 @@ async def send_messages(context: Context, parameters: _BySession, body: Messages
         raise ApiError(
             "not_found", f"no session {parameters.session}; let it log on, and take its name from the message log"
         )
-    try:
-        count = await asyncio.shield(context.venue.driver.send(Address(session.entry.participant, session.name), step))
-    except StepError as error:
-        raise ApiError("conflict", str(error)) from error
+    count = await asyncio.shield(context.venue.driver.send(Address(session.entry.participant, session.name), step))
     outcome = "sent" if session.is_logged_on else "kept until the next Logon"
     return Done(f"{count} {'message' if count == 1 else 'messages'} {outcome}")
 
@@ -292,19 +289,13 @@ async def list_messages(context: Context, parameters: _MessageQuery) -> LoggedMe
 
 async def list_faults(context: Context, parameters: _BySession) -> PendingFaults:
     """List the faults of a session that have not occurred yet."""
-    try:
-        return PendingFaults(context.venue.proxy.find_faults(parameters.session).pending)
-    except StepError as error:
-        raise ApiError("conflict", str(error)) from error
+    return PendingFaults(context.venue.proxy.find_faults(parameters.session).pending)
 
 
 async def add_fault(context: Context, parameters: _BySession, body: bytes) -> PendingFaults:
     """Schedule a fault for a session, which need not have logged on yet. The body is JSON with the keys of a Fault."""
     fault = _read_table(Fault, _read_json(body), "")
-    try:
-        context.venue.proxy.find_faults(parameters.session).add(fault)
-    except StepError as error:
-        raise ApiError("conflict", str(error)) from error
+    context.venue.proxy.find_faults(parameters.session).add(fault)
     return await list_faults(context, parameters)
 
 
@@ -319,10 +310,7 @@ async def set_numbers(context: Context, parameters: _BySession, body: SequenceNu
     if body.next_in is None and body.next_out is None:
         raise ApiError("invalid_request", "next_in, next_out: both are missing; allowed: either or both, from 1")
     await context.venue.wait_until_idle()
-    try:
-        context.venue.proxy.set_numbers(parameters.session, Numbers(body.next_in, body.next_out))
-    except StepError as error:
-        raise ApiError("conflict", str(error)) from error
+    context.venue.proxy.set_numbers(parameters.session, Numbers(body.next_in, body.next_out))
     return SequenceNumbers(*context.venue.proxy.get_numbers(parameters.session))
 
 
@@ -404,7 +392,7 @@ def _format_order_id(ids: RunIds, order: Order) -> str | None:
 
 
 def _present_order(ids: RunIds, order: Order) -> SandboxOrder:
-    state = _as_kept(order)
+    state = as_kept(order)
     status = "filled" if 0 < state.quantity == state.cum_qty else "ended"
     if order.is_open:
         implied = OrdStatus.PARTLY_FILLED if order.cum_qty else OrdStatus.NEW
@@ -425,14 +413,10 @@ def _present_order(ids: RunIds, order: Order) -> SandboxOrder:
     )
 
 
-def _as_kept(order: Order) -> KeptOrder:
-    return order if isinstance(order, KeptOrder) else order.convert()
-
-
 def _present_fill(ids: RunIds, order: Order, number: int) -> SandboxFill:
-    it, fill = _present_order(ids, order), _as_kept(order).fills[number - 1]
+    shown, fill = _present_order(ids, order), as_kept(order).fills[number - 1]
     quantity, price = format_number(fill.quantity).decode(), format_number(fill.price).decode()
-    return SandboxFill(it.id, number, it.cl_ord_id, it.session, it.symbol, it.side, quantity, price)
+    return SandboxFill(shown.id, number, shown.cl_ord_id, shown.session, shown.symbol, shown.side, quantity, price)
 
 
 ROUTES = (

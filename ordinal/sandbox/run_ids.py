@@ -1,9 +1,12 @@
-"""Makes the venue's IDs unique across resets and processes (decision 197).
+"""Makes a sandbox's IDs unique across resets and processes (decision 197).
 
 The venue derives its IDs from log positions, and every run of a sandbox starts a new log. Clients therefore see the
 partition's name with a suffix: the order `sym-1-812` of the log is `sym-1.mjr2x0k7a9f-812` on the wire.
+
+What has no position of its own, such as a kept order or the `{id}` of a template, gets its ID from `new_id`.
 """
 
+import itertools
 import secrets
 import string
 import time
@@ -32,6 +35,15 @@ def create_suffix() -> str:
         number, digit = divmod(number, len(_DIGITS))
         digits.append(_DIGITS[digit])
     return "." + "".join(reversed(digits))
+
+
+_PROCESS_PREFIX = create_suffix().removeprefix(".").upper().encode()
+_COUNTER = itertools.count(1)
+
+
+def new_id() -> bytes:
+    """Return an ID that no sandbox has used, whether before a reset or in another process."""
+    return b"%b-%d" % (_PROCESS_PREFIX, next(_COUNTER))
 
 
 class RunIds:

@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.record_text import price_text, quantity_text
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
@@ -22,7 +23,6 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionRecord,
     Side,
     StatusRequest,
-    TimeInForce,
     set_options,
 )
 from ordinal.exchange.records.trading.scripts import (
@@ -42,13 +42,14 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.sandbox.envelope import MAX_MESSAGE_BYTES, Address, Envelope, apply_patch, build_carrier, new_id
+from ordinal.sandbox.envelope import MAX_MESSAGE_BYTES, Address, Envelope, apply_patch, build_carrier
 from ordinal.sandbox.groups import MEMBERS, Field
 from ordinal.sandbox.kept import KeptOrder, format_number, is_answer
 from ordinal.sandbox.kept_script import KeptScript, Report, count_quantity
-from ordinal.sandbox.orders import IDENTIFIER_TAGS, ClientOrder, Order, identify_trade
+from ordinal.sandbox.orders import IDENTIFIER_TAGS, ClientOrder, Order, as_kept, identify_trade, is_busted
 from ordinal.sandbox.requests import KINDS, Request
 from ordinal.sandbox.rules import ACCEPT, Settings, Step
+from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.steps import (
     ENDINGS,
     OrderEndedError,
@@ -75,7 +76,6 @@ Records = Iterator[ScriptStep]
 """The records of one step. The consumer must have the outcome of each applied to the order before it takes the next."""
 
 AUTHOR = "sandbox"
-_OVERNIGHT = (TimeInForce.GOOD_TILL_CANCEL, TimeInForce.GOOD_TILL_DATE)
 _ANSWERS = ("accept", "match", "reject")
 _MILLISECONDS = len("YYYYMMDD-HH:MM:SS.sss")
 
@@ -357,7 +357,7 @@ class Script:
             yield self._fill(order, step, {})
         elif step.do == "restate":
             yield self._restate(order, step)
-        elif step.do == "done_for_day" and order.attributes.time_in_force in _OVERNIGHT:
+        elif step.do == "done_for_day" and order.attributes.time_in_force in OVERNIGHT:
             yield _report(order, step, {Tag.EXEC_TYPE: f"{OrdStatus.DONE_FOR_DAY:X}"})
         else:
             yield _end(order, step)
@@ -389,7 +389,7 @@ class Script:
     def _amend(self, step: Step) -> AmendFill:
         order = self.order
         fills = [] if order is None else order.fills
-        index = select_fill([getattr(fill, "quantity", None) != 0 for fill in fills], step)
+        index = select_fill([not is_busted(fill) for fill in fills], step)
         assert order is not None
         price = step.price and price_text(self._count_ticks(order, step.price), order.units)
         quantity = step.quantity and quantity_text(_count_lots(order, step.quantity), order.units)
@@ -468,7 +468,7 @@ def check_fill_quantity(order: Order, step: Step) -> None:
     """Raise StepError for a manual fill of more than an open order has left. In a rule, such a step fills the rest."""
     if step.do != "fill" or not step.quantity or not order.is_open:
         return
-    kept = order if isinstance(order, KeptOrder) else order.convert()
+    kept = as_kept(order)
     if kept.quantity and count_quantity(kept, step.quantity) > (leaves := kept.quantity - kept.cum_qty):
         raise StepError(f"quantity {step.quantity}: only {format_number(leaves).decode()} is left")
 

@@ -31,6 +31,7 @@ from ordinal.gateway.message_log.files import UNIDENTIFIED
 from ordinal.sandbox.proxy import Handover
 from ordinal.sandbox.routes import ROUTES, Context
 from ordinal.sandbox.rules import Rules
+from ordinal.sandbox.steps import StepError
 from ordinal.sandbox.tls import TlsPorts
 from ordinal.sandbox.venue import SandboxVenue, declare_entities, write_config
 from ordinal.supervisor.node import lock_data_dir
@@ -201,7 +202,10 @@ class Sandbox:
             async with self._serving:
                 await self._is_open.wait()  # a reset outlasts a request that was cancelled
                 context = Context(self._venue, self._ports, self._reset, self._tls.authority if self._tls else None)
-                result = await route.call(context, list_parameters(request), body)
+                try:
+                    result = await route.call(context, list_parameters(request), body)
+                except StepError as error:
+                    raise ApiError("conflict", str(error)) from error
             return await send_result(request, result, limits.timeout_ms)
 
         application.middlewares.append(wait_until_open)

@@ -30,7 +30,7 @@ _WHOLE_GROUP = re.compile(rb"\d+(\|\d+=[^|]*)+")
 
 
 class StepError(Exception):
-    """A step cannot be carried out. The message gives the remedy."""
+    """A step, or a command about a session, cannot be carried out. The message gives the remedy."""
 
 
 class OrderEndedError(StepError):

@@ -56,6 +56,8 @@ _SECRET = re.compile(rb"(\x01(?:%b)=)[^\x01]+" % b"|".join(CREDENTIAL_TAGS - {Ta
 _MAX_FRAME_BYTES = 128 * 1024
 """Input without a CheckSum is forwarded once it is this long."""
 NO_SYMBOL = b"[N/A]"
+UNPRICED_TYPES = (b"1", b"3", b"5")
+"""The values of OrdType(40) that have no limit: market, stop, and market on close."""
 
 _IDENTIFYING_TAGS = frozenset((
     Tag.CL_ORD_ID, Tag.ORIG_CL_ORD_ID, Tag.ORDER_ID, Tag.ACCOUNT, Tag.SYMBOL, Tag.SIDE,
@@ -90,9 +92,9 @@ _NEVER_ECHOED = REPORT_TAGS.union(
 )
 _AFTER_LEG_ORDER_QTY = frozenset(expand_ranges(["564-565", "587-588", "654", "683", "690", "1366"]))
 """The tags of a leg that precede LegOrderQty(685) in an order of QuickFIX/J, and must follow it in a report."""
-_EXEC_TYPES_OF_FIX_4_2 = {b"%d" % code: exec_type for code, exec_type in enumerate((b"H", b"G", b"I"), 1)}
+_EXEC_TYPES_OF_FIX_4_2 = {b"1": b"H", b"2": b"G", b"3": b"I"}
 """By ExecTransType(20), the ExecType(150) of later versions."""
-_FILLS_OF_FIX_4_2 = (b"%d" % 1, b"%d" % 2)
+_FILLS_OF_FIX_4_2 = (b"1", b"2")
 _IGNORED_IN_LOGON = CREDENTIAL_TAGS.union(_DATA_FIELD_TAGS, [Tag.TEST_MESSAGE_INDICATOR])
 _ONLY_IN_FIX_4_2 = "47 76 109 205 439 440"
 _FOREIGN_TAGS = {
@@ -137,7 +139,7 @@ def encode_all(fields: Iterable[Field]) -> bytes:
 
 
 def split_fields(message: bytes) -> list[Field]:
-    """Return what `split_message` yields. It is several times faster for a message without data fields."""
+    """Return the fields of a message. Only one with a data field, which may contain SOH, needs the slower parser."""
     fields: list[Field] = _FIELD.findall(message)
     return fields if DATA_TAGS.keys().isdisjoint(map(_TAG_OF, fields)) else list(split_message(message))
 
@@ -251,7 +253,7 @@ def _is_extra(frame: Frame, field: Field) -> bool:
         return False
     if tag == Tag.EXEC_INST:
         return value != b"6"  # post-only
-    if tag == Tag.PRICE and frame.find(Tag.ORD_TYPE) in (b"1", b"3", b"5"):
+    if tag == Tag.PRICE and frame.find(Tag.ORD_TYPE) in UNPRICED_TYPES:
         return True  # many clients send a reference price with a market or stop order
     return tag in _DATA_FIELD_TAGS or not (tag in HEADER_TAGS or tag in _VENUE_TAGS.get(frame.msg_type, _ORDER_TAGS))
 
@@ -327,8 +329,8 @@ def encode_echo(
 
 def append_echo(fields: bytes, echo: bytes) -> bytes:
     """Return encoded fields, followed by those of `echo` whose tags they lack."""
-    present = dict(split_message(fields))
-    return fields + encode_all(field for field in split_message(echo) if field[0] not in present)
+    present = dict(split_fields(fields))
+    return fields + encode_all(field for field in split_fields(echo) if field[0] not in present)
 
 
 def mask_credentials(data: bytes) -> bytes:

@@ -118,7 +118,6 @@ class Tag:
     POSS_RESEND: Final = b"97"
     ENCRYPT_METHOD: Final = b"98"
     STOP_PX: Final = b"99"
-    EX_DESTINATION: Final = b"100"
     CXL_REJ_REASON: Final = b"102"
     ORD_REJ_REASON: Final = b"103"
     HEART_BT_INT: Final = b"108"
