@@ -81,12 +81,12 @@ class Sessions(Protocol):
         """Add an event to the message log."""
 
     def send_directly(self, session: str, record: ScriptStep) -> bool:
-        """Send the envelope of a carrier if the session is not for order entry, and return whether it is not."""
+        """Send a carrier's message to a market data or drop copy session. Return False for one for order entry."""
 
 
 @dataclass(slots=True)
 class _Lane:
-    """The work of one session. Whoever runs its steps has the `turn`."""
+    """The queue of one session. Whoever runs its steps holds the lock `turn`."""
 
     received: deque[Request | tuple[Order, Step]] = field(default_factory=deque)
     """Requests, and the orders that the matcher would have ended if it had them, each with the step that does so."""
@@ -437,7 +437,7 @@ class RuleDriver:
                 raise _explain_reject(published.answer)
 
     async def _publish_own(self, run: _Run, records: Iterable[ScriptStep]) -> None:
-        """Publish records that the matcher only passes on or rejects. It waits only for the reports of an order."""
+        """Publish records whose messages the sandbox has written. Wait only if the log must first update an order."""
         script = run.script
         for record in records:
             if self._sessions.send_directly(run.session, record):

@@ -1,7 +1,10 @@
 """Sends any message in the place of one of the venue's reports (decision 193). Sans-I/O.
 
-A step puts the message in a private field of a report, and the proxy takes it out. In between, it is ordered, kept for
-a client that is away, resent and copied like any report.
+A step puts the message in an envelope, which is a private field of a report, and the proxy takes it out. In between, it
+is ordered, stored for a client that is away, resent and copied like any report.
+
+If the step causes no report that could have the envelope, it publishes a carrier: a request that the matcher rejects.
+That reject is all that the venue knows of the message.
 """
 
 from base64 import b64decode, b64encode

@@ -1,4 +1,9 @@
-"""The requests and orders of a sandbox's clients, as they follow from its symbol partition. Sans-I/O."""
+"""The requests and orders of a sandbox's clients, as they follow from its symbol partition. Sans-I/O.
+
+An order is of one of two kinds. The matcher has a ClientOrder, whose state here follows from the trade tape. Only the
+sandbox has a KeptOrder (decision 194). A step can turn the first kind into the second, but never back. Code that has
+held a ClientOrder across a step must therefore `follow` it.
+"""
 
 import heapq
 from collections.abc import Iterator, Sequence
@@ -218,7 +223,7 @@ Order = ClientOrder | KeptOrder
 
 
 class ClientOrders:
-    """Folds held requests, steps and the tape.
+    """The state that results from the held requests, the steps and the tape.
 
     `unanswered` and `orders` are by the position of the request, in order. `kept` is by the key of each order.
     """

@@ -1,4 +1,14 @@
-"""The proxy between a sandbox's clients and its gateway. It adapts their messages and injects faults (decision 77)."""
+"""The proxy between a sandbox's clients and its gateway. It adapts their messages and injects faults (decision 77).
+
+Each client has a relay, with its own connection to the gateway. The gateway numbers the messages and serves resends.
+
+- A message from the client is logged as it came. It then gets the venue's IDs, symbols and CompIDs.
+- A message from the venue has its envelope opened, and gets the client's names back. It then meets the session's
+  faults, and waits in the outbox.
+
+A reset that keeps the sessions replaces only the connections to the gateway (decision 197). `Proxy.detach` stops each
+relay's input and then its output. `Proxy.resume` of the next venue logs on in the client's name, with its numbers.
+"""
 
 import asyncio
 import socket

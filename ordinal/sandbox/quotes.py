@@ -29,7 +29,7 @@ _QUOTE_PREFIX = "QUOTE-"
 
 
 class HouseBook:
-    """Folds the reports to HOUSE. The quotes thereby follow from the log, and a restart or a reset needs no care."""
+    """The orders of HOUSE, as its reports in the log show them. A restart therefore restores the quotes."""
 
     def __init__(self) -> None:
         self.changed_at: dict[str, UtcNs] = {}

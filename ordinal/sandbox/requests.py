@@ -1,4 +1,9 @@
-"""A message from a client, as the rules see it. Sans-I/O."""
+"""A message from a client, as the rules see it. Sans-I/O.
+
+The gateway publishes each request as a HeldRequest, which the matcher ignores until a step releases it. A message that
+the gateway cannot read is wrapped in a status request by the proxy. If it is also no order, cancel, replace or status
+request, it is called free: the venue expects no answer to it.
+"""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

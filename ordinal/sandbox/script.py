@@ -1,4 +1,8 @@
-"""Turns steps into the records that carry them out, following the order state matrices of FIX 4.4."""
+"""Turns steps into the records that carry them out, following the order state matrices of FIX 4.4.
+
+A script is the steps of one rule for one request. For an order that the matcher has, a step becomes records such as
+FillOrder, and the venue writes the reports. For a kept order, KeptScript writes them, and they are sent in envelopes.
+"""
 
 import time
 from collections.abc import Callable, Iterator, Mapping

@@ -57,6 +57,14 @@ async def test_commands_bust_and_correct_the_listed_fills(sandbox: RunningSandbo
     ]
 
 
+async def test_commands_reset_under_a_client_and_print_rules_that_work_as_the_defaults(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"reject"'), symbol="REJECT")
+    assert control(sandbox, "reset", "--keep-sessions") == (0, "the sandbox is reset\n")
+    sandbox.set_rules(control(sandbox, "rules", "--defaults")[1])
+    await client.order()
+    assert await client.read(2, 34, 150) == ["2 0", "3 F"]
+
+
 async def test_halt_prevents_a_fill_and_the_kill_switch_cancels(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"accept"'))
     await client.order()
