@@ -31,8 +31,8 @@ from ordinal.gateway.message_log.files import (
     logs_directory,
 )
 from ordinal.gateway.messages.dictionary import message_table
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from ordinal.history.field_names import FIELD_NAMES
 from ordinal.history.venue_log import DATA_DIR_HINT, find_entities
 
 DELETED_NOTICE = "older messages have been deleted, because the message log has reached its size limit"
@@ -40,10 +40,6 @@ _WRITE_TIMEOUT_S = 20
 _POLL_S = 0.02
 _HEADER_FIELD = {
     tag: re.compile(rb"\x01%b=([^\x01]*)" % tag) for tag in (Tag.MSG_TYPE, Tag.MSG_SEQ_NUM, Tag.REF_SEQ_NUM)
-}
-_FIELD_NAMES = {tag: field.name for tag, field in FIELDS.items()} | {
-    Tag.RAW_DATA_LENGTH: "RawDataLength",
-    Tag.RAW_DATA: "RawData",
 }
 _OMITTED_TAGS = (Tag.BODY_LENGTH, Tag.MSG_TYPE, Tag.CHECK_SUM)
 _LOGON_ONLY_TAGS = (Tag.BEGIN_STRING, Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID)
@@ -102,7 +98,7 @@ def search_messages(entries: Iterable[MessageLogEntry], text: str) -> Iterator[M
     needle = text.encode(errors="surrogateescape")
     needles = {needle, needle.replace(b"|", b"\x01")}
     if named := re.fullmatch(rb"([A-Za-z]\w*)(?:\(\d+\))?(=.*)", needle):
-        needles |= {b"\x01" + tag + named[2] for tag, name in _FIELD_NAMES.items() if name.encode() == named[1]}
+        needles |= {b"\x01" + tag + named[2] for tag, name in FIELD_NAMES.items() if name.encode() == named[1]}
     needles |= {b"\x0135=%b\x01" % msg_type for msg_type, name in _message_names().items() if name == text}
     pattern = re.compile(b"|".join(map(re.escape, needles)))
     matched: set[tuple[bool, bytes]] = set()  # whether each matching message is inbound, and its MsgSeqNum
@@ -148,7 +144,7 @@ def entry_to_json(entry: MessageLogEntry) -> dict[str, object]:
     if entry.kind is not ChunkKind.EVENT and not entry.is_garbled:
         line["name"] = _name_message(_find_value(entry, Tag.MSG_TYPE))
         line["fields"] = [
-            {"tag": tag.decode("latin-1"), "name": _FIELD_NAMES.get(tag), "value": value.decode("latin-1")}
+            {"tag": tag.decode("latin-1"), "name": FIELD_NAMES.get(tag), "value": value.decode("latin-1")}
             for tag, value in split_message(entry.data)
         ]
     return line
@@ -174,7 +170,7 @@ def split_message(message: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _format_field(tag: bytes, value: bytes) -> str:
-    label = f"{_FIELD_NAMES[tag]}({tag.decode()})" if tag in _FIELD_NAMES else _quote(tag)
+    label = f"{FIELD_NAMES[tag]}({tag.decode()})" if tag in FIELD_NAMES else _quote(tag)
     if tag in CREDENTIAL_TAGS:
         return f"{label}=***"
     meaning = _value_names().get((tag, value))

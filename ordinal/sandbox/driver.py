@@ -455,7 +455,8 @@ class RuleDriver:
     def _needs_outcomes(self, script: Script, order: ClientOrder, step: Step, is_last: bool) -> bool:
         """Return whether the records of a step depend on the results of the steps that are under way."""
         if order.assumed_leaves is not None:
-            return step.do not in _FOLLOW_AT_ONCE or script.exceeds_matcher(step)
+            needs_order_id = any("{order_id" in str(value) for value in (step.tags or {}).values())
+            return step.do not in _FOLLOW_AT_ONCE or needs_order_id or script.exceeds_matcher(step)
         if not order.entry.is_answered:
             return False
         request, options = script.request, order.attributes.options

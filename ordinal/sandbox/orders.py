@@ -443,6 +443,8 @@ class ClientOrders:
         if self._has_overridden_ids and (order := self._find_by_own_id(frame.find(Tag.ORDER_ID))):
             exec_id = split_exec_id(frame.find(Tag.EXEC_ID).decode("latin-1"))
             changes = order.find_ids(exec_id and exec_id[1])
+            if exec_id:  # a TradeCaptureReport has no envelope
+                changes[Tag.EXEC_ID] = order.find_exec_id(*exec_id[1:])
             if reference := split_exec_id(frame.find(Tag.EXEC_REF_ID).decode("latin-1")):
                 changes[Tag.EXEC_REF_ID] = order.find_exec_id(*reference[1:])
         if self._missed_totals:

@@ -83,7 +83,7 @@ _COMPARISONS: Mapping[str, Callable[[Decimal, Decimal], bool]] = {
 _NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM, ENVELOPE_TAG])
 
 _NUMBER = r"[0-9]{1,12}(\.[0-9]{1,9})?"
-_PRINTABLE = r"[ -~\xa0-\xff]{0,512}"
+PRINTABLE = r"[ -~\xa0-\xff]{0,512}"
 Seconds = Annotated[str, matching(_NUMBER, f"seconds, 0 to {MAX_DELAY_S}, such as 0.5"), ACCEPTS_INTEGER]
 _Pattern = Annotated[str, Meta(max_length=256, description='text in quotes, in which * and ? are wildcards: "VOD*"')]
 _Condition = Annotated[
@@ -93,7 +93,7 @@ _Condition = Annotated[
 ]
 _MessageType = Annotated[str, matching(rf"{'|'.join(_MSG_TYPES)}|[A-Za-z0-9]{{1,2}}|U[A-Za-z0-9]{{2,7}}|\*")]
 _Tags = Annotated[
-    dict[Annotated[str, matching("[1-9][0-9]{0,8}")], Annotated[str, matching(_PRINTABLE)] | int],
+    dict[Annotated[str, matching("[1-9][0-9]{0,8}")], Annotated[str, matching(PRINTABLE)] | int],
     Meta(max_length=32, description='a table of up to 32 tag numbers with their values, such as { 9001 = "A" }'),
 ]
 
@@ -116,7 +116,7 @@ class Step(Table, frozen=True, kw_only=True):
         | None
     ) = None
     reason: Annotated[int, Meta(ge=0, le=9_999, description="a value of the FIX reason field, 0 to 9999")] | None = None
-    text: Annotated[str, matching(_PRINTABLE, "up to 512 printable Latin-1 characters in quotes")] | None = None
+    text: Annotated[str, matching(PRINTABLE, "up to 512 printable Latin-1 characters in quotes")] | None = None
     tags: _Tags | None = None
     fill: Annotated[int, Meta(ge=1, description="the number of one of the order's fills, from 1")] | None = None
     seconds: Seconds | None = None

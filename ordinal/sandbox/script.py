@@ -4,6 +4,7 @@ A script is the steps of one rule for one request. For an order that the matcher
 FillOrder, and the venue writes the reports. For a kept order, KeptScript writes them, and they are sent in envelopes.
 """
 
+import re
 import time
 from collections.abc import Callable, Iterator, Mapping
 from fractions import Fraction
@@ -52,7 +53,7 @@ from ordinal.sandbox.kept import KeptOrder, format_number, is_answer
 from ordinal.sandbox.kept_script import KeptScript, Report, count_quantity
 from ordinal.sandbox.orders import IDENTIFIER_TAGS, ClientOrder, Order, as_kept, identify_trade, is_busted
 from ordinal.sandbox.requests import KINDS, Request
-from ordinal.sandbox.rules import ACCEPT, Settings, Step
+from ordinal.sandbox.rules import ACCEPT, PRINTABLE, Settings, Step
 from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.steps import (
     ENDINGS,
@@ -63,7 +64,7 @@ from ordinal.sandbox.steps import (
     list_changes,
     select_fill,
 )
-from ordinal.sandbox.templates import parse_template
+from ordinal.sandbox.templates import parse_template, substitute
 from ordinal.sandbox.wire import (
     Frame,
     append_echo,
@@ -117,19 +118,23 @@ class Script:
 
     def plan(self, step: Step) -> Records:
         """Yield the records of a step that is not a fault. Raises StepError."""
-        request = self._find_unanswered()
         if step.do == "silent":
             return
         if step.do == "send":
             for message in self.render(step):
                 yield self.send(message)
         elif step.do == "reject" and self.request is not None and self.request.is_free:
-            yield self.send(_build_business_reject(self.request, step))
+            yield self.send(_build_business_reject(self.request, self._resolve(step, self.order)))
         elif self._lacks_cl_ord_id():
             raise StepError("the request has no ClOrdID(11)")
         elif self.kept:
             yield from self._plan_kept(step)
-        elif self.exceeds_matcher(step):
+        else:
+            yield from self._plan_for_matcher(self._resolve(step, self.order))
+
+    def _plan_for_matcher(self, step: Step) -> Records:
+        request = self._find_unanswered()
+        if self.exceeds_matcher(step):
             yield from self._hand_over(step)
         elif request is not None and step.do in _ANSWERS:
             yield from self._answer(request, step)
@@ -143,6 +148,24 @@ class Script:
             yield self._amend(step)
         else:
             yield from self._change(step)
+
+    def _resolve(self, step: Step, order: Order | None) -> Step:
+        """Return a step with what it takes from its request and order: the values of placeholders, and its fill."""
+        request = self.request
+        if step.do in ("bust", "correct") and step.fill is None and order and request and Tag.EXEC_ID in request.fields:
+            step = replace(step, fill=_find_fill(order, request.fields[Tag.EXEC_ID]))
+        if not step.tags or not any("{" in str(value) for value in step.tags.values()):
+            return step
+        own = request.terms if request and (order is None or request is not order.entry) else ()
+        fields = dict(reversed([*own, *(order.terms if order else ())]))
+        tags: dict[str, str | int] = {}
+        for tag, text in step.tags.items():
+            tags[tag] = value = (substitute(str(text).encode("latin-1"), fields, self._look_up) or b"").decode(
+                "latin-1"
+            )
+            if not re.fullmatch(PRINTABLE, value):
+                raise StepError(f"tags: the value of {tag} is too long or not printable; use a send step")
+        return replace(step, tags=tags)
 
     def choose_fallback(self, error: StepError) -> Step | None:
         """Return the step that answers the request of a rule that has failed, if it still needs an answer."""
@@ -255,7 +278,7 @@ class Script:
         for order in self.kept if step.do in ("bust", "correct") else orders or self.kept[:1]:
             if order not in self._kept_scripts:
                 self._kept_scripts[order] = self._open_script(order)
-            for report in self._kept_scripts[order].plan(self._find_change(), step):
+            for report in self._kept_scripts[order].plan(self._find_change(), self._resolve(step, order)):
                 yield self._carry_report(order, report)
 
     def report_status(self, fields: Mapping[bytes, object]) -> ScriptStep:
@@ -442,6 +465,17 @@ def _aim_at(order: ClientOrder, request: Request, is_rejected: bool) -> SessionR
     if order.is_scripted and not order.fits(request):  # it is rejected, or too late, so its terms do not matter
         return ReplaceOrder(*head, None, terms.side, terms.order_type, None, None, None, order.units)
     return replace(subject, order_position=order.position, symbol=terms.symbol)
+
+
+def _find_fill(order: Order, exec_id: bytes) -> int:
+    """Return the number of the fill whose latest report has an ExecID(17). Raises StepError."""
+    fills = as_kept(order).fills
+    for number in range(len(fills), 0, -1):
+        if fills[number - 1].exec_id == exec_id:
+            return number
+    raise StepError(
+        f"no fill of the order has the ExecID(17) {exec_id.decode('latin-1')}; send that of its last report"
+    )
 
 
 def _build_business_reject(request: Request, step: Step) -> list[Field]:

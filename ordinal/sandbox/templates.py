@@ -152,7 +152,7 @@ def _render(parts: Sequence[Field | _Group], request: Sequence[Field], look_up: 
     values = dict(reversed(request))
     for part in parts:
         if not isinstance(part, _Group):
-            if (value := _substitute(part[1], values, look_up)) is not None:
+            if (value := substitute(part[1], values, look_up)) is not None:
                 yield part[0], value
         elif part.entry is None:
             yield from join_group(part.count_tag, split_group(request, part.count_tag)[0])
@@ -163,7 +163,7 @@ def _render(parts: Sequence[Field | _Group], request: Sequence[Field], look_up: 
                 yield from _render(part.entry, [*entry, *others], look_up)
 
 
-def _substitute(text: bytes, values: dict[bytes, bytes], look_up: LookUp) -> bytes | None:
+def substitute(text: bytes, values: dict[bytes, bytes], look_up: LookUp) -> bytes | None:
     """Return a value with its placeholders replaced, or None if it needs a tag that the request lacks."""
     pieces: list[bytes] = []
     at = 0

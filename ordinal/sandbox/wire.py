@@ -100,12 +100,21 @@ _ONLY_IN_FIX_4_2 = "47 76 109 205 439 440"
 _FOREIGN_TAGS = {
     begin_string: frozenset(expand_ranges(tags.split())) - REPORT_TAGS
     for begin_string, tags in (
-        (b"FIX.4.2", "209 218 220-222 224-229 232-236 239-257 305-318 423 435 436"),
+        (b"FIX.4.2", "209 218 220-222 224-229 232-236 239-257 305-318 423 435 436 447-4999"),
         (b"FIX.4.4", f"{_ONLY_IN_FIX_4_2} 209 522 685 768-771 957-4999"),
         (b"FIXT.1.1", _ONLY_IN_FIX_4_2),
     )
 }
 """By version, the echoed tags of other versions that its ExecutionReport lacks, and that the venue does not remove."""
+_SECURITY_TYPES_OF_FIX_4_2 = b"""
+BA CB CD CMO CORP CP CPP CS FHA FHL FN FOR FUT GN GOVT IET MF MIO MPO MPP MPT MUNI NONE OPT PS RP RVRP SL TD USTB WAR
+ZOO
+"""
+_VALUES_OF_FIX_4_2 = {
+    Tag.SECURITY_TYPE: _SECURITY_TYPES_OF_FIX_4_2.split(),
+    Tag.SECURITY_ID_SOURCE: [*expand_ranges(["1-9"])],
+}
+"""The values of the echoed tags for which orders of later versions commonly have others, such as 167=MLEG."""
 
 
 class Frame(NamedTuple):
@@ -241,9 +250,12 @@ def rename(frame: Frame, renamed: Mapping[Field, bytes]) -> Frame:
 
 
 def omit_foreign_tags(copy: Frame) -> Frame:
-    """Return the drop copy of a report in another FIX version without the echoed tags that its own version lacks."""
+    """Return the drop copy of a report in another FIX version without the echoed fields that its own version lacks."""
     foreign = _FOREIGN_TAGS[copy.begin_string]
-    return Frame(copy.begin_string, [field for field in copy.fields if field[0] not in foreign])
+    fields = [field for field in copy.fields if field[0] not in foreign]
+    if copy.begin_string == b"FIX.4.2":
+        fields = [(tag, value) for tag, value in fields if value in _VALUES_OF_FIX_4_2.get(tag, [value])]
+    return Frame(copy.begin_string, fields)
 
 
 def _is_extra(frame: Frame, field: Field) -> bool:

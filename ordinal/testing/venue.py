@@ -18,6 +18,7 @@ from ordinal.client.sandbox import call_sandbox
 from ordinal.errors import CheckFailedError, ConfigError
 from ordinal.exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.gateway.http.errors import ApiError
+from ordinal.history.field_names import FIELD_NAMES
 from ordinal.testing.faults import Fault, decode_fault, encode_fault
 from ordinal.testing.messages import Key, ReceivedMessage
 
@@ -195,7 +196,13 @@ class TemporaryVenue:
     def list_received(
         self, msg_type: str | None = None, fields: Mapping[Key, object] = {}, session: str | None = None
     ) -> list[ReceivedMessage]:
-        """Return the messages from the clients so far that have a type, such as `D`, and these values."""
+        """Return the messages from the clients so far that have a type, such as `D`, and these values.
+
+        Raises ValueError for an unknown field name, which no message could match.
+        """
+        for key in fields:
+            if isinstance(key, str) and key not in FIELD_NAMES.values():
+                raise ValueError(f"fields: the sandbox knows no field named {key!r}; give its tag as an int")
         received = (ReceivedMessage(it) for it in self._read_log(session) if it["kind"] == "in" and it["fields"])
         return [message for message in received if message.matches(msg_type, fields)]
 

@@ -108,7 +108,7 @@ class StockClient:
         self._settings = quickfix.SessionSettings(str(path))
         self._stores = quickfix.FileStoreFactory(self._settings) if stored else quickfix.MemoryStoreFactory()
         # The plain SocketInitiator does not always connect again after it was rejected.
-        initiator = quickfix.ThreadedSocketInitiator if tls is None else quickfix.SSLSocketInitiator
+        initiator = quickfix.ThreadedSocketInitiator if tls is None else quickfix.ThreadedSSLSocketInitiator
         self._logs = [quickfix.FileLogFactory(str(extra["FileLogPath"]))] if "FileLogPath" in extra else []
         self._initiator = initiator(self._application, self._stores, self._settings, *self._logs)
 

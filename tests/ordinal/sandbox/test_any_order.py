@@ -223,3 +223,57 @@ async def test_overridden_group_replaces_the_echoed_one(sandbox: RunningSandbox,
     for frame, group in zip(await client.fix.frames(6), [echoed, *expected.values()], strict=True):
         assert (f"|{group}|" in frame, frame.count("|448=")) == (True, group.count("448="))
     validate_reports(client.fix, "FIXT.1.1")
+
+
+@pytest.mark.parametrize("terms", ["38=100|40=2|44=5", NEGATIVE])
+async def test_tags_have_placeholders(sandbox: RunningSandbox, terms: str) -> None:
+    accept = '{ do = "accept", tags = { 37 = "B-{11}", 453 = "2|448={49}|452=3|448=BRK|452=1" } }'
+    fill = '{ do = "fill", tags = { 17 = "E-{id}", 198 = "{order_id}", 30 = "{100}", 9001 = "{9002:none} {other}" } }'
+    client = await sandbox.start(rule(f"{accept}, {fill}"))
+    await client.order("X", f"{terms}|100=XLON")
+    await client.order("Y", terms)
+    frames = await client.fix.frames(4)
+    assert rows(frames, 37, 198, 448, 30, 9001) == [
+        "B-X - OMS - -", "B-X B-X - XLON none {other}", "B-Y - OMS - -", "B-Y B-Y - - none {other}",
+    ]  # fmt: skip
+    assert len({it for it in values(frames, 17) if it.startswith("E-")}) == 2
+    await client.order("Z", f"{terms}|100={'L' * 513}")
+    await client.read(1)
+    await until(lambda: "tags: the value of 30" in str(sandbox.call("GET", "/messages")))
+
+
+async def test_placeholders_in_tags_are_those_of_each_order_in_a_list(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('{ do = "accept", tags = { 37 = "B-{11}-{66}" } }', "E"))
+    await client.say("35=E|66=L|394=3|68=2|73=2|11=L1|67=1|55=A|54=1|38=5|11=L2|67=2|55=B|54=2|38=6")
+    assert await client.read(2, 37) == ["B-L1-L", "B-L2-L"]
+
+
+@pytest.mark.parametrize("terms", ["38=100|40=2|44=5", NEGATIVE])
+async def test_rule_for_a_dk_busts_the_fill_that_it_names(sandbox: RunningSandbox, terms: str) -> None:
+    fills = '{ do = "fill", quantity = 1 }, { do = "fill", quantity = 2, tags = { 17 = "E2" } }, "fill"'
+    client = await sandbox.start(rule(fills) + rule('"bust"', "Q"))
+    await client.order(terms=terms)
+    frames = await client.fix.frames(4)
+    order_id, first = rows(frames, 37, 17)[1].split()
+    for exec_id in ("UNKNOWN", first, first, "E2"):
+        await client.send("Q", f"37={order_id}|17={exec_id}|127=D")
+    assert await client.read(2, 150, 19, 32, 14) == [f"H {first} 1 99", "H E2 2 97"]
+    assert "no fill of the order has the ExecID(17) UNKNOWN" in str(sandbox.call("GET", "/messages"))
+
+
+async def test_trade_capture_report_has_the_overridden_ids(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('{ do = "fill", tags = { 37 = "BRK", 17 = "E1" } }'))
+    copies = Trader(await sandbox.log_on("RISK", "drop_copy"))
+    await client.order()
+    await copies.read(2)
+    await copies.say("35=AD|568=R|569=0|263=0")
+    assert rows((await copies.fix.until("35=AE|"))[-1:], 37, 17) == ["BRK E1"]
+
+
+async def test_drop_copy_in_fix_4_2_is_valid_for_spreads_and_overridden_groups(sandbox: RunningSandbox) -> None:
+    copies = await sandbox.log_on("RISK", "drop_copy", "FIX.4.2")
+    client = await sandbox.start(rule('{ do = "fill", tags = { 448 = "BRK", 447 = "D", 452 = 1 } }'))
+    await client.say("35=AB|11=M|55=ES|167=MLEG|54=B|555=2|600=A|600=B|60=NOW|38=10|40=2|44=-1")
+    await client.order(terms="38=1|40=1|167=FUT|48=ESH7|22=H")
+    assert rows((await copies.frames(4))[1::2], 11, 54, 167, 48, 22, 448) == ["M 7 - - - -", "X 1 FUT ESH7 - -"]
+    validate_reports(copies, "FIX.4.2")

@@ -73,6 +73,10 @@ async def test_rules_steps_and_assertions_on_what_the_client_sent() -> None:
 
         await client.fix.order("C", "buy 1 BTC/USD 60010")  # no rule matches, so it meets the preset book
         assert await client.read(2, 150, 31) == ["0 -", "F 60010.00"]
+        await client.say("35=Q|37=1|17=1|127=D|55=A|54=1|15=EUR")
+        assert venue.wait_for_message("DontKnowTrade", {"Currency": "EUR"})["DKReason"] == "D"
+        with pytest.raises(ValueError, match="no field named 'Curency'"):
+            venue.list_received("Q", {"Curency": "EUR"})
         venue.assert_no_protocol_errors()
         await client.order("D", "38=many|40=1")
         await client.read(1)
