@@ -82,6 +82,7 @@ Records = Iterator[ScriptStep]
 
 AUTHOR = "sandbox"
 _ANSWERS = ("accept", "match", "reject")
+_SINGLE_LEG = b"%d" % 2
 _MILLISECONDS = len("YYYYMMDD-HH:MM:SS.sss")
 
 
@@ -245,8 +246,11 @@ class Script:
         order = self._find_reported(report.get(Tag.CL_ORD_ID, b"")) if is_event else None
         answered = request if request is not None and is_answer(report, request, order is not None) else None
         if isinstance(order, ClientOrder) and order.entry.is_answered:
-            is_changed = answered is not None and order.is_scripted and order.is_open
-            order = order if is_changed else None  # any other report leaves the venue's order as it is
+            is_change = answered is not None or report.get(Tag.EXEC_TYPE) == b"F"
+            if not (is_change and order.is_scripted and order.is_open):
+                order = None  # any other report leaves the venue's order as it is
+        if answered is None and report.get(Tag.MULTI_LEG_REPORTING_TYPE) == _SINGLE_LEG:
+            order = None  # its quantities and prices are not the order's
         return self._carry(Envelope(message), order, answered)
 
     def _carry(self, envelope: Envelope, order: Order | None, answered: Request | None) -> ScriptStep:

@@ -277,3 +277,24 @@ async def test_drop_copy_in_fix_4_2_is_valid_for_spreads_and_overridden_groups(s
     await client.order(terms="38=1|40=1|167=FUT|48=ESH7|22=H")
     assert rows((await copies.frames(4))[1::2], 11, 54, 167, 48, 22, 448) == ["M 7 - - - -", "X 1 FUT ESH7 - -"]
     validate_reports(copies, "FIX.4.2")
+
+
+@pytest.mark.parametrize("terms", ["38=100|40=2|44=5", NEGATIVE])
+async def test_fill_that_is_sent_by_hand_counts_for_its_order(sandbox: RunningSandbox, terms: str) -> None:
+    client = await sandbox.start(rule('{ do = "fill", quantity = 10 }'), version="FIX.4.2")
+    await client.order(terms=terms)
+    await client.read(2)
+    sandbox.venue.send("OMS", "35=8|37=B|17=E|20=0|11=X|150=1|39=1|32=40|31=5|14=50|151=50|6=5")
+    await client.cancel()
+    assert await client.read(2, 37, 39, 14) == ["B 1 50", "B 4 50"]
+    sandbox.step("bust")
+    assert await client.read(1, 19, 14) == ["E 10"]
+    sandbox.audit()
+
+
+async def test_report_of_a_leg_does_not_count_for_the_multileg_order(sandbox: RunningSandbox) -> None:
+    legs = "{each 555}|35=8|37={order_id}|17={id}|11={11}|442=2|150=F|39=1|55={600}|32=4|31=5000|14=4|6=5000|{end}"
+    client = await sandbox.start(rule(f'{{ do = "fill", quantity = 4 }}, {{ do = "send", message = "{legs}" }}', "AB"))
+    await client.say("35=AB|11=X|55=ES|54=1|555=2|600=A|600=B|60=NOW|38=10|40=2|44=-1")
+    await client.cancel()
+    assert (await client.read(5, 55, 39, 14, 6))[2:] == ["A 1 4 5000", "B 1 4 5000", "ES 4 4 -1"]
