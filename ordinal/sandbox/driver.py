@@ -9,7 +9,7 @@ from typing import Protocol
 
 from ordinal.exchange.matching.order_types import ACCEPTED
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.records.codec import encode, try_decode
+from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode, try_decode
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import scripts, trade_tape
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
@@ -46,7 +46,7 @@ from ordinal.sandbox.requests import Request, build_free_request
 from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
 from ordinal.sandbox.script import Script, check_fill_quantity
 from ordinal.sandbox.steps import OrderEndedError, StepError
-from ordinal.sandbox.wire import ENVELOPE_TAG, MAX_REQUEST_BYTES, Field, Frame, index_fields
+from ordinal.sandbox.wire import ENVELOPE_TAG, Field, Frame, index_fields
 
 MAX_WAITING_SCRIPTS = 10_000
 """Maximum requests whose rules wait for a later step. A further order is rejected."""
@@ -215,10 +215,13 @@ class RuleDriver:
             await self._progress.wait()
 
     def _publish(self, record: ScriptStep, order: ClientOrder | None) -> _Published:
-        published = _Published()
+        """Stage a record. Raises StepError for one so large that the matcher would ignore it."""
+        payload, published = encode(record), _Published()
+        if len(payload) > MAX_PAYLOAD_BYTES:
+            raise StepError(f"the message needs {len(payload)} bytes in the log; allowed: {MAX_PAYLOAD_BYTES}")
         self._unread.append(published)
         self._published += 1
-        self._writer.stage([encode(record)])
+        self._writer.stage([payload])
         if order is not None:
             order.last_step = self._published
         if isinstance(record, ReleaseRequest):
@@ -304,7 +307,8 @@ class RuleDriver:
             return
         run = _Run(self._open_script(request, request.order), request.session)
         for held in self.orders.list_held_for_mass_cancel(request):
-            self._publish(run.script.release(held), held.order)
+            with suppress(StepError):  # it then waits for its own rule
+                self._publish(run.script.release(held), held.order)
         if isinstance(request.subject, MassRequest):
             await self._answer_for_missed(request, request.subject)
         if steps := await self._run_until_delay(run, request.steps or self._select_steps(request)):
@@ -326,7 +330,10 @@ class RuleDriver:
                 await self._run_until_delay(_Run(script, order.entry.session), (cancel,))
             else:
                 script = self._open_script(None, as_kept(order), request.sender)
-                self._publish(script.report_status({Tag.MASS_STATUS_REQ_ID: mass.request_id}), None)
+                try:
+                    self._publish(script.report_status({Tag.MASS_STATUS_REQ_ID: mass.request_id}), None)
+                except StepError as error:
+                    self._report_end(_Run(script, request.session), ACCEPT, error)
 
     def _open_script(self, request: Request | None, order: Order | None, to: Address | None = None) -> Script:
         return Script(request, order, self.rules.settings, self.orders.find_quote, to)
@@ -365,8 +372,8 @@ class RuleDriver:
 
     def _find_excess(self, request: Request) -> str:
         """Return the limit for which a request cannot have its rule, or an empty string."""
-        if not request.message:
-            return f"the message is longer than {MAX_REQUEST_BYTES} bytes"
+        if request.problem:
+            return request.problem
         if len(self._waiting) >= MAX_WAITING_SCRIPTS:
             return f"{MAX_WAITING_SCRIPTS} requests wait for a later step; send fewer, or shorten the delays"
         if len(self.orders.unanswered) > MAX_UNANSWERED_REQUESTS:
@@ -439,11 +446,12 @@ class RuleDriver:
     async def _publish_own(self, run: _Run, records: Iterable[ScriptStep]) -> None:
         """Publish records whose messages the sandbox has written. Wait only if the log must first update an order."""
         script = run.script
-        for record in records:
+        for number, record in enumerate(records, 1):
             if self._sessions.send_directly(run.session, record):
                 continue
             published = self._publish(record, script.order)
-            if not published.is_applied and (script.order is not None or script.kept):
+            is_awaited = not published.is_applied and (script.order is not None or script.kept)
+            if is_awaited or not number % _REQUESTS_PER_TURN:  # other sessions must not queue behind a long list
                 await self._wait_for_order(script.order)
             if isinstance(published.answer, CommandRejected):
                 raise _explain_reject(published.answer)
@@ -506,6 +514,7 @@ class RuleDriver:
             requests = () if is_pending_new else (order.entry, *order.changes)
             script = self._open_script(next((it for it in requests if not it.is_answered), None), order)
             check_fill_quantity(order, step)
+            script.check_units(step)
             await self._run_step(_Run(script, order.entry.session, is_manual=True), step)
             return follow(order)
 

@@ -7,6 +7,7 @@ If the step causes no report that could have the envelope, it publishes a carrie
 That reject is all that the venue knows of the message.
 """
 
+import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -31,6 +32,9 @@ from ordinal.sandbox.wire import ENVELOPE_TAG, NO_SYMBOL, Frame, encode_all, to_
 
 MAX_MESSAGE_BYTES = 60_000
 """Maximum size of a message that a step sends."""
+_COMPRESSED_FROM_BYTES = 4_096
+"""Base64 would otherwise make a large message too long for a record."""
+_ZLIB_START = b"x"
 
 
 class Envelope(msgspec.Struct, array_like=True, frozen=True):
@@ -47,10 +51,18 @@ class Envelope(msgspec.Struct, array_like=True, frozen=True):
         """Return the field to add to a report, or nothing if there is nothing to change."""
         if not self.message and not self.patch:
             return b""
-        return encode_all([(ENVELOPE_TAG, b64encode(msgspec.msgpack.encode(self)))])
+        data = msgspec.msgpack.encode(self)
+        return encode_all(
+            [(ENVELOPE_TAG, b64encode(data if len(data) < _COMPRESSED_FROM_BYTES else zlib.compress(data)))]
+        )
 
 
 _decode_envelope = msgspec.msgpack.Decoder(Envelope).decode
+
+
+def _unseal(value: bytes) -> Envelope:
+    data = b64decode(value)
+    return _decode_envelope(zlib.decompress(data) if data.startswith(_ZLIB_START) else data)
 
 
 class Address(NamedTuple):
@@ -85,7 +97,7 @@ def encode_carried_fields(carrier: ReleaseRequest) -> bytes:
 def read_envelope(overrides: bytes) -> Envelope | None:
     """Return the envelope among the overrides of a report, if there is one."""
     _, is_found, rest = (b"\x01" + overrides).partition(b"\x01%b=" % ENVELOPE_TAG)
-    return _decode_envelope(b64decode(rest.partition(b"\x01")[0])) if is_found else None
+    return _unseal(rest.partition(b"\x01")[0]) if is_found else None
 
 
 def open_envelope(frame: Frame, is_copy: bool) -> Frame:
@@ -95,7 +107,7 @@ def open_envelope(frame: Frame, is_copy: bool) -> Frame:
     """
     if not (sealed := frame.find(ENVELOPE_TAG)):
         return frame
-    envelope = _decode_envelope(b64decode(sealed))
+    envelope = _unseal(sealed)
     fields = [field for field in frame.fields if field[0] != ENVELOPE_TAG]
     if envelope.message:
         message = envelope.message

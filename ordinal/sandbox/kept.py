@@ -109,6 +109,16 @@ class KeptOrder:
             return OrdStatus.DONE_FOR_DAY
         return None if self.is_acknowledged else OrdStatus.PENDING_NEW
 
+    def describe_state(self, answered: Request | None = None) -> dict[bytes, bytes]:
+        """Return the fields of a report that give its status and totals, once a request is `answered`."""
+        implied = OrdStatus.FILLED if not self.is_open else OrdStatus.PARTLY_FILLED if self.cum_qty else OrdStatus.NEW
+        return {
+            Tag.ORD_STATUS: b"%X" % (self.find_status(answered) or implied),
+            Tag.LEAVES_QTY: format_number(max(Fraction(), self.quantity - self.cum_qty)) if self.is_open else b"0",
+            Tag.CUM_QTY: format_number(self.cum_qty),
+            Tag.AVG_PX: format_number(self.cum_qty and self.notional / self.cum_qty),
+        }
+
     def on_report(self, report: Fields, answered: Request | None) -> None:
         """Apply an ExecutionReport in FIX 4.4, which may be the answer to a request."""
         exec_type, status = report.get(Tag.EXEC_TYPE, b""), _STATUSES.get(report.get(Tag.ORD_STATUS, b""))

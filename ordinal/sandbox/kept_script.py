@@ -113,7 +113,7 @@ class KeptScript:
             Tag.MSG_TYPE: ORDER_CANCEL_REJECT,
             Tag.ORDER_ID: self.order.identifiers.get(Tag.ORDER_ID, b"NONE"),
             **ids,
-            Tag.ORD_STATUS: _find_status(self.order, request),
+            Tag.ORD_STATUS: self.order.describe_state(request)[Tag.ORD_STATUS],
             Tag.CXL_REJ_RESPONSE_TO: 1 if request.kind == "cancel" else 2,
             Tag.CXL_REJ_REASON: _TOO_LATE_TO_CANCEL if is_late else choose_reason(step, Tag.CXL_REJ_REASON),
             Tag.TRANSACT_TIME: self._now(),
@@ -227,21 +227,19 @@ class KeptScript:
         answered: Request | None = None,
     ) -> Report:
         """Return the ExecutionReport of an event, after which the order is as `after`."""
-        terms = index_fields(after.terms)
+        terms, state = index_fields(after.terms), after.describe_state(answered)
         fields: dict[bytes, object] = {
             Tag.MSG_TYPE: EXECUTION_REPORT,
             **(after.identifiers or {Tag.ORDER_ID: b"NONE" if exec_type == b"I" else new_id()}),
             Tag.EXEC_ID: new_id(),
             Tag.EXEC_TYPE: exec_type,
-            Tag.ORD_STATUS: _find_status(after, answered),
+            Tag.ORD_STATUS: state[Tag.ORD_STATUS],
             Tag.CL_ORD_ID: after.cl_ord_id,
             **{tag: terms.get(tag) for tag in _TERMS},
             Tag.SYMBOL: after.find(Tag.SYMBOL) or terms.get(Tag.SYMBOL, NO_SYMBOL),
             Tag.SIDE: terms.get(Tag.SIDE, _UNDISCLOSED_SIDE),
             Tag.TIME_IN_FORCE: terms.get(Tag.TIME_IN_FORCE, b"%d" % TimeInForce.DAY),
-            Tag.LEAVES_QTY: max(Fraction(), after.quantity - after.cum_qty) if after.is_open else 0,
-            Tag.CUM_QTY: after.cum_qty,
-            Tag.AVG_PX: after.cum_qty and after.notional / after.cum_qty,
+            **state,
             Tag.TRANSACT_TIME: self._now(),
             Tag.TEXT: step.text,
             **own,
@@ -261,14 +259,6 @@ def count_quantity(order: KeptOrder, text: str) -> Fraction:
 
 def _set_quantity(order: KeptOrder, quantity: Fraction) -> None:
     order.terms = set_terms(order.terms, {Tag.ORDER_QTY: format_number(quantity)})
-
-
-def _find_status(order: KeptOrder, answered: Request | None) -> OrdStatus:
-    if status := order.find_status(answered):
-        return status
-    if not order.is_open:
-        return OrdStatus.FILLED
-    return OrdStatus.PARTLY_FILLED if order.cum_qty else OrdStatus.NEW
 
 
 def _list_fields(values: Mapping[bytes, object]) -> list[Field]:

@@ -79,6 +79,7 @@ IDENTIFIER_TAGS = (*_ORDER_ID_TAGS, Tag.EXEC_ID)
 """The tags whose value is remembered if a step sets it."""
 _MASS_REQUESTS = 1_000
 """The number of mass requests whose totals stay correct in a resend."""
+_CANCELED = b"%X" % OrdStatus.CANCELED
 
 
 @dataclass(slots=True, eq=False)
@@ -109,6 +110,8 @@ class ClientOrder:
     """By the position of a step, the IDENTIFIER_TAGS that it has set."""
     kept: KeptOrder | None = None
     """The order as the sandbox continues it, once a step has gone beyond what the matcher can represent."""
+    late_amendments: dict[int, Fields] = field(default_factory=dict)
+    """By its cause, the true state after each bust or correction that an operator has made since then."""
 
     @property
     def key(self) -> str:
@@ -162,8 +165,7 @@ class ClientOrder:
 
     def convert(self) -> KeptOrder:
         """Return the order in its present state as one that the sandbox could keep. Both have the same `changes`."""
-        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = self.units
-        tick, lot = Fraction(tick_mantissa, 10**tick_decimals), Fraction(lot_mantissa, 10**lot_decimals)
+        tick, lot = self._measure_units()
         values = {Tag.ORDER_QTY: format_number(self.attributes.quantity * lot)}
         if self.attributes.price is not None:
             values[Tag.PRICE] = format_number(self.attributes.price * tick)
@@ -177,6 +179,42 @@ class ClientOrder:
         kept.is_acknowledged = self.report is not None and self.is_acknowledged
         kept.is_done_for_day = self.is_done_for_day
         return kept
+
+    def on_late_amendment(self, kept: KeptOrder, report: FillAmended) -> None:
+        """Apply an operator's bust or correction of a fill from before the sandbox has kept the order."""
+        tick, lot = self._measure_units()
+        old = kept.fills[[*map(identify_trade, self.fills)].index(identify_trade(report))]
+        amendment = {
+            Tag.EXEC_TYPE: b"G" if report.quantity else b"H",
+            Tag.EXEC_ID: self.find_exec_id(report.cause, report.ordinal),
+            Tag.EXEC_REF_ID: old.exec_id,
+            Tag.LAST_QTY: format_number(report.quantity * lot),
+            Tag.LAST_PX: format_number(report.price * tick),
+        }
+        kept.on_report(amendment, None)
+        self.late_amendments[report.cause] = _describe_kept(kept) | {Tag.EXEC_REF_ID: old.exec_id}
+
+    def _measure_units(self) -> tuple[Fraction, Fraction]:
+        """Return the tick size and the lot size."""
+        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = self.units
+        return Fraction(tick_mantissa, 10**tick_decimals), Fraction(lot_mantissa, 10**lot_decimals)
+
+    def list_corrections(self, frame: Frame) -> dict[bytes, bytes]:
+        """Return the fields to change in one of the venue's messages about the order."""
+        exec_id = split_exec_id(frame.find(Tag.EXEC_ID).decode("latin-1"))
+        changes = self.find_ids(exec_id and exec_id[1])
+        if reference := split_exec_id(frame.find(Tag.EXEC_REF_ID).decode("latin-1")):
+            changes[Tag.EXEC_REF_ID] = self.find_exec_id(*reference[1:])
+        if exec_id:  # a TradeCaptureReport has no envelope
+            changes[Tag.EXEC_ID] = self.find_exec_id(*exec_id[1:])
+        if frame.msg_type == EXECUTION_REPORT and self.kept is not None:
+            if exec_id:
+                changes |= self.late_amendments.get(exec_id[1], {})
+            elif frame.find(Tag.ORD_STATUS) == _CANCELED:  # as the matcher has it, in the status for a drop copy
+                changes |= _describe_kept(self.kept)
+            if Tag.ORD_STATUS in changes and frame.find(Tag.EXEC_TYPE) == _CANCELED:  # FIX 4.2 repeats the status
+                changes[Tag.EXEC_TYPE] = changes[Tag.ORD_STATUS]
+        return changes
 
     @property
     def is_open(self) -> bool:
@@ -240,11 +278,14 @@ class ClientOrders:
         """The orders whose OrderID(37) is not the venue's own. Several may have had one; the latest has it now."""
         self._expiries: list[tuple[int, str]] = []
         """A heap of the times at which kept orders expire, with their keys. A replace can make an item obsolete."""
-        self._has_overridden_ids = False
+        self._has_corrections = False
+        """Whether the venue's reports of any order need other IDs, or the state that the sandbox has kept."""
         self._replaces: dict[int, Request] = {}
         """By the position of its step, each replace whose outcome is not known yet."""
         self._missed_totals: dict[tuple[str, bytes], int] = {}
         """By the session and ID of a mass request, the number of its orders that the matcher has missed."""
+        self._mass_cancel_ids: dict[tuple[str, str], None] = {}
+        """The participant and the ClOrdID of the latest mass cancels."""
         self._capacity = 2 * _ENDED_ORDERS
         self._canceled_for: dict[str, int] = {}
         """By session, the fencing token of its last cancel on disconnect."""
@@ -273,6 +314,8 @@ class ClientOrders:
             request.kept = [
                 it for it in self._list_kept(request) if it.find(Tag.LIST_ID) == request.fields.get(Tag.LIST_ID)
             ]
+        elif isinstance(subject, MassCancel) and subject.reject_reason is None:
+            self._add_mass_cancel_id(request)
         elif not isinstance(subject, MassRequest) and (order := self._find_order(request)) is not None:
             _attach(request, order)
             if isinstance(order, ClientOrder):
@@ -309,6 +352,19 @@ class ClientOrders:
             self._by_cl_ord_id[key] = order
         elif isinstance(follow(known), KeptOrder) or isinstance(order, KeptOrder):
             request.is_duplicate = True
+
+    def _add_mass_cancel_id(self, request: Request) -> None:
+        key = request.participant, request.cl_ord_id
+        request.is_duplicate, self._mass_cancel_ids[key] = key in self._mass_cancel_ids, None
+        if len(self._mass_cancel_ids) > _MASS_REQUESTS:
+            del self._mass_cancel_ids[next(iter(self._mass_cancel_ids))]
+
+    def _is_rejected_as_duplicate(self, request: Request) -> bool:
+        """Return whether the matcher will reject a mass cancel for its ClOrdID."""
+        order = self._by_cl_ord_id.get((request.participant, request.cl_ord_id))
+        if isinstance(order, ClientOrder) and order.report is not None:
+            return request.is_duplicate or request.cl_ord_id in (order.entry.cl_ord_id, order.cl_ord_id)
+        return request.is_duplicate
 
     def _find_order(self, request: Request) -> Order | None:
         """Find a request's order by an OrderID(37) of the venue, or else by its ClOrdID, or by any other OrderID."""
@@ -390,6 +446,7 @@ class ClientOrders:
         if not position.isdigit() or (order := self.orders.pop(int(position), None)) is None:
             return None
         order.kept = self.kept[order.key] = order.convert()
+        self._has_corrections = True
         return order.kept
 
     def _on_kept_report(self, order: KeptOrder, envelope: Envelope, answered: Request | None) -> None:
@@ -412,7 +469,11 @@ class ClientOrders:
                 self.house.on_report(report)
             if not isinstance(report, OrderReport) or isinstance(report, StatusReport):
                 continue
-            if (order := self._by_position.get(report.order_position)) is None or order.kept is not None:
+            if (order := self._by_position.get(report.order_position)) is None:
+                continue
+            if order.kept is not None:
+                if isinstance(report, FillAmended):
+                    order.on_late_amendment(order.kept, report)
                 continue
             options = report.attributes.options
             if options is not None and options.overrides and (envelope := read_envelope(options.overrides)):
@@ -434,19 +495,14 @@ class ClientOrders:
             answered = next((it for it in changes if is_answer(report, it, is_reported=True)), None)
             self._on_kept_report(kept, envelope, self._take_answered(answered.position if answered else None))
         elif ids := _list_ids(envelope):
-            order.overridden_ids[cause], self._has_overridden_ids = ids, True
+            order.overridden_ids[cause], self._has_corrections = ids, True
             self._by_order_id[order.entry.participant, order.order_id] = order
 
     def adapt_report(self, session: str, frame: Frame) -> Frame:
         """Return a message of the venue with the IDs that steps have set, and with the kept orders in its totals."""
         changes: dict[bytes, bytes] = {}
-        if self._has_overridden_ids and (order := self._find_by_own_id(frame.find(Tag.ORDER_ID))):
-            exec_id = split_exec_id(frame.find(Tag.EXEC_ID).decode("latin-1"))
-            changes = order.find_ids(exec_id and exec_id[1])
-            if exec_id:  # a TradeCaptureReport has no envelope
-                changes[Tag.EXEC_ID] = order.find_exec_id(*exec_id[1:])
-            if reference := split_exec_id(frame.find(Tag.EXEC_REF_ID).decode("latin-1")):
-                changes[Tag.EXEC_REF_ID] = order.find_exec_id(*reference[1:])
+        if self._has_corrections and (order := self._find_by_own_id(frame.find(Tag.ORDER_ID))):
+            changes = order.list_corrections(frame)
         if self._missed_totals:
             is_cancel = frame.msg_type == ORDER_MASS_CANCEL_REPORT
             id_tag, tag = (
@@ -515,6 +571,8 @@ class ClientOrders:
         """
         mass = request.subject
         if not isinstance(mass, MassRequest) or mass.reject_reason is not None:
+            return []
+        if isinstance(mass, MassCancel) and self._is_rejected_as_duplicate(request):
             return []
         named = None if mass.symbol is None else describe(request.terms)
         orders: list[Order] = [
@@ -605,6 +663,12 @@ def as_kept(order: Order) -> KeptOrder:
 def is_busted(fill: Fill | FillAmended | KeptFill) -> bool:
     """Return whether the latest report of a trade has busted it."""
     return not isinstance(fill, Fill) and fill.quantity == 0
+
+
+def _describe_kept(order: KeptOrder) -> Fields:
+    """Return the fields in which the matcher's reports of an order are wrong once the sandbox keeps it."""
+    terms = {tag: order.find(tag) for tag in (Tag.SIDE, Tag.ORDER_QTY, Tag.ORD_TYPE, Tag.PRICE)}
+    return order.identifiers | {Tag.CL_ORD_ID: order.cl_ord_id.encode("latin-1")} | terms | order.describe_state()
 
 
 def _attach(request: Request, order: Order) -> None:

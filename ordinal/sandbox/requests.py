@@ -41,11 +41,13 @@ from ordinal.gateway.fix.dictionary.tags import (
     Version,
 )
 from ordinal.sandbox.envelope import Address
-from ordinal.sandbox.groups import Field
+from ordinal.sandbox.groups import Field, split_group
 from ordinal.sandbox.wire import (
+    MAX_REQUEST_BYTES,
     NO_SYMBOL,
     WRAPPER_ID,
     Frame,
+    encode_all,
     encode_original,
     find_obstacle,
     index_fields,
@@ -56,6 +58,12 @@ if TYPE_CHECKING:
     from ordinal.sandbox.kept import KeptOrder
     from ordinal.sandbox.orders import ClientOrder
     from ordinal.sandbox.rules import Step
+
+MAX_LIST_BYTES = 1024 * 1024
+"""Maximum size of a list's orders together. Each of them has the fields that they share."""
+_TOO_LONG = f"the message is longer than {MAX_REQUEST_BYTES} bytes"
+_SMALL_MESSAGE_BYTES = 2_048
+_VERSIONS = frozenset(version.begin_string.encode() for version in Version)
 
 Kind = Literal["order", "cancel", "replace", "status", "other"]
 KINDS: dict[bytes, Kind] = {
@@ -93,9 +101,11 @@ class Request:
     kept: "list[KeptOrder]" = field(default_factory=list)
     """Otherwise, the orders that it is about. Only a list or a cross has several."""
     is_duplicate: bool = False
-    """Whether its ClOrdID has been used, in a case that the matcher would not notice."""
+    """Whether its ClOrdID has been used, in a case that the matcher would not notice, or by another mass cancel."""
     exceeds_limits: bool = False
     """Whether its quantity is too large for the matcher."""
+    problem: str = ""
+    """Why it is too large for the rules, if it is."""
     steps: "tuple[Step, ...]" = ()
     """The steps of its rule, if that was selected before the request reached the driver's queue."""
     is_answered: bool = False
@@ -135,7 +145,8 @@ class Request:
     @property
     def version(self) -> bytes:
         """BeginString(8), which a log of release 1.0 does not have."""
-        return self.fields.get(Tag.BEGIN_STRING, Version.FIX_4_4.encode())
+        version = self.fields.get(Tag.BEGIN_STRING, b"")
+        return version if version in _VERSIONS else Version.FIX_4_4.encode()
 
     @property
     def cl_ord_id(self) -> str:
@@ -173,23 +184,48 @@ class Request:
         return getattr(self.subject, "reject_reason", None) in ADMISSION_REJECTS
 
 
-@lru_cache(maxsize=4_096)
 def _parse(message: bytes) -> tuple[Sequence[Field], Fields]:
     """Parse a recent message only once. Each order would need ten times the memory if it kept the result."""
+    return _split_small(message) if len(message) <= _SMALL_MESSAGE_BYTES else _split_large(message)
+
+
+def _split(message: bytes) -> tuple[Sequence[Field], Fields]:
     terms = split_fields(message)
     return terms, index_fields(terms)
+
+
+_split_small, _split_large = lru_cache(maxsize=4_096)(_split), lru_cache(maxsize=64)(_split)
 
 
 def read_request(position: int, stream: str, held: HeldRequest) -> Request:
     """Return the request of a record in an order stream."""
     _, participant, session = stream.split("/")
-    request = Request(position, participant, session, held.request, held.message)
+    # What the proxy takes for garbled reaches the gateway as it is, so the message may be a client's own XmlData(213).
+    is_original = held.message.startswith(b"35=") and held.message.endswith(b"\x01")
+    request = Request(position, participant, session, held.request, held.message if is_original else b"")
     request.kind = KINDS.get(request.msg_type) or _KINDS_OF_RECORDS.get(type(request.subject), "other")
     if request.message and request.kind != "status" and Tag.CL_ORD_ID not in request.fields:
         request.kind = "other"
     if isinstance(wrapper := held.request, StatusRequest) and wrapper.cl_ord_id == WRAPPER_ID.decode():
+        request.problem = "" if request.kind == "other" else _check_size(request)
+        request.kind = "other" if request.problem else request.kind
         request.is_wrapped, request.record = True, _build_record(request, wrapper)
+    if not request.message:
+        request.problem = _TOO_LONG
     return request
+
+
+def _check_size(request: Request) -> str:
+    """Return why the reports of a request's orders would be too large, or an empty string."""
+    is_list = request.msg_type == NEW_ORDER_LIST
+    entries = split_group(request.terms, Tag.NO_ORDERS, is_last=True)[0] if is_list else []
+    sizes = [len(encode_all(entry)) for entry in entries]
+    shared = len(request.message) - sum(sizes)
+    if shared + max(sizes, default=0) > MAX_REQUEST_BYTES:
+        return _TOO_LONG
+    if shared * len(sizes) + sum(sizes) > MAX_LIST_BYTES:
+        return f"the orders, each with the fields of the list, exceed {MAX_LIST_BYTES} bytes; send smaller lists"
+    return ""
 
 
 def build_free_request(sender: Address, frame: Frame) -> Request:

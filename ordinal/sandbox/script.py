@@ -83,6 +83,8 @@ Records = Iterator[ScriptStep]
 AUTHOR = "sandbox"
 _ANSWERS = ("accept", "match", "reject")
 _SINGLE_LEG = b"%d" % 2
+_CHANGING_EXEC_TYPES = (b"F", b"G", b"H", *(b"%X" % status for status in ENDINGS.values()))
+"""Fills, their corrections and busts, and the ends of an order."""
 _MILLISECONDS = len("YYYYMMDD-HH:MM:SS.sss")
 
 
@@ -111,6 +113,8 @@ class Script:
         self._kept_scripts: dict[KeptOrder, KeptScript] = {}
         self._order_ids: dict[bytes, bytes] = {}
         """By ClOrdID, the value of {order_id} for an order that has no OrderID yet."""
+        self._named_fill: int | None = None
+        """The number of the fill whose ExecID(17) the request has. A correction gives that fill another ExecID."""
 
     @property
     def kept(self) -> list[KeptOrder]:
@@ -154,7 +158,8 @@ class Script:
         """Return a step with what it takes from its request and order: the values of placeholders, and its fill."""
         request = self.request
         if step.do in ("bust", "correct") and step.fill is None and order and request and Tag.EXEC_ID in request.fields:
-            step = replace(step, fill=_find_fill(order, request.fields[Tag.EXEC_ID]))
+            self._named_fill = self._named_fill or _find_fill(order, request.fields[Tag.EXEC_ID])
+            step = replace(step, fill=self._named_fill)
         if not step.tags or not any("{" in str(value) for value in step.tags.values()):
             return step
         own = request.terms if request and (order is None or request is not order.entry) else ()
@@ -246,7 +251,7 @@ class Script:
         order = self._find_reported(report.get(Tag.CL_ORD_ID, b"")) if is_event else None
         answered = request if request is not None and is_answer(report, request, order is not None) else None
         if isinstance(order, ClientOrder) and order.entry.is_answered:
-            is_change = answered is not None or report.get(Tag.EXEC_TYPE) == b"F"
+            is_change = answered is not None or report.get(Tag.EXEC_TYPE) in _CHANGING_EXEC_TYPES
             if not (is_change and order.is_scripted and order.is_open):
                 order = None  # any other report leaves the venue's order as it is
         if answered is None and report.get(Tag.MULTI_LEG_REPORTING_TYPE) == _SINGLE_LEG:
@@ -255,7 +260,7 @@ class Script:
 
     def _carry(self, envelope: Envelope, order: Order | None, answered: Request | None) -> ScriptStep:
         """Return the record that sends an envelope. If it reports an order, the sandbox keeps that from then on."""
-        if isinstance(order, ClientOrder) and order.entry.is_answered:
+        if isinstance(order, ClientOrder) and order.entry.is_answered and order.is_open:
             return EndOrder(order.entry.participant, order.position, envelope.seal(), OrdStatus.CANCELED)
         source = answered or self.request or (self.order.entry if self.order else None)
         if isinstance(order, KeptOrder) or (source is None and self.kept):
@@ -308,15 +313,33 @@ class Script:
     def exceeds_matcher(self, step: Step) -> bool:
         """Return whether a step gives a scripted order terms or a fill that the matcher cannot represent."""
         order, request = self.order, self._find_unanswered()
-        if order is None or not order.is_scripted or not order.is_open:
+        if order is None or not order.is_scripted:
+            return False
+        if not order.is_open and not (step.do == "correct" and order.cum_qty == order.attributes.quantity):
             return False
         if step.do in ("accept", "match"):
             return request is not None and request.kind == "replace" and not order.fits(request)
-        return step.do in ("fill", "restate") and bool(step.price) and self._measure_ticks(order, step.price or "") <= 0
+        try:
+            if step.price:
+                self._count_ticks(order, step.price)
+            if step.quantity:
+                _count_lots(order, step.quantity)
+        except StepError:
+            return True
+        return False
+
+    def check_units(self, step: Step) -> None:
+        """Raise StepError for a manual step that is off the tick or the lot. In a rule, the sandbox keeps the order."""
+        if self.order is not None and not self.kept:
+            if step.quantity:
+                _count_lots(self.order, step.quantity)
+            if step.price and self._measure_ticks(self.order, step.price) > 0:
+                self._count_ticks(self.order, step.price)
 
     def _hand_over(self, step: Step) -> Records:
         """Yield the records of a step with which the matcher's order ends, and the sandbox's own continues."""
-        order = self._find_open_order()
+        order = self.order
+        assert order is not None
         first = next(self._open_script(order.convert()).plan(self._find_change(), step))
         yield self._carry_report(order, first)
         is_complete = first.answered is not None if step.do in _ANSWERS else first.step is step

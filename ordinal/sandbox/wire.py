@@ -41,7 +41,7 @@ from ordinal.sandbox.groups import add_members
 
 VENUE_COMP_ID = "ORDINAL"
 MAX_REQUEST_BYTES = 16_384
-"""Maximum size of an order, cancel, replace or status request. A longer order is rejected."""
+"""Maximum size of an order, also in a list, and of a cancel, replace or status request. A longer order is rejected."""
 
 ENVELOPE_TAG = b"%d" % 39_999
 """The private tag with which a report carries another message; see ordinal.sandbox.envelope."""
@@ -49,6 +49,9 @@ WRAPPER_ID = b"SANDBOX-WRAPPER"
 """The ClOrdID of an OrderStatusRequest that only takes another message through the gateway."""
 
 _TRAILER = re.compile(rb"\x0110=[0-9]{3}\x01")
+_HEAD = re.compile(rb"8=FIX[^\x01]{0,8}\x019=0*([0-9]{1,9})\x01")
+_DATA_START = re.compile(rb"\x01(?:%b)=([0-9]{1,9})\x01[0-9]+=" % b"|".join(DATA_TAGS))
+_TRAILER_BYTES = len(TRAILERS[0])
 _FRAME = re.compile(rb"8=(FIX[^\x01]*)\x019=0*([0-9]{1,9})\x01(35=.*\x01)(10=[0-9]{3}\x01)", re.DOTALL)
 _FIELD = re.compile(rb"([^=\x01]*)=?([^\x01]*)\x01")
 _TAG_OF = itemgetter(0)
@@ -154,15 +157,35 @@ def split_fields(message: bytes) -> list[Field]:
 
 
 def take_frames(buffer: bytearray, data: bytes) -> list[bytes]:
-    """Add `data` to the buffer, and remove and return each piece that ends with a CheckSum."""
+    """Add `data` to the buffer, and remove and return each piece that ends with a CheckSum or precedes a message."""
     searched = max(0, len(buffer) - len(b"|10=000|"))
     buffer += data
-    ends = [match.end() for match in _TRAILER.finditer(buffer, searched)]
+    ends: list[int] = []
+    while trailer := _TRAILER.search(buffer, searched):
+        start, searched = ends[-1] if ends else 0, trailer.end()
+        head = _HEAD.match(buffer, start)
+        if head is None or _find_end(head) != searched:
+            if head is not None and searched - 1 <= (data_end := _find_data_end(buffer, head, searched)):
+                searched = data_end  # a data field contains another message
+                continue
+            ends += [it.start() for it in _HEAD.finditer(buffer, start + 1, searched) if _find_end(it) == searched][:1]
+        ends.append(searched)
     if len(buffer) - (ends[-1] if ends else 0) > _MAX_FRAME_BYTES:
         ends.append(len(buffer))
     frames = [bytes(buffer[start:end]) for start, end in zip([0, *ends], ends, strict=False)]
     del buffer[: sum(map(len, frames))]
     return frames
+
+
+def _find_end(head: re.Match[bytes]) -> int:
+    """Return where a message ends according to its BodyLength(9)."""
+    return head.end() + int(head[1]) + _TRAILER_BYTES
+
+
+def _find_data_end(buffer: bytearray, head: re.Match[bytes], before: int) -> int:
+    """Return where the data fields end that begin before a position and fit in their message, or 0 if there is none."""
+    ends = (it.end() + int(it[1]) for it in _DATA_START.finditer(buffer, head.end(), before))
+    return max((end for end in ends if end < _find_end(head) - _TRAILER_BYTES), default=0)
 
 
 def parse_frame(data: bytes) -> Frame | None:
@@ -234,6 +257,8 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bo
             fields = [*(field for field in fields if field[0] != Tag.SYMBOL), (Tag.SYMBOL, security_id)]
     else:
         fields = [field for field in fields if field[0] == Tag.CANCEL_ON_DISCONNECT or not is_user_defined(field[0])]
+    if frame.msg_type in _MASS_REQUESTS:  # the client's own XmlData would be taken for the original
+        fields = [field for field in fields if field[0] not in (Tag.XML_DATA_LEN, Tag.XML_DATA)]
     is_held = frame.msg_type in _VENUE_TAGS or frame.msg_type in _MASS_REQUESTS
     if is_held and len(original) <= MAX_REQUEST_BYTES and all(tag != Tag.XML_DATA for tag, _ in fields):
         fields[1:1] = carried

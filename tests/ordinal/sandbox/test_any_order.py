@@ -298,3 +298,60 @@ async def test_report_of_a_leg_does_not_count_for_the_multileg_order(sandbox: Ru
     await client.say("35=AB|11=X|55=ES|54=1|555=2|600=A|600=B|60=NOW|38=10|40=2|44=-1")
     await client.cancel()
     assert (await client.read(5, 55, 39, 14, 6))[2:] == ["A 1 4 5000", "B 1 4 5000", "ES 4 4 -1"]
+
+
+async def test_cancel_that_is_sent_by_hand_ends_its_order(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"accept"'))
+    await client.order()
+    await client.read(1)
+    sandbox.venue.send("OMS", "35=8|37=B|17=E|11=X|150=4|39=4")
+    assert (await client.read(1, 39), await client.status()) == (["4"], "X - I 4 10000 0 0 -")
+
+
+@pytest.mark.parametrize("price", ["5", "-5"])
+async def test_rule_for_a_dk_finds_its_fill_again_after_a_correction(sandbox: RunningSandbox, price: str) -> None:
+    fills = '{ do = "fill", quantity = 10 }, { do = "fill", quantity = 20 }'
+    client = await sandbox.start(rule(fills) + rule('{ do = "correct", price = 4 }, "bust"', "Q"))
+    await client.order(terms=f"38=100|40=2|44={price}")
+    order_id, exec_id = (await client.read(3, 37, 17))[1].split()
+    await client.say(f"35=Q|37={order_id}|17={exec_id}|127=A|55=XYZ|54=1|38=100")
+    frames = await client.fix.frames(2)
+    assert (rows(frames, 150, 32, 14), values(frames, 19)[0]) == (["G 10 30", "H 10 20"], exec_id)
+
+
+@pytest.mark.parametrize("cl_ord_id", ["M", "A"])
+async def test_rejected_mass_cancel_leaves_kept_orders_open(sandbox: RunningSandbox, cl_ord_id: str) -> None:
+    client = await sandbox.start(rule('"accept"'))
+    await client.order("A")
+    await client.say("35=q|11=M|530=7|60=NOW")
+    await client.order("B", NEGATIVE)
+    await client.say(f"35=q|11={cl_ord_id}|530=7|60=NOW")
+    await client.read(5)
+    assert await client.status("B") == "B - I 0 100 0 100 -"
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ('{ do = "fill", price = 50000000000 }', ["0 - -", "F 10000 50000000000"]),
+        ('{ do = "fill", quantity = "0.000000001" }', ["0 - -", "F 0.000000001 50"]),
+        ('"fill", { do = "correct", price = -1 }', ["0 - -", "F 10000 50", "G 10000 -1"]),
+    ],
+)
+async def test_step_may_have_any_terms(sandbox: RunningSandbox, steps: str, expected: list[str]) -> None:
+    client = await sandbox.start(rule(steps))
+    await client.order()
+    assert await client.read(len(expected), 150, 32, 31) == expected
+
+
+async def test_venue_reports_an_order_as_the_sandbox_has_continued_it(sandbox: RunningSandbox) -> None:
+    copies = Trader(await sandbox.log_on("RISK", "drop_copy"))
+    client = await sandbox.start(rule('{ do = "fill", quantity = 10, tags = { 17 = "E1" } }'))
+    await client.order(terms="38=100|40=2|44=50")
+    await client.say("35=G|11=Y|41=X|55=XYZ|54=1|60=NOW|38=200|40=1")
+    order_id, trade_id = (await copies.read(3, 37, 527))[1].split()
+    await copies.send("H", f"11=Y|37={order_id}")
+    assert await copies.read(1) == ["Y - I 1 200 10 190 -"]
+    sandbox.venue.run_command("admin", "bust", trade_id, "--why", "a test")
+    assert (await client.read(4, 11, 150, 39, 38, 40, 14, 151, 19))[-1] == "Y H 0 200 1 0 200 E1"
+    assert await client.status("Y") == "Y - I 0 200 0 200 -"
