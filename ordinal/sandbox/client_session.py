@@ -10,8 +10,9 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
+from ordinal.sandbox.groups import Field
 from ordinal.sandbox.numbers import read_number
-from ordinal.sandbox.wire import Field, Frame
+from ordinal.sandbox.wire import Frame
 
 MAX_KEPT_SUBSCRIPTIONS = 5_000
 """Maximum market data subscriptions of a connection that outlast a reset."""

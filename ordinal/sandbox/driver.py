@@ -40,13 +40,14 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.sandbox.envelope import Address
+from ordinal.sandbox.groups import Field
 from ordinal.sandbox.instruments import Instruments
 from ordinal.sandbox.orders import ClientOrder, ClientOrders, Order, as_kept, follow
 from ordinal.sandbox.requests import Request, build_free_request
 from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
 from ordinal.sandbox.script import Script, check_fill_quantity
 from ordinal.sandbox.steps import OrderEndedError, StepError
-from ordinal.sandbox.wire import ENVELOPE_TAG, Field, Frame, index_fields
+from ordinal.sandbox.wire import ENVELOPE_TAG, Frame, index_fields
 
 MAX_WAITING_SCRIPTS = 10_000
 """Maximum requests whose rules wait for a later step. A further order is rejected."""
@@ -164,8 +165,8 @@ class RuleDriver:
                 if published is not None:
                     published.position = position
                     self._unfinished.append(published)
-                if published is not None and published.is_applied:
-                    continue
+                    if published.is_applied:
+                        continue
                 if isinstance(step := decode_script_step(payload), ReleaseRequest):
                     self.orders.on_release(position, step)
             elif run.stream.startswith("orders/"):

@@ -8,7 +8,8 @@ from ordinal.gateway.market_data.requests import UNSUPPORTED_TAGS
 from ordinal.gateway.market_data.subscriber import MARKET_DATA_DEPTH
 from ordinal.gateway.messages.dictionary import message_table
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.sandbox.wire import Field, Frame
+from ordinal.sandbox.groups import Field
+from ordinal.sandbox.wire import Frame
 
 _UNSERVED_TAGS = frozenset((
     *UNSUPPORTED_TAGS, Tag.TRADING_SESSION_ID, Tag.TRADING_SESSION_SUB_ID, Tag.MARKET_ID, Tag.MARKET_SEGMENT_ID,

@@ -11,8 +11,9 @@ from ordinal.gateway.fix.dictionary.tags import (
     SECURITY_STATUS_REQUEST,
     Tag,
 )
+from ordinal.sandbox.groups import Field
 from ordinal.sandbox.instruments import COMPONENT_TAGS, QUALIFIER_TAGS, Description, Use, describe
-from ordinal.sandbox.wire import Field, Frame
+from ordinal.sandbox.wire import Frame
 
 Symbols = Mapping[Description, bytes]
 """The venue's symbol for each instrument of a message."""

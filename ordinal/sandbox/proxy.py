@@ -56,6 +56,7 @@ from ordinal.sandbox.engines import find_remedy, refuse_version
 from ordinal.sandbox.envelope import Address, encode_carried_fields, open_envelope
 from ordinal.sandbox.faults import Fault, FaultScript
 from ordinal.sandbox.first_use import MAX_SESSIONS, FirstUse, Identity
+from ordinal.sandbox.groups import Field
 from ordinal.sandbox.market_data import omit_unserved
 from ordinal.sandbox.naming import FILTERING_TYPES, WATCHING_TYPES, Symbols, add_qualifiers, list_named, name_by_symbols
 from ordinal.sandbox.numbers import (
@@ -72,7 +73,6 @@ from ordinal.sandbox.steps import StepError
 from ordinal.sandbox.wire import (
     ENVELOPE_TAG,
     VENUE_COMP_ID,
-    Field,
     Frame,
     adapt_inbound,
     find_logon_stand_ins,
@@ -177,7 +177,8 @@ class Proxy:
         self.connections.difference_update(kept, silent)
         numbers = {identity: self.get_numbers(name) for identity, name in self.first_use.names.items()}
         earlier = {key: it for key, it in self.earlier_numbers.items() if key not in numbers} | numbers
-        return Handover(kept, silent, dict([*earlier.items()][-MAX_SESSIONS:]))
+        latest = dict([*earlier.items()][-MAX_SESSIONS:])
+        return Handover(kept, silent, latest)
 
     async def resume(self, handover: Handover) -> None:
         """Continue the sessions of an earlier venue in this one. Their clients notice nothing."""

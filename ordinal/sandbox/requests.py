@@ -49,7 +49,7 @@ from ordinal.sandbox.wire import (
     Frame,
     encode_all,
     encode_original,
-    find_obstacle,
+    find_unreadable_tag,
     index_fields,
     split_fields,
 )
@@ -247,7 +247,7 @@ def _build_record(request: Request, wrapper: StatusRequest) -> MemberRequest:
         return StatusRequest(*head, request_id, cl_ord_id, None, symbol, side)
     if request.kind == "other":
         return wrapper
-    tag = find_obstacle(Frame(request.version, request.terms)) or Tag.MSG_TYPE
+    tag = find_unreadable_tag(Frame(request.version, request.terms)) or Tag.MSG_TYPE
     value = request.fields.get(tag, b"")[:64].decode("latin-1")
     detail = (
         f"the real book does not support {tag.decode()}={value}" if value else f"the real book needs tag {int(tag)}"

@@ -70,7 +70,7 @@ from ordinal.sandbox.wire import (
     append_echo,
     encode_all,
     encode_echo,
-    find_obstacle,
+    find_unreadable_tag,
     index_fields,
     to_fix_4_4,
     translate_report,
@@ -120,6 +120,10 @@ class Script:
     def kept(self) -> list[KeptOrder]:
         """The orders of the script that the sandbox keeps."""
         return [self.order.kept] if self.order is not None and self.order.kept is not None else self._kept
+
+    @property
+    def _first_order(self) -> Order | None:
+        return self.kept[0] if self.kept else self.order
 
     def plan(self, step: Step) -> Records:
         """Yield the records of a step that is not a fault. Raises StepError."""
@@ -219,7 +223,7 @@ class Script:
 
     def render(self, step: Step) -> list[list[Field]]:
         """Return the messages of a `send` step. A tag that the request lacks is taken from its order."""
-        order: Order | None = self.kept[0] if self.kept else self.order
+        order = self._first_order
         terms = [*(self.request.terms if self.request else ()), *(order.terms if order else ())]
         messages = parse_template(step.message or "").render(terms, self._look_up)
         if (size := max(map(len, map(encode_all, messages)), default=0)) > MAX_MESSAGE_BYTES:
@@ -235,7 +239,7 @@ class Script:
         if name == "id":
             return new_id()
         cl_ord_id = fields.get(Tag.CL_ORD_ID, b"")
-        order = self._find_reported(cl_ord_id) or (self.kept[0] if self.kept else self.order)
+        order = self._find_reported(cl_ord_id) or self._first_order
         return (order and order.order_id) or self._order_ids.setdefault(cl_ord_id, new_id())
 
     def _find_reported(self, cl_ord_id: bytes) -> Order | None:
@@ -279,14 +283,17 @@ class Script:
             if not request.is_wrapped:
                 yield self.release(request, step)  # the venue gives its own reason
                 return
-            if (tag := find_obstacle(Frame(request.version, request.terms))) and tag not in request.fields:
+            if (tag := find_unreadable_tag(Frame(request.version, request.terms))) and tag not in request.fields:
                 yield from self.plan(_reject_missing(tag))
                 return
             step = Step(do="reject", text=getattr(request.subject, "detail", ""))
-        orders = [order for order in self.kept if order.is_open] if len(self.kept) > 1 else []
-        for order in self.kept if step.do in ("bust", "correct") else orders or self.kept[:1]:
+        orders = self.kept
+        if len(orders) > 1 and step.do not in ("bust", "correct"):
+            # If no order of a list is open, the first one gives the step its error.
+            orders = [order for order in orders if order.is_open] or orders[:1]
+        for order in orders:
             if order not in self._kept_scripts:
-                self._kept_scripts[order] = self._open_script(order)
+                self._kept_scripts[order] = self._open_kept_script(order)
             for report in self._kept_scripts[order].plan(self._find_change(), self._resolve(step, order)):
                 yield self._carry_report(order, report)
 
@@ -294,10 +301,10 @@ class Script:
         """Return the record of a kept order's status report to the script's address, with further fields."""
         (order,) = self.kept
         assert self._to is not None
-        message = self._open_script(order).report_status(ACCEPT, fields).message
+        message = self._open_kept_script(order).report_status(ACCEPT, fields).message
         return build_carrier(self._to, Envelope(translate_report(order.entry.version, message)))
 
-    def _open_script(self, order: KeptOrder) -> KeptScript:
+    def _open_kept_script(self, order: KeptOrder) -> KeptScript:
         market_price = partial(self._find_market_price, index_fields(order.terms))
         return KeptScript(order, self._settings, market_price, _format_now)
 
@@ -340,7 +347,7 @@ class Script:
         """Yield the records of a step with which the matcher's order ends, and the sandbox's own continues."""
         order = self.order
         assert order is not None
-        first = next(self._open_script(order.convert()).plan(self._find_change(), step))
+        first = next(self._open_kept_script(order.convert()).plan(self._find_change(), step))
         yield self._carry_report(order, first)
         is_complete = first.answered is not None if step.do in _ANSWERS else first.step is step
         if not is_complete:  # it has only acknowledged the order
@@ -422,13 +429,15 @@ class Script:
         if not leaves:
             raise OrderEndedError("the order is filled")
         quantity = min(leaves, _count_lots(order, step.quantity)) if step.quantity else leaves
+        limit = order.attributes.price
+        ticks = limit if limit and not step.price else self._count_ticks(order, step.price or "limit+0")
         return FillOrder(
             order.entry.participant,
             order.position,
             _encode_overrides(step, fields),
             order.find_status(),
             quantity,
-            (not step.price and order.attributes.price) or self._count_ticks(order, step.price or "limit+0"),
+            ticks,
             is_late=not order.is_open,
         )
 
@@ -579,7 +588,13 @@ def _encode_overrides(step: Step, fields: Mapping[bytes, object]) -> bytes:
     if not fields and step.text is None and not step.tags:
         return b""
     changes = list_changes(step)
-    patch = [it for it in changes if len(it) > 1 or it[0][0] in MEMBERS or it[0][0] in IDENTIFIER_TAGS]
+    patch = [change for change in changes if _needs_envelope(change)]
+    single_fields = dict(change[0] for change in changes if change not in patch)
     text = {} if step.text is None else {Tag.TEXT: step.text}
     values = {tag: str(value).encode("latin-1") for tag, value in {**fields, **text}.items()}
-    return encode_all((values | dict(it[0] for it in changes if it not in patch)).items()) + Envelope((), patch).seal()
+    return encode_all((values | single_fields).items()) + Envelope((), patch).seal()
+
+
+def _needs_envelope(change: list[Field]) -> bool:
+    tag, _ = change[0]
+    return len(change) > 1 or tag in MEMBERS or tag in IDENTIFIER_TAGS

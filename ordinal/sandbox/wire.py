@@ -36,8 +36,7 @@ from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES
 from ordinal.history.messages import split_message
-from ordinal.sandbox.groups import Field as Field
-from ordinal.sandbox.groups import add_members
+from ordinal.sandbox.groups import Field, add_members
 
 VENUE_COMP_ID = "ORDINAL"
 MAX_REQUEST_BYTES = 16_384
@@ -196,8 +195,8 @@ def parse_frame(data: bytes) -> Frame | None:
     return Frame(match[1], split_fields(match[3]))
 
 
-def find_obstacle(frame: Frame) -> bytes:
-    """Return a tag for whose absence or value the gateway would reject a well-formed request, or else nothing."""
+def find_unreadable_tag(frame: Frame) -> bytes:
+    """Return a tag whose absence or value keeps the gateway from reading a well-formed request, if there is one."""
     if frame.msg_type not in _VENUE_TAGS:
         return Tag.MSG_TYPE
     fields = dict(frame.fields)
@@ -248,7 +247,7 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bo
     """
     fields, original = list(frame.fields), encode_original(frame)
     carried = (Tag.XML_DATA_LEN, b"%d" % len(original)), (Tag.XML_DATA, original)
-    if is_for_rules and frame.msg_type not in ADMIN_MSG_TYPES and find_obstacle(frame) and is_well_formed(frame):
+    if is_for_rules and frame.msg_type not in ADMIN_MSG_TYPES and find_unreadable_tag(frame) and is_well_formed(frame):
         body = *carried, (Tag.CL_ORD_ID, WRAPPER_ID), (Tag.SYMBOL, NO_SYMBOL), (Tag.SIDE, b"%d" % Side.BUY)
         return rename(keep_header(frame, ORDER_STATUS_REQUEST, body), renamed)
     if frame.msg_type in _VENUE_TAGS:

@@ -61,18 +61,21 @@ async def test_kept_order_gets_the_same_reports_as_any_other(sandbox: RunningSan
     validate_reports(copies, version)
 
 
-async def test_kept_order_is_controlled_by_hand_and_stays_out_of_the_book(sandbox: RunningSandbox) -> None:
+async def test_kept_order_is_controlled_by_hand_and_stays_off_the_book_and_the_tape(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"silent"') + rule('"silent"', "cancel"))
     await client.order(terms=NEGATIVE)
     await client.fix.heartbeat("sent")
     assert [(it["status"], it["price"]) for it in sandbox.call("GET", "/orders")["orders"]] == [("received", "-1.5")]
     assert sandbox.step("fill", quantity=30, price=-2)["status"] == "partly_filled"
     assert [(it["quantity"], it["price"]) for it in sandbox.call("GET", "/fills")["fills"]] == [("30", "-2")]
+    book = json.loads(sandbox.venue.run_command("book", "XYZ", "--json"))
+    assert (book["bids"], book["asks"]) == ([], [])
     await client.cancel()
     assert sandbox.step("accept")["status"] == "ended"
     assert await client.read(3, 150, 14, 6) == ["0 0 0", "F 30 -2", "4 30 -2"]
-    book = json.loads(sandbox.venue.run_command("book", "XYZ", "--json"))
-    assert (book["bids"], book["asks"]) == ([], [])
+    tape = sandbox.venue.run_command("tail", "sym-1", "--stream", "tape", "--json")
+    kinds = {json.loads(line)["kind"] for line in tape.splitlines()}
+    assert kinds & {"order_accepted", "trade", "cancel_rejected"} == {"cancel_rejected"}  # which carries its reports
     sandbox.audit()
 
 
