@@ -46,7 +46,7 @@ from ordinal.sandbox.orders import ClientOrder, ClientOrders, Order, as_kept, fo
 from ordinal.sandbox.requests import Request, build_free_request
 from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
 from ordinal.sandbox.script import Script, check_fill_quantity
-from ordinal.sandbox.steps import OrderEndedError, StepError
+from ordinal.sandbox.steps import NotLoggedOnError, OrderEndedError, StepError
 from ordinal.sandbox.wire import ENVELOPE_TAG, Frame, index_fields
 
 MAX_WAITING_SCRIPTS = 10_000
@@ -424,7 +424,7 @@ class RuleDriver:
         if run.error is not None:
             raise run.error
         if step.do in FAULT_ACTIONS:
-            await self._inject(run.session, step)
+            await self._inject(run, step)
             return
         if script.kept or step.do == "send" or order is None or script.exceeds_matcher(step):
             for kept in script.kept if step.do == "fill" else ():
@@ -484,12 +484,16 @@ class RuleDriver:
         await self._wait_for_outcomes()
         await self._wait_until(lambda: order is None or order.last_step <= self._finished)
 
-    async def _inject(self, session: str, step: Step) -> None:
-        lane = self._lanes[session]
+    async def _inject(self, run: _Run, step: Step) -> None:
+        session, lane = run.session, self._lanes[run.session]
         lane.waits_for_client = True
         self._progress.set()
         try:
             await self._sessions.inject(session, step, self._last_reports.pop(session, None))
+        except NotLoggedOnError as error:
+            if run.is_manual:
+                raise
+            self._sessions.add_event(session, f"the rule continues without its step {step.do}: {error}")
         finally:
             lane.waits_for_client = False
 

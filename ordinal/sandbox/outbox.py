@@ -87,7 +87,9 @@ class Outbox:
             self._count(delivery := waiting.popleft())
             self.put(delivery.frames, is_garbled=delivery.is_garbled)
         dropped = filter(None, (parse_frame(data) for delivery in waiting for data in delivery.frames))
-        self.first_lost_resend = next((read_number(it) for it in dropped if it.find(Tag.POSS_DUP_FLAG) == b"Y"), None)
+        resent = (read_number(it) for it in dropped if it.find(Tag.POSS_DUP_FLAG) == b"Y")
+        # A higher number is that of a message that the client never gets, such as the copy from a `duplicate` fault.
+        self.first_lost_resend = min((number for number in resent if number < self.next_out), default=None)
         self._changed.set()
 
     def _count(self, delivery: Delivery) -> None:

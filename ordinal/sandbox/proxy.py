@@ -69,7 +69,7 @@ from ordinal.sandbox.numbers import (
 from ordinal.sandbox.outbox import Outbox
 from ordinal.sandbox.rules import SERVED_TYPES, Step
 from ordinal.sandbox.run_ids import RunIds
-from ordinal.sandbox.steps import StepError
+from ordinal.sandbox.steps import NotLoggedOnError, StepError
 from ordinal.sandbox.wire import (
     ENVELOPE_TAG,
     VENUE_COMP_ID,
@@ -257,7 +257,7 @@ class Proxy:
         if step.do not in ("disconnect", "logout"):
             self.find_faults(session).add(read_table(Fault, {"fault": step.do, "seconds": step.seconds or "0"}))
         elif relay is None:
-            raise StepError(f"session {session} is not logged on")
+            raise NotLoggedOnError(f"session {session} is not logged on")
         elif step.do == "disconnect":
             relay.disconnect()
         else:
@@ -610,7 +610,8 @@ class _Relay:
         self._venue.close()
         self.outbox.drop_delayed()
         self._next_in = max(session.numbers[0] or 1, self.client.last_seq_num + 1)
-        self._resend_from = self.outbox.first_lost_resend or (resend.begin if resend else None)
+        unfinished = resend.begin if resend and resend.begin < self.outbox.next_out else None
+        self._resend_from = self.outbox.first_lost_resend or unfinished
         self.is_suspended = not (self.client.has_logout or self._is_disconnected)
 
     async def resume(self, proxy: Proxy) -> None:

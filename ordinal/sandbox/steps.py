@@ -37,6 +37,10 @@ class OrderEndedError(StepError):
     """A step needs an open order, but that has ended or never existed."""
 
 
+class NotLoggedOnError(StepError):
+    """A step would end a connection, but the client has none."""
+
+
 def choose_reason(step: Step, tag: bytes) -> int:
     """Return the value of a report's reason field."""
     return _DEFAULT_REASONS[tag] if step.reason is None else step.reason

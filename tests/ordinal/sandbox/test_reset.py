@@ -171,6 +171,27 @@ async def test_resend_across_a_reset_gap_fills_the_earlier_reports(sandbox: Runn
     assert (rows(again, 34, 36, 11), values(again, 17)) == (["2 4 -", "4 - NEW", "5 - NEW"], values(first, 17))
 
 
+@pytest.mark.parametrize("is_resending", [False, True])
+async def test_delayed_duplicate_is_no_resend_for_a_reset_to_finish(
+    sandbox: RunningSandbox, is_resending: bool
+) -> None:
+    client = await sandbox.start(rule('"accept", { do = "delay", seconds = 600 }, "fill", "duplicate", "bust"'))
+    await client.order("OLD")
+    await client.read(1)
+    await until(lambda: "fault duplicate" in str(sandbox.call("GET", "/messages")))
+    await client.fix.send(client.fix.frame("2", "7=2|16=0|") if is_resending else client.fix.frame("0"))
+    keep(sandbox)
+    assert rows(await client.fix.heartbeat("after"), 35, 34, 36) == ["4 2 3"] * is_resending + ["0 3 -"]
+
+
+@pytest.mark.parametrize("fault", ["disconnect", "logout"])
+async def test_rule_continues_if_its_client_has_already_gone(sandbox: RunningSandbox, fault: str) -> None:
+    copies = Trader(await sandbox.log_on("RISK", "drop_copy"))
+    client = await sandbox.start(rule(f'"accept", "disconnect", {{ do = "{fault}", after = 0.3 }}, "fill"'))
+    await client.order()
+    assert await copies.read(2, 39) == ["0", "2"]
+
+
 @pytest.mark.long
 async def test_burst_before_a_reset_is_forgotten_and_input_during_it_is_answered(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"silent"'))
