@@ -30,7 +30,7 @@ class StreamLimits:
     inline_sync_bytes: int = 64 * 1024
     """Groups up to this size are synced on the event loop, not a thread, while the disk is fast. 1 disables this."""
     level_interval_ms: int = 20
-    """Minimum interval between progress updates, which also sync any remaining blocks and serve standby replicas."""
+    """Interval between progress updates, which also sync any remaining blocks and serve standby replicas."""
     delivery_interval_ms: int = 50
     """Interval between batches for readers off the order path. A higher value saves CPU time but delays clearing."""
     owner_grace_ms: int = 2_000

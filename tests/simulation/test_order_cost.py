@@ -25,22 +25,22 @@ from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 
-MAX_CALLS_PER_ORDER = {"standard": 284, "single": 180}
+MAX_CALLS_PER_ORDER = {"standard": 281, "single": 176}
 """About 3 % above the count, because any change of scheduling moves it a little. Lower it when the count falls.
 
 Only `standard` has sockets and second replicas, and only `single` has the in-memory path.
 """
 
-MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 373, "single": 226}
+MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 371, "single": 223}
 """The same if the member is credit-checked, and each trade has a fee and a rebate."""
 
-MAX_CALLS_WITH_COLLATERAL = {"standard": 420, "single": 250}
+MAX_CALLS_WITH_COLLATERAL = {"standard": 417, "single": 247}
 """The same if, in addition, the instrument is a collateralized contract."""
 
-MAX_CALLS_PER_LONE_ORDER = {"standard": 685, "single": 543}
+MAX_CALLS_PER_LONE_ORDER = {"standard": 674, "single": 522}
 """The same for a plain order that rests and shares no pass through the sequencer: the fixed cost of a batch."""
 
-MAX_CALLS_WITH_MANY_SESSIONS = {"standard": 251, "single": 198}
+MAX_CALLS_WITH_MANY_SESSIONS = {"standard": 248, "single": 194}
 """The same if SESSIONS members send such an order at the same time: the fixed cost of a session."""
 
 SESSIONS = 100

@@ -283,9 +283,6 @@ class Sequencer:
         acknowledged, self._acknowledging = self._acknowledging, {}
         for peer in acknowledged:
             peer.queue_appended()
-        if not self.log.can_commit_inline:
-            self._feed_committers()
-            self.log.submit()
         if readers:
             serve(readers)
         for peer in acknowledged:
@@ -359,6 +356,9 @@ class Sequencer:
             self._unsettled.append(block)
             appender.levels[COMMITTED_1] = sealed.end
             synced[appender] = None
+        if not self._progress_due:  # the last update came before this sync ended, and writers wait for its result
+            self._progress_due = True
+            self._loop.call_soon(self._send_progress)
         self._advance_levels(synced)
 
     def on_committer_synced(self, partitions: Iterable[int]) -> None:

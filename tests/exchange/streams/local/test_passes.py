@@ -138,7 +138,8 @@ async def test_a_reader_that_subscribes_during_a_sync_is_served_when_it_ends(tmp
     disk, limits = HeldDisk(), StreamLimits(level_interval_ms=600_000, inline_sync_bytes=0)
     async with sequencer(tmp_path, limits, disk) as running, client(tmp_path, "writer") as writer:
         orders = writer.publication("sym-1", ORDERS, None)
-        await orders.wait_open()
+        early = Recorder(COMMITTED_1, Position(0)).subscribe(writer)
+        await early.until(1)
         disk.hold()
         try:
             orders.stage([b"x"])
@@ -148,3 +149,28 @@ async def test_a_reader_that_subscribes_during_a_sync_is_served_when_it_ends(tmp
         finally:
             disk.release()
         assert await late.wait_for(ORDERS, 1) == [(0, b"x")]
+
+
+async def test_a_block_that_nobody_waits_for_starts_no_sync_on_the_committer_thread(tmp_path: Path) -> None:
+    limits = StreamLimits(level_interval_ms=600_000, inline_sync_bytes=0)
+    async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
+        orders, tape = writer.publication("sym-1", ORDERS, None), writer.publication("sym-1", "tape", None)
+        Responder(lambda: tape.stage([b"<trade>"])).subscribe(writer)
+        partitioner = Recorder(COMMITTED_1, Position(0), ("tape",)).subscribe(writer)
+        await until(lambda: orders.is_open and tape.is_open and not running.log.unsynced)
+        syncs = len(running._sync_ns)
+        orders.stage([b"<order>"])
+        await partitioner.wait_for("tape", 1)
+        assert len(running._sync_ns) == syncs + 1
+
+
+async def test_a_writer_hears_of_a_sync_that_a_progress_update_started_without_waiting_for_the_next(
+    tmp_path: Path,
+) -> None:
+    limits = StreamLimits(level_interval_ms=600_000, inline_sync_bytes=0)
+    async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
+        orders = writer.publication("sym-1", ORDERS, None)
+        orders.stage([b"x"])
+        await until(lambda: running.appenders["sym-1"].sequenced == 2)
+        running._send_progress()
+        await until(lambda: orders.settled == 1)
