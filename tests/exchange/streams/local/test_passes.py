@@ -12,6 +12,7 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.memory import MemoryServer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
+from ordinal.exchange.streams.local.storage.committer import Committer
 from ordinal.exchange.streams.local.storage.disk import Disk
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, address, client, sequencer, started
@@ -151,17 +152,23 @@ async def test_a_reader_that_subscribes_during_a_sync_is_served_when_it_ends(tmp
         assert await late.wait_for(ORDERS, 1) == [(0, b"x")]
 
 
-async def test_a_block_that_nobody_waits_for_starts_no_sync_on_the_committer_thread(tmp_path: Path) -> None:
+async def test_a_block_that_nobody_waits_for_starts_no_sync_on_the_committer_thread(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     limits = StreamLimits(level_interval_ms=600_000, inline_sync_bytes=0)
     async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
         orders, tape = writer.publication("sym-1", ORDERS, None), writer.publication("sym-1", "tape", None)
-        Responder(lambda: tape.stage([b"<trade>"])).subscribe(writer)
+        matcher = Recorder(SEQUENCED, Position(0)).subscribe(writer)
         partitioner = Recorder(COMMITTED_1, Position(0), ("tape",)).subscribe(writer)
         await until(lambda: orders.is_open and tape.is_open and not running.log.unsynced)
-        syncs = len(running._sync_ns)
+        submitted = []
+        submit = Committer.submit
+        monkeypatch.setattr(Committer, "submit", lambda *arguments: submitted.append(submit(*arguments)))
         orders.stage([b"<order>"])
+        await matcher.wait_for(ORDERS, 1)
+        tape.stage([b"<trade>"])
         await partitioner.wait_for("tape", 1)
-        assert len(running._sync_ns) == syncs + 1
+        assert len(submitted) == 1
 
 
 async def test_a_writer_hears_of_a_sync_that_a_progress_update_started_without_waiting_for_the_next(
