@@ -20,9 +20,9 @@ from ordinal.exchange.hosting.process_config import CLOCK, DECODER_SERVICE, Proc
 from ordinal.exchange.hosting.service import EXIT_RESTART, Service, sequencer_status
 from ordinal.exchange.hosting.status_client import locate_book_socket
 from ordinal.exchange.matching.limits import MatcherLimits
-from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.partitions import ALL_PARTICIPANTS, COMMAND
 from ordinal.exchange.records.platform.decoder_commands import PairDecision, PositionQuarantined
-from ordinal.exchange.records.trading import clock, trade_tape, user_feed
+from ordinal.exchange.records.trading import clock, trade_tape
 from ordinal.exchange.streams.api import SEQUENCED, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
@@ -214,4 +214,4 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
 
 def _has_ticks(stream: str) -> bool:
     """Return whether a stream grows with the clock: the ticks, or the user partitions' feed heartbeats."""
-    return stream == clock.STREAM or stream.partition("/")[2] == user_feed.ALL_PARTICIPANTS
+    return stream == clock.STREAM or stream.partition("/")[2] == ALL_PARTICIPANTS

@@ -10,6 +10,7 @@ import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
+from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import OrdStatus
@@ -26,7 +27,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from ordinal.exchange.records.trading.user_feed import (
-    ALL_PARTICIPANTS,
     FeedHeartbeat,
     Fill,
     FillAmended,

@@ -17,6 +17,9 @@ SESSION = "session"
 CLEARING = "clearing"
 """Holds the ledger's operations and transactions. A venue has it only if the config declares it."""
 
+ALL_PARTICIPANTS = "*"
+"""Replaces the participant name in the stream shared by a whole user partition. Not a valid participant name."""
+
 VENUE_PARTITIONS = (COMMAND, STATE, SESSION)
 """The built-in partitions. They have no clock ticks and may be idle for hours."""
 

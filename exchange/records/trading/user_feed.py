@@ -23,9 +23,6 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.times import UtcNs
 
-ALL_PARTICIPANTS = "*"
-"""Replaces the participant name in the stream shared by a whole user partition. Not a valid participant name."""
-
 
 class Liquidity(IntEnum):
     """FIX LastLiquidityInd(851): whether the order was the maker or the taker."""

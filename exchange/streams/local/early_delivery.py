@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 
-from ordinal.exchange.records.trading.user_feed import ALL_PARTICIPANTS
+from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.subscription import ServedSubscription, serve
 

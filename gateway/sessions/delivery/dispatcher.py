@@ -15,6 +15,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
@@ -34,7 +35,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusUnknown,
 )
 from ordinal.exchange.records.trading.user_feed import (
-    ALL_PARTICIPANTS,
     FeedHeartbeat,
     Fill,
     UserFeedPayload,
