@@ -48,7 +48,11 @@ def check(evidence: Evidence) -> None:
         if isinstance(transaction.operation, TradeExecuted):  # a position in a settled contract is converted at once
             overdrawn = [key for key in overdrawn if slow.contracts.get(key[1]) is None]
             if (symbol := transaction.operation.symbol) in slow.max_prices and slow.contracts[symbol] is not None:
-                overdrawn = [key for key in overdrawn if key[0] not in slow.checked or slow.is_overdrawn(key[0])]
+                overdrawn = [
+                    (account, asset)
+                    for account, asset in overdrawn
+                    if account not in slow.checked or asset in slow.list_overdrafts(account)
+                ]
         alerted = sorted((alert.account, alert.asset) for alert in transaction.details.alerts)
         assert alerted == overdrawn, f"expected alerts for {overdrawn}: {transaction}"
     assert not any(bookings.unbooked.values()), f"trades not booked: {bookings.unbooked}"

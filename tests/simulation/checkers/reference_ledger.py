@@ -118,9 +118,13 @@ class SlowLedger:
         return account in self._frozen or self.is_overdrawn(account)
 
     def is_overdrawn(self, account: str) -> bool:
-        """Return whether a checked participant is beyond a line. A position in a settled contract counts as cash."""
+        """Return whether a checked participant is beyond a line."""
+        return bool(self.list_overdrafts(account))
+
+    def list_overdrafts(self, account: str) -> list[str]:
+        """Return the assets in which a checked participant is beyond its line. A settled position counts as cash."""
         if account not in self.checked:
-            return False
+            return []
         funds = {
             asset: self._available((account, asset)) + self.rests.get((account, asset), 0) for asset in self.scales
         }
@@ -130,7 +134,7 @@ class SlowLedger:
                 funds[QUOTE] += self._find_collateral(account, asset)
             elif asset in self.max_prices:
                 del funds[asset]
-        return any(amount < -self.lines[account, asset] for asset, amount in funds.items())
+        return [asset for asset, amount in funds.items() if amount < -self.lines[account, asset]]
 
     def revoke(self, revocation: credit.RevokeBudget, transaction_id: int) -> None:
         """Follow a revocation."""
