@@ -263,7 +263,10 @@ def deferred_gc() -> Iterator[None]:
     gc.freeze()  # exclude existing objects from the final collection
     hook = sys.unraisablehook
     try:
-        yield
+        with warnings.catch_warnings():
+            # A process that is killed as it starts drops the tasks of its services before they have begun.
+            warnings.filterwarnings("ignore", r"coroutine 'Host\.\w+' was never awaited", RuntimeWarning)
+            yield
     finally:
         sys.unraisablehook = lambda _: None
         structlog.configure(processors=[drop])
