@@ -134,7 +134,7 @@ async def find_early_moves(context: Context, peer: OperatorPeer, plan: Plan) -> 
     """Return a problem for each collateralized contract that a plan moves while the ledger may lack some of its trades.
 
     The ledger could otherwise book trades of the new partition, or the settlement, before them. It would then lock and
-    pay for positions that nobody has. The plan has locked the contract's halt, so no further trade can follow.
+    pay for positions that do not exist. The plan has locked the contract's halt, so no further trade can follow.
     """
     listed = context.writer.log.state.last_settings
     keys = [

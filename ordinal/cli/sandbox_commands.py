@@ -345,7 +345,7 @@ def numbers(
     url: _Url = None,
     as_json: Json = False,
 ) -> None:
-    """Show or set the sequence numbers of a session. Its client is not told, and need not be logged on.
+    """Show or set the sequence numbers of a session. No SequenceReset is sent, and the client need not be logged on.
 
     Example: ordinal sandbox numbers OMS --next-out 500
     """

@@ -1,4 +1,4 @@
-"""What a client has told its session on one connection, so that a new venue can be told the same. Sans-I/O."""
+"""The session state of one client connection, which is restored in the new venue after a reset. Sans-I/O."""
 
 from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
