@@ -1,0 +1,57 @@
+// Trading with one tap. The order has a limit that the user has had time to read, and never rests (decision 209).
+
+import { ApiError, randomId, sendUntilAnswered } from "./api.js";
+import { grouped, subtract } from "./format.js";
+import { announce } from "./notices.js";
+import { READ_MS } from "./reading.js";
+
+/** The prices that one button has shown lately. Use a new one when the button gets another symbol or side. */
+export class ShownPrices {
+  /** The {price, since} that it showed READ_MS ago, and the later ones. */
+  #history = [{ price: null, since: -Infinity }];
+
+  /** Note what the button shows now: decimal text, or null for no price. Return the history. */
+  show(price = null) {
+    const [history, now] = [this.#history, performance.now()];
+    if (history.at(-1).price !== price) history.push({ price, since: now });
+    while (history.length > 1 && now - history[1].since >= READ_MS) history.shift();
+    return history;
+  }
+
+  /** Return the lowest recent price for a buy, or the highest for a sell. Null if the button has just been empty. */
+  findLimit(side) {
+    const prices = this.show(this.#history.at(-1).price).map(({ price }) => price);
+    if (prices.includes(null)) return null;
+    return prices.reduce((best, price) => (subtract(price, best).startsWith("-") === (side === "buy") ? price : best));
+  }
+}
+
+/**
+ * Send an immediate-or-cancel limit order, and return it, or null if it failed or `price` is null.
+ *
+ * `side` is the user's: "buy" takes an ask. This announces every outcome except fills, which the member's stream has.
+ */
+export async function takePrice({ symbol, side, price, quantity }) {
+  if (price === null) {
+    announce("Nothing was sent: the price has only just changed. Read it, and tap again.", "error");
+    return null;
+  }
+  const terms = { symbol, side, quantity, price, type: "limit", time_in_force: "ioc" };
+  try {
+    const body = JSON.stringify({ client_order_id: `web-${randomId()}`, ...terms });
+    const order = await sendUntilAnswered("POST", "orders", body);
+    if (order.status !== "filled" && !Number(order.open_quantity)) announce(describeRemainder(order));
+    return order;
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    const doubt = `Your order to ${side} ${grouped(quantity)} ${symbol} was not confirmed. Check your fills.`;
+    announce(error.isFinal ? `Order rejected: ${error.message}` : doubt, "error");
+    return null;
+  }
+}
+
+function describeRemainder({ quantity, filled_quantity: filled, price, reason }) {
+  const outcome = Number(filled) ? `Only ${grouped(filled)} of ${grouped(quantity)} traded` : "Nothing traded";
+  if (reason === "SELF_TRADE") return `${outcome}: the order would have met your own.`;
+  return `${outcome}: ${Number(filled) ? "no more was" : "nothing is"} left at ${grouped(price)}.`;
+}
