@@ -74,11 +74,6 @@ class Key(NamedTuple):
     nested: type[Table] | None
 
 
-def matching(pattern: str, description: str | None = None) -> Meta:
-    """Return the constraint that a whole text matches `pattern`. In Python, `$` alone would allow a final newline."""
-    return Meta(pattern=f"^(?:{pattern})$(?!\\n)", description=description)
-
-
 @cache
 def list_keys(model: type[Table]) -> Mapping[str, Key]:
     """Return a table's keys by name, in declared order. A required key has the default `msgspec.NODEFAULT`."""

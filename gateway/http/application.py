@@ -12,11 +12,11 @@ from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Handler
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.operating_system import find_peer_uid, name_unix_user
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.connections import error_response, renew_connection
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import ANYONE, CsvFile, Route
 from ordinal.gateway.http.sites import Site, check_fetch_site, protect_site

@@ -14,11 +14,11 @@ from typing import IO, Any
 
 import msgspec
 
+from ordinal.api.errors import ApiError, Error
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
 from ordinal.exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
 from ordinal.exchange.telemetry.log import logger, set_up_logging
-from ordinal.gateway.http.errors import ApiError, Error
 
 log = logger()
 

@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 from aiohttp import web
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.tokens import Tokens, hash_token, name_holder
 from ordinal.gateway.http.wrong_tokens import is_guessable

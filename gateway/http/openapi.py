@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from ordinal.gateway.http.errors import HTTP_STATUSES
+from ordinal.api.errors import HTTP_STATUSES
 from ordinal.gateway.http.routes import CsvFile, Route
 
 Json = dict[str, Any]

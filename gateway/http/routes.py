@@ -16,9 +16,10 @@ from typing import IO, Any, Final, Literal, NamedTuple, TypeVar, cast
 
 import msgspec
 
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 from ordinal.exchange.records.trading.entities import TokenRole
-from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.http.schemas import Remedies, Request, decode_body, decode_parameters
+from ordinal.gateway.http.schemas import Remedies, decode_body, decode_parameters
 
 ANYONE: Final = "anyone"
 """The role of a route that needs no token."""

@@ -7,8 +7,8 @@ from typing import TypeVar
 
 import msgspec
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import ApiError
 
 Remedies = Mapping[str, str]
 """Remedies for common mistakes, by a pattern in msgspec's message, which gives only the problem and its place."""
@@ -16,10 +16,6 @@ Remedies = Mapping[str, str]
 _Schema = TypeVar("_Schema")
 _MAX_REASON_LENGTH = 300
 _PATTERN_MISMATCH = re.compile(r"Expected `str` matching regex .*(?= - at `)")
-
-
-class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True, omit_defaults=True):
-    """The base of everything that a client sends."""
 
 
 def collect_parameters(parameters: Iterable[tuple[str, str]]) -> dict[str, str]:

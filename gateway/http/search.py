@@ -5,7 +5,7 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta
 
-from ordinal.gateway.http.schemas import Request
+from ordinal.api.schemas import Request
 
 SearchText = Annotated[str, Meta(max_length=128, description="Part of a name, in upper or lower case.")]
 _Item = TypeVar("_Item")

@@ -13,9 +13,9 @@ from typing import NamedTuple
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.streams.tls import TlsEntry, list_certificate_names
 from ordinal.gateway.http.connections import error_response
-from ordinal.gateway.http.errors import ApiError
 
 ANY_HOST = "*"
 """Among the hosts of a port whose clients' names for it are unknown. A config cannot have this value."""

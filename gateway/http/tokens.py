@@ -7,8 +7,8 @@ import hashlib
 import secrets
 from collections.abc import Mapping
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.records.trading.entities import Token, TokenRole
-from ordinal.gateway.http.errors import ApiError
 
 DEMO = "demo"
 """The published token and password of the example configs."""

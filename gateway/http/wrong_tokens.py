@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from weakref import WeakValueDictionary
 
+from ordinal.api.errors import ApiError
 from ordinal.gateway.http.disconnects import LimitedLog
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, hash_token
 from ordinal.gateway.transport.eviction import site_of
 from ordinal.gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons

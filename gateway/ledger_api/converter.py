@@ -15,6 +15,7 @@ from typing import Any, get_args
 
 import msgspec
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.ledger.functions.host import InvalidFunctionError
 from ordinal.exchange.ledger.functions.registry import validate_function
 from ordinal.exchange.record_text import UNIX_EPOCH
@@ -24,7 +25,6 @@ from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.names import is_valid_name
 from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Token
 from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import check_role
 from ordinal.gateway.ledger_api import operations as api
 from ordinal.times import MICROSECOND_NS

@@ -7,6 +7,8 @@ from typing import Annotated, NamedTuple, TypeVar
 
 import msgspec
 
+from ordinal.api.errors import REJECTED, ApiError
+from ordinal.api.schemas import Request
 from ordinal.exchange.ledger.service.errors import LedgerError, NotFoundError
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
 from ordinal.exchange.ledger.service.queries import LEDGER_PAGE_SIZE, LedgerQueries
@@ -14,10 +16,8 @@ from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.errors import REJECTED, ApiError
 from ordinal.gateway.http.openapi import Json, build_openapi, describe_codes
 from ordinal.gateway.http.routes import CsvFile, Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import SearchText
 from ordinal.gateway.http.tokens import check_account, name_holder
 from ordinal.gateway.ledger_api import responses

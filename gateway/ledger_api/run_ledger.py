@@ -15,6 +15,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.hosting.engine import Relay, select_engine
 from ordinal.exchange.hosting.process_config import LedgerServiceEntry, ProcessConfig, SupervisionLimits
 from ordinal.exchange.hosting.service import Service, sequencer_status
@@ -34,7 +35,6 @@ from ordinal.gateway.http.application import (
     to_api_error,
 )
 from ordinal.gateway.http.disconnects import Disconnects
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.gateway.http.routes import CsvFile, Route

@@ -7,6 +7,7 @@ from datetime import date
 from pathlib import Path
 from typing import NamedTuple
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.ledger.service.errors import LedgerError
@@ -14,7 +15,6 @@ from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.streams.api import LogError
 from ordinal.gateway.http.child_query import ChildQueries, answer_query
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import CsvFile
 from ordinal.gateway.http.tokens import name_holder
 from ordinal.gateway.ledger_api.statements import write_statement

@@ -8,11 +8,11 @@ from contextlib import suppress
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.operating_system import set_send_timeout
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.connections import get_share, renew_connection
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, parse_message
 from ordinal.gateway.public_api.whole_books import WholeBooks

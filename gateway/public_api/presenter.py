@@ -7,6 +7,8 @@ from typing import Any, NamedTuple, cast
 
 from msgspec.structs import asdict
 
+from ordinal.api import public_messages as messages
+from ordinal.api.errors import ApiError
 from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState, MarketState
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle
 from ordinal.exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
@@ -16,9 +18,7 @@ from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import encode_slice
-from ordinal.gateway.public_api import messages
 from ordinal.times import SECOND_NS
 
 SLICE_LEVELS = 1_000

@@ -13,19 +13,20 @@ import msgspec
 from aiohttp import WSCloseCode, web
 from msgspec import Meta
 
+from ordinal.api import public_messages as messages
+from ordinal.api.errors import ApiError
+from ordinal.api.public_messages import Depth, Interval, Symbol
+from ordinal.api.schemas import Request
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.connections import get_share
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.schemas import Request, decode_parameters
+from ordinal.gateway.http.schemas import decode_parameters
 from ordinal.gateway.http.search import Search
-from ordinal.gateway.public_api import messages
 from ordinal.gateway.public_api.connection import WebSocketConnection
-from ordinal.gateway.public_api.messages import Depth, Interval, Symbol
 from ordinal.gateway.public_api.presenter import MarketPresenter
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates

@@ -8,12 +8,12 @@ from operator import attrgetter
 
 import msgspec
 
+from ordinal.api import public_messages as messages
+from ordinal.api.errors import ApiError
 from ordinal.exchange.market_data.state import FULL_DEPTH
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.public_api import messages
 from ordinal.gateway.public_api.presenter import InstrumentPresenter, MarketPresenter
 from ordinal.gateway.transport.eviction import site_of
 from ordinal.times import UtcNs

@@ -27,6 +27,8 @@ from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import check_amendment, guard_overdrafts
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
 from ordinal.admin.replays import FindDamage, FindTradePrice
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import (
     PREFIX,
     AcceptDamage,
@@ -58,9 +60,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.history.venue_log import parse_order_id, parse_trade_id
 
 _FAR_PERCENT = 10

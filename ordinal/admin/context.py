@@ -11,6 +11,7 @@ from ordinal.admin.emergency import PartitionNames
 from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.writer import VenueWriter
+from ordinal.api.schemas import Request
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
@@ -19,7 +20,6 @@ from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
-from ordinal.gateway.http.schemas import Request
 from ordinal.polling import poll_statuses
 
 _Result = TypeVar("_Result")

@@ -43,6 +43,8 @@ from ordinal.admin.taken_names import (
 )
 from ordinal.admin.updates import NAME_KEYS, UpdateReader
 from ordinal.admin.writer import WILL_COMPLETE
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import (
     PREFIX,
     AddMemberTokens,
@@ -83,9 +85,7 @@ from ordinal.exchange.records.trading.entities import (
 from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
 from ordinal.exchange.reference.venue_state import SUBMITTER_ROLES, VenueState
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.tokens import DEMO, generate_token, hash_token
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
 from ordinal.times import SECOND_NS

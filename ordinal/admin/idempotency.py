@@ -11,13 +11,13 @@ import msgspec
 
 from ordinal.admin.context import Context
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer
+from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import KEY_HEADER, AdminCall, Result
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.trading.plans import REQUESTS, RequestEnded, RequestStarted, decode_request
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.sessions.credentials import hashed_password
 
 _KEY = re.compile(r"[!-~]{1,128}")

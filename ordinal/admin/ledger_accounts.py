@@ -6,10 +6,10 @@ from typing import TypeVar
 
 from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.replays import Available, ReadAvailable, ReadScales
+from ordinal.api.errors import ApiError
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.process_plan import OPERATOR, peer_config
-from ordinal.gateway.http.errors import ApiError
 
 _MAX_QUERIES = 200
 """For more names, one replay of the ledger from its checkpoint replaces the queries."""

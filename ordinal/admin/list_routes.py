@@ -18,6 +18,7 @@ from ordinal.admin.context import (
 )
 from ordinal.admin.operator_peer import TIMEOUT_S
 from ordinal.admin.replays import ListCommands, ListOrders
+from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import (
     PREFIX,
     InstrumentEntry,
@@ -35,7 +36,6 @@ from ordinal.client.admin_messages import (
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.sessions.journal_reader import read_numbers
 

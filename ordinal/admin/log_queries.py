@@ -13,12 +13,12 @@ import msgspec
 
 from ordinal.admin.operator_peer import repeat_until_timeout
 from ordinal.admin.replays import AnyQuery, NotSettledError
+from ordinal.api.errors import ApiError
 from ordinal.config.deployment import Deployment, deployment_path, load_deployment
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.streams.api import LogError
 from ordinal.gateway.http.child_query import ChildQueries, answer_query
-from ordinal.gateway.http.errors import ApiError
 
 _ERRORS = {it.__name__: it for it in (NotSettledError, UnreachableError, UsageError, CheckFailedError)}
 """The errors that a child passes to its parent, each before its base class. The last stands for all others."""

@@ -15,6 +15,7 @@ from ordinal.admin.ledger_accounts import read_available
 from ordinal.admin.operator_peer import OperatorPeer, repeat_until_timeout
 from ordinal.admin.plan import Plan
 from ordinal.admin.replays import FindOverdrafts, TryAmendment
+from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
@@ -31,7 +32,6 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import check_role
 from ordinal.polling import poll_statuses
 

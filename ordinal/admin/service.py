@@ -16,6 +16,7 @@ from ordinal.admin.log_queries import create_queries
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.writer import VenueWriter
+from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import AdminCall
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
@@ -27,7 +28,6 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import ApiError
 from ordinal.history.venue_log import name_venue
 from ordinal.monitor.monitor import Monitor
 

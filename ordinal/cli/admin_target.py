@@ -16,6 +16,7 @@ import uvloop
 
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.service import OperatorService
+from ordinal.api.errors import ApiError
 from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.ledger_output import hide_unused_collateral, print_rows
 from ordinal.cli.parameters import Data, Json, PortBase, print_notice
@@ -38,7 +39,6 @@ from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.tls import client_context
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.http.errors import ApiError
 from ordinal.history.venue_log import explain_stop, name_venue
 
 TOKEN_VARIABLE = "ORDINAL_TOKEN"

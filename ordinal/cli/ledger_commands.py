@@ -16,13 +16,13 @@ import msgspec
 import typer
 from msgspec.structs import replace
 
+from ordinal.api.errors import ApiError
 from ordinal.cli import ledger_output as output
 from ordinal.cli.parameters import All, Config, Data, Json, PortBase, print_notice
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.ledger.service.queries import LEDGER_PAGE_SIZE
 from ordinal.exchange.records.codec import MAX_SCALE
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.schemas import explain_error
 from ordinal.gateway.ledger_api import operations as api
 from ordinal.gateway.ledger_api import responses

@@ -7,12 +7,12 @@ from datetime import datetime
 
 import msgspec
 
+from ordinal.api.errors import ApiError
 from ordinal.client.ledger import LedgerClient, rejects_created_at
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.records.ledger.names import UNIX_USERS
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.converter import convert_batch
 from ordinal.gateway.ledger_api.operations import Submission, Wait, add_references, add_time
 from ordinal.gateway.ledger_api.presenter import Presenter, explain_conflict

@@ -10,6 +10,7 @@ from typing import TypeVar
 
 import uvloop
 
+from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.cli.ledger_repeats import submit_once
 from ordinal.cli.parameters import print_notice
 from ordinal.client.ledger import LedgerClient, Transport
@@ -23,7 +24,6 @@ from ordinal.exchange.ledger.service.queries import open_stored_queries
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.published_calendar import read_calendar
-from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.ledger_api.operations import Submission, Wait, add_references
 from ordinal.gateway.ledger_api.responses import Outcome
 from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors

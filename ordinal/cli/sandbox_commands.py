@@ -13,6 +13,7 @@ from urllib.parse import quote
 import typer
 import uvloop
 
+from ordinal.api.errors import ApiError
 from ordinal.cli.invocation import RootGroup, invoke
 from ordinal.cli.parameters import All, Json, console, print_notice
 from ordinal.client.sandbox import call_sandbox
@@ -21,7 +22,6 @@ from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 _FOLLOW_S = 0.2

@@ -1,88 +1,22 @@
-"""The clients of the ledger API (docs/operators/ledger.md) and the operator API (docs/operators/operator-api.md)."""
+"""The clients of the ledger API (docs/operators/ledger.md) and the operator API (docs/operators/operator-api.md).
 
-from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.admin_messages import Activate, Apply, CorrectTrade, Quarantine, Result, SetPhase
-from ordinal.client.ledger import LedgerClient, connect
-from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
-from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.ledger_api.operations import (
-    CallFunction,
-    Chain,
-    DefineAsset,
-    Deposit,
-    FreezeAccount,
-    OpenAccount,
-    Operation,
-    PlaceHold,
-    PostHold,
-    RegisterFunction,
-    ReleaseHold,
-    RemoveFunction,
-    Reversal,
-    Submission,
-    Transfer,
-    UnfreezeAccount,
-    Withdrawal,
-)
-from ordinal.gateway.ledger_api.responses import (
-    Asset,
-    Balance,
-    Balances,
-    Budgets,
-    Entry,
-    Function,
-    FunctionValue,
-    Hold,
-    Outcome,
-    Page,
-    Status,
-    Transaction,
-)
+They need the server's packages and the member's client does not, so this package imports their names only on demand.
+"""
 
-__all__ = [
-    "Account",
-    "Activate",
-    "AdminClient",
-    "ApiError",
-    "Apply",
-    "Asset",
-    "Balance",
-    "Balances",
-    "Budgets",
-    "CallFunction",
-    "Chain",
-    "CorrectTrade",
-    "DefineAsset",
-    "Deposit",
-    "Entry",
-    "FreezeAccount",
-    "Function",
-    "FunctionValue",
-    "Hold",
-    "Instrument",
-    "LedgerClient",
-    "OpenAccount",
-    "Operation",
-    "Outcome",
-    "Page",
-    "Participant",
-    "PlaceHold",
-    "PostHold",
-    "Quarantine",
-    "RegisterFunction",
-    "ReleaseHold",
-    "RemoveFunction",
-    "Result",
-    "Reversal",
-    "Session",
-    "SetPhase",
-    "Status",
-    "Submission",
-    "Token",
-    "Transaction",
-    "Transfer",
-    "UnfreezeAccount",
-    "Withdrawal",
-    "connect",
-    "connect_admin",
-]
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ordinal.client.operator_names import *  # noqa: F403
+else:
+
+    def __getattr__(name: str) -> object:
+        if name.isidentifier() and find_spec(f"{__name__}.{name}") is None:  # a submodule is imported as usual
+            from ordinal.client import operator_names
+
+            if name in (*operator_names.__all__, "__all__"):
+                return getattr(operator_names, name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+    def __dir__() -> list[str]:
+        return __getattr__("__all__")

@@ -17,6 +17,7 @@ from typing import Literal, TypeVar
 
 import msgspec
 
+from ordinal.api.errors import ApiError, Error
 from ordinal.client.admin_messages import (
     KEY_HEADER,
     PREFIX,
@@ -53,11 +54,11 @@ from ordinal.client.admin_messages import (
     Valuation,
     VenueEntities,
 )
-from ordinal.client.http import NotSentError, convert_client_errors, format_target, open_http
+from ordinal.client.http import NotSentError, convert_client_errors, format_target
+from ordinal.client.operator_http import open_http
 from ordinal.exchange.records.tables import Table
 from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import ApiError, Error
 
 _ORDERS_PER_PAGE = 10_000
 _Response = TypeVar("_Response")

@@ -4,7 +4,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 from msgspec import Meta, Struct, field
 
-from ordinal.exchange.records.tables import matching
+from ordinal.api.schemas import Request, matching
 from ordinal.exchange.records.trading.entities import (
     Account,
     Asset,
@@ -16,7 +16,6 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
-from ordinal.gateway.http.schemas import Request
 
 PREFIX = "/api/v1/admin"
 RANKING_PATH = "/api/v1/operator/ranking"

@@ -1,15 +1,12 @@
-"""The HTTP connection that the clients of the ledger API and the operator API share."""
+"""The HTTP connection that the clients of the member API, the ledger API and the operator API share."""
 
 import ssl
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import ExitStack, asynccontextmanager, contextmanager
-from pathlib import Path
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
-from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import ApiError
+from ordinal.api.errors import reason_of
 
 if TYPE_CHECKING:
     import aiohttp  # every command loads this package, and importing aiohttp would slow them all
@@ -50,26 +47,17 @@ def convert_client_errors() -> Iterator[None]:
         raise ConnectionError(reason_of(error)) from error
 
 
-@asynccontextmanager
-async def open_http(
-    address: str | Path, token: str, tls: ssl.SSLContext | None
-) -> AsyncIterator[tuple["aiohttp.ClientSession", str]]:
-    """Yield a session and the base URL, for a URL or the path of a Unix socket. Raises ApiError."""
+def create_session(token: str, tls: ssl.SSLContext | None, socket_path: str | None = None) -> "aiohttp.ClientSession":
+    """Return a session that sends the token, over TCP or over the Unix socket at `socket_path`."""
     import aiohttp
 
-    with ExitStack() as stack:
-        connector: aiohttp.BaseConnector
-        if isinstance(address, Path):
-            try:
-                path = stack.enter_context(unix_address(address))
-            except OSError as error:
-                raise ApiError("unreachable", reason_of(error)) from error
-            url, connector = "http://localhost", aiohttp.UnixConnector(path, keepalive_timeout=_KEEPALIVE_S)
-        else:
-            url, connector = address.rstrip("/"), aiohttp.TCPConnector(ssl=tls or True, keepalive_timeout=_KEEPALIVE_S)
-        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-        async with aiohttp.ClientSession(connector=connector, headers=headers, timeout=aiohttp.ClientTimeout()) as http:
-            yield http, url
+    connector: aiohttp.BaseConnector
+    if socket_path is None:
+        connector = aiohttp.TCPConnector(ssl=tls or True, keepalive_timeout=_KEEPALIVE_S)
+    else:
+        connector = aiohttp.UnixConnector(socket_path, keepalive_timeout=_KEEPALIVE_S)
+    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    return aiohttp.ClientSession(connector=connector, headers=headers, timeout=aiohttp.ClientTimeout())
 
 
 def format_target(path: str, parameters: Mapping[str, str]) -> str:

@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from ordinal.client.http import NotSentError, convert_client_errors, format_target, open_http
+from ordinal.api.errors import TEMPORARY_CODES, ApiError
+from ordinal.client.http import NotSentError, convert_client_errors, format_target
+from ordinal.client.operator_http import open_http
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.ledger_api.calls import LedgerCall
 from ordinal.gateway.ledger_api.operations import (
     Operation,

@@ -11,8 +11,8 @@ from typing import NamedTuple
 import aiohttp
 import msgspec
 
-from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.public_api import messages
+from ordinal.api import public_messages as messages
+from ordinal.api.errors import ApiError
 
 Connect = Callable[[], Awaitable[aiohttp.ClientWebSocketResponse]]
 RECONNECT_S = 0.25

@@ -23,13 +23,12 @@ from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar, Unpack
 import aiohttp
 import msgspec
 
+from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error, reason_of
+from ordinal.api.public_messages import Side
 from ordinal.client import member_messages as messages
-from ordinal.client.http import NotSentError, convert_client_errors, format_target, open_http
+from ordinal.client.http import NotSentError, convert_client_errors, create_session, format_target
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
 from ordinal.client.member_messages import Fill, MemberIdentity, Order, OrderEvent, OrderType, Settlement, TimeInForce
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import REJECTED, TEMPORARY_CODES, ApiError, Error
-from ordinal.gateway.public_api.messages import Side
 
 __all__ = [
     "ApiError", "AsyncClient", "Balance", "Book", "Client", "Fill", "Instrument", "Level", "MemberIdentity", "Order",
@@ -307,7 +306,7 @@ class AsyncClient:
 
     async def _open_http(self) -> aiohttp.ClientSession:
         if self._http is None:
-            self._http, _ = await self._stack.enter_async_context(open_http(self._url, self._token, self._tls))
+            self._http = await self._stack.enter_async_context(create_session(self._token, self._tls))
         return self._http
 
     async def _open_socket(self, path: str) -> aiohttp.ClientWebSocketResponse:

@@ -6,9 +6,8 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from ordinal.exchange.records.tables import matching
-from ordinal.gateway.http.schemas import Request
-from ordinal.gateway.public_api.messages import Response, Side
+from ordinal.api.public_messages import Side
+from ordinal.api.schemas import Request, Response, matching
 
 STREAM_PATH = "/api/v1/member/stream"
 START = "start"

@@ -6,8 +6,8 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.errors import ApiError
 
 PREFIX = "/api/v1/sandbox"
 _TIMEOUT_S = 120

@@ -5,9 +5,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from ordinal.api.schemas import matching
 from ordinal.config.ports import NODE_PORTS, PORTS
 from ordinal.exchange.records.platform.projection import ProjectionEntry
-from ordinal.exchange.records.tables import Table, matching
+from ordinal.exchange.records.tables import Table
 from ordinal.exchange.records.trading.entities import (
     DecimalText,
     Name,

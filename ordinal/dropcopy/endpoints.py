@@ -13,12 +13,12 @@ from ipaddress import ip_address
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
 
+from ordinal.api.errors import ApiError
 from ordinal.dropcopy.config import Address, DropCopyConfig, Monitoring
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
 from ordinal.dropcopy.health import Facts, IngestionHealth, assess_health, read_facts, report_outage
 from ordinal.gateway.http.connections import error_response
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.sites import ANY_HOST, Site, check_fetch_site, list_hosts, protect_site

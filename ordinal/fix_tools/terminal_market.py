@@ -16,6 +16,8 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from ordinal.api.errors import Error
+from ordinal.api.public_messages import Book
 from ordinal.exchange.hosting.book_socket import PriceLevel
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -23,8 +25,6 @@ from ordinal.fix_tools.terminal_language import SYMBOL, Command, InvalidCommandE
 from ordinal.gateway.fix.codec.fields import Fields, group_entries
 from ordinal.gateway.fix.dictionary.data_dictionary import GroupDefinition
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.http.errors import Error
-from ordinal.gateway.public_api.messages import Book
 from ordinal.history.book import build_book_table
 
 _ENTRY_TAGS = frozenset(

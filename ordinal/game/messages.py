@@ -8,7 +8,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Literal
 
-from ordinal.gateway.public_api.messages import Response
+from ordinal.api.schemas import Response
 
 Phase = Literal["waiting", "running", "paused", "settled", "ended"]
 

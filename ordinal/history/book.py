@@ -15,6 +15,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from ordinal.api.public_messages import Level
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
@@ -25,7 +26,6 @@ from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import History
-from ordinal.gateway.public_api.messages import Level
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import VenueLayout, connect_status, find_partitions, observer_config, read_state

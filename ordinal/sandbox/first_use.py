@@ -15,12 +15,12 @@ from argon2 import PasswordHasher
 from msgspec.structs import replace
 
 from ordinal.admin.service import OperatorService
+from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import PREFIX, AdminCall, Apply
 from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Participant, Purpose, Session
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.files import write_private_file
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import DEMO
 from ordinal.sandbox.instruments import Description, Instruments, Listing, Use, build_alias
 from ordinal.sandbox.script import AUTHOR

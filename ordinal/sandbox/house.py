@@ -8,13 +8,14 @@ from typing import Annotated
 
 from msgspec import Struct
 
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import matching
 from ordinal.exchange.matching.order_types import ACCEPTED
 from ordinal.exchange.record_text import price_text
-from ordinal.exchange.records.tables import ACCEPTS_INTEGER, Problem, Table, matching, not_allowed
+from ordinal.exchange.records.tables import ACCEPTS_INTEGER, Problem, Table, not_allowed
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.scripts import ReleaseRequest
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.order_entry.field_parsers import (
     PRICE_REJECTIONS,
     QUANTITY_REJECTIONS,

@@ -19,6 +19,7 @@ from contextlib import ExitStack, suppress
 from itertools import chain
 from typing import NamedTuple
 
+from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
 from ordinal.exchange.records.tables import read_table
 from ordinal.exchange.records.trading.entities import Purpose
@@ -43,7 +44,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind
 from ordinal.gateway.messages.rejects import GatewayRejectReason

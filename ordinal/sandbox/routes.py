@@ -7,6 +7,8 @@ from typing import Annotated, Any, TypeVar
 
 from msgspec import Meta, Struct, field
 
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import Keys
 from ordinal.client.sandbox import PREFIX
 from ordinal.config.entity_checks import Entities
@@ -19,9 +21,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.sandbox import house
 from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.faults import Fault

@@ -14,13 +14,13 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgspec
 from msgspec import Meta
 
+from ordinal.api.schemas import matching
 from ordinal.exchange.records.tables import (
     ACCEPTS_INTEGER,
     InvalidKeysError,
     Problem,
     Table,
     list_keys,
-    matching,
     not_allowed,
     read_table,
 )

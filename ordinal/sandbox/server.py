@@ -11,6 +11,7 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from ordinal.api.errors import ApiError
 from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import Entities
 from ordinal.config.layouts import PORT_OFFSETS
@@ -22,7 +23,6 @@ from ordinal.exchange.records.trading.entities import Purpose
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route

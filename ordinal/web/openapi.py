@@ -2,10 +2,11 @@
 
 from typing import get_args
 
+from ordinal.api.errors import REJECTED, Error
+from ordinal.api.public_messages import ClientMessage, ServerMessage, Update
 from ordinal.client import member_messages
 from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER
 from ordinal.client.member_messages import MemberMessage, VenueMessage
-from ordinal.gateway.http.errors import REJECTED, Error
 from ordinal.gateway.http.openapi import (
     Json,
     build_openapi,
@@ -14,7 +15,6 @@ from ordinal.gateway.http.openapi import (
     refer_to_errors,
 )
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.public_api.messages import ClientMessage, ServerMessage, Update
 from ordinal.gateway.public_api.server import ROUTES, STREAM_PATH
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES, PIPELINE_ROUTE
 from ordinal.web.member_api.routes import DEMO_TOKENS_ROUTE, MEMBER_ROUTES

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from ordinal.admin.command_routes import URGENT_HANDLERS
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
+from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.application import (
@@ -22,7 +23,6 @@ from ordinal.gateway.http.application import (
     send_result,
     serve_with_context,
 )
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import collect_parameters

@@ -5,14 +5,14 @@ from contextlib import suppress
 from functools import partial
 
 from ordinal.admin.service import OperatorService
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 from ordinal.client.admin import AdminClient
 from ordinal.client.admin_messages import TokenResult
 from ordinal.config.deployment import sign_in_path
 from ordinal.exchange.operating_system import name_unix_user
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.tokens import hash_token
 
 _TOKEN = Token(name="sign-in", role="viewer")

@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
+from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import Position, Standing, Valuation
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
@@ -19,7 +20,6 @@ from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAU
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.responses import Balance, Balances
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor

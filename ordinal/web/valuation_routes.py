@@ -5,6 +5,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import (
     RANKING_PATH,
     VALUATION_PATH,
@@ -15,7 +16,6 @@ from ordinal.client.admin_messages import (
     Valuation,
 )
 from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search
 from ordinal.web.valuation import Valuer
 

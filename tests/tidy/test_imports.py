@@ -54,7 +54,12 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
     banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2"}
     loaded = packages_loaded_by(entry)
     assert banned & loaded == set()
-    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} == {"exchange", "files", "times"}
+    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} == {
+        "api",
+        "exchange",
+        "files",
+        "times",
+    }
 
 
 @pytest.mark.parametrize(
@@ -62,6 +67,11 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
 )
 def test_process_imports_no_cli_or_config_library(entry: str) -> None:
     assert CLI_AND_CONFIG_LIBRARIES & packages_loaded_by(entry) == set()
+
+
+def test_members_client_imports_nothing_of_the_server() -> None:
+    loaded = packages_loaded_by("ordinal.client.member")
+    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} == {"api", "client"}
 
 
 def test_supervisor_imports_no_other_command() -> None:
@@ -120,6 +130,7 @@ ENTRY_MODULES = {
     "ordinal.pytest_plugin",
     "ordinal.testing.venue",  # exported by its package
     "ordinal.client.member",  # exported by the top package
+    "ordinal.client.operator_names",  # exported by its package
     "ordinal.supervisor.host",
     "ordinal.supervisor.run_program",
     "ordinal.exchange.hosting.run_committer",

@@ -6,11 +6,10 @@ from typing import Annotated, TypeVar
 import msgspec
 from msgspec import Meta
 
+from ordinal.api.schemas import Request, matching
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.records.tables import matching
 from ordinal.gateway.http.child_query import ChildQueries
 from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.http.schemas import Request
 
 _ENTRY_MODULE = "ordinal.web.console.run_log_query"
 _Result = TypeVar("_Result")

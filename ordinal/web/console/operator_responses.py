@@ -5,9 +5,9 @@ Text from members has its non-printable characters escaped. Docstrings appear in
 
 from msgspec import Struct
 
+from ordinal.api.public_messages import Level, Status
 from ordinal.exchange.telemetry.status import KillSwitchStatus
 from ordinal.gateway.ledger_api.responses import Balance
-from ordinal.gateway.public_api.messages import Level, Status
 
 
 class SessionRow(Struct, frozen=True):

@@ -3,11 +3,11 @@
 from decimal import Decimal
 from typing import NamedTuple
 
+from ordinal.api.schemas import Request
 from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.telemetry.status import DecoderHostStatus, GatewayStatus, SessionStatus, select_latest_sessions
 from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.search import Search, SearchText
 from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
 from ordinal.monitor.monitor import Monitor

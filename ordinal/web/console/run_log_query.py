@@ -12,6 +12,8 @@ from typing import cast
 
 import msgspec
 
+from ordinal.api.errors import ApiError
+from ordinal.api.public_messages import Level, Status
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
@@ -30,9 +32,7 @@ from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.child_query import answer_query
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.message_log.files import has_deleted_entries, logs_directory, read_session
-from ordinal.gateway.public_api.messages import Level, Status
 from ordinal.history.book import view_book
 from ordinal.history.messages import DELETED_NOTICE, describe_entry, search_messages
 from ordinal.history.order_search import find_orders

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
 
+from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.client import member_messages as messages
 from ordinal.client.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
 from ordinal.exchange.fair_queue import PacedQueue
@@ -20,7 +21,6 @@ from ordinal.exchange.records.trading.user_feed import NotDelivered, decode_user
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.gateway.http.application import attempt_secret, to_api_error
 from ordinal.gateway.http.connections import get_share, renew_connection
-from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.http.schemas import decode_body
 from ordinal.gateway.http.tokens import check_role, name_holder
 from ordinal.web.member_api.members import TokenAccess, present_member

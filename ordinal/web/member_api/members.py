@@ -6,13 +6,13 @@ from collections.abc import Callable
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from ordinal.api.errors import ApiError
 from ordinal.client.member_messages import MemberIdentity
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.trading.entities import Token, name_token_session
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.transport.allowance import Allowance
 from ordinal.monitor.monitor import Monitor

@@ -7,13 +7,13 @@ from decimal import Decimal
 from functools import partial
 from typing import NamedTuple, TypeVar
 
+from ordinal.api.errors import ApiError
 from ordinal.client.member_messages import Amendment, NewOrder, Order
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import format_order_id, split_order_id
 from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, OrderType
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, Reject, RejectReason
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.http.errors import ApiError
 from ordinal.web.member_api import requests
 from ordinal.web.member_api.presenter import ORDER_TYPES, OrderState, derive_status, explain_reject, present_order
 from ordinal.web.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, is_pending

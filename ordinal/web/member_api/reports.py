@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple, TypeVar, cast
 
+from ordinal.api.errors import ApiError
 from ordinal.client.member_messages import START
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import trade_tape as tape
@@ -19,7 +20,6 @@ from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reject_reasons import Reject
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed, user_stream
 from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, ReadGapError, ReadRun, StreamClient
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.sessions.journal_reader import find_first_retained, read_records
 from ordinal.web.member_api.presenter import OrderState
 

@@ -8,6 +8,8 @@ from typing import Annotated, Literal, NamedTuple
 from msgspec import Meta
 from msgspec.structs import asdict
 
+from ordinal.api.public_messages import Side
+from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import Valuation
 from ordinal.client.member_messages import (
     REMEDIES,
@@ -27,10 +29,8 @@ from ordinal.client.member_messages import (
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.routes import ANYONE, Route, encode_slice
-from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
 from ordinal.gateway.ledger_api.responses import Balances
-from ordinal.gateway.public_api.messages import Side
 from ordinal.web.member_api.fills import read_fills
 from ordinal.web.member_api.members import present_member
 from ordinal.web.member_api.order_desk import OrderDesk

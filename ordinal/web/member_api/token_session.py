@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -15,7 +16,6 @@ from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.initiator import Initiator
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX

@@ -8,13 +8,13 @@ import aiohttp
 import pytest
 from structlog.testing import capture_logs
 
+from ordinal.api.schemas import Request
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http import wrong_tokens
 from ordinal.gateway.http.application import Defences, TokenGuard, create_application
 from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.sites import Site
 from ordinal.gateway.http.tokens import authenticate, generate_token, hash_token
 from ordinal.gateway.http.wrong_tokens import WrongTokens

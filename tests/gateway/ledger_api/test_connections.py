@@ -11,12 +11,12 @@ from typing import IO, Any
 import pytest
 import trustme
 
+from ordinal.api.errors import ApiError
 from ordinal.client.ledger import connect
 from ordinal.exchange.hosting.process_config import LedgerServiceEntry
 from ordinal.exchange.records.ledger.operations import Chain, Transfer
 from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.gateway.http import child_query
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.operations import Deposit
 from ordinal.gateway.ledger_api.responses import Outcome
 from ordinal.gateway.ledger_api.statement_job import StatementJob

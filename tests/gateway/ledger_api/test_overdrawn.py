@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from ordinal.api.errors import ApiError
 from ordinal.cli.ledger_output import print_balances, print_overdrawn
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api import operations as op
 from tests.gateway.ledger_api.conftest import Api
 from tests.kit.clearing_partition import SECOND

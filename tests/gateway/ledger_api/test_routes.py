@@ -10,6 +10,7 @@ from unittest.mock import ANY
 
 import pytest
 
+from ordinal.api.errors import ApiError
 from ordinal.cli.ledger_output import print_balances, print_history, print_transaction
 from ordinal.exchange.ledger.functions.registry import validate_function
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
@@ -18,7 +19,6 @@ from ordinal.exchange.ledger.state import hash_reference
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Transaction
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api import operations as op
 from ordinal.gateway.ledger_api.converter import parse_amount
 from ordinal.gateway.ledger_api.responses import Balance, Function, FunctionRun, Hold, Outcome

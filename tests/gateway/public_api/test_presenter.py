@@ -7,6 +7,7 @@ from typing import get_args
 import pytest
 from msgspec.structs import astuple
 
+from ordinal.api.public_messages import Status, Subscribe
 from ordinal.exchange.market_data.state import DisplayedLevel, MarketState
 from ordinal.exchange.market_data.updates import apply_records
 from ordinal.exchange.records.trading.market_data import (
@@ -25,7 +26,6 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.exchange.records.trading.terms import Terms
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.public_api.messages import Status, Subscribe
 from ordinal.gateway.public_api.presenter import MarketPresenter, present_phase
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_updates
 from ordinal.gateway.public_api.whole_books import WholeBooks

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.http.errors import ApiError
+from ordinal.api.errors import ApiError
 from tests.kit.fix_client import values
 from tests.kit.waiting import until
 from tests.ordinal.sandbox.sandboxes import VERSIONS, RunningSandbox, Trader, rows, rule, run_sandbox, validate_reports

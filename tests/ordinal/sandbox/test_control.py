@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.api.errors import ApiError
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table
-from ordinal.gateway.http.errors import ApiError
 from tests.kit.configs import CLEARING_DEMO
 from tests.kit.program import ordinal
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.http.errors import ApiError
+from ordinal.api.errors import ApiError
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.program import ordinal
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.api.errors import ApiError
 from ordinal.errors import CheckFailedError
-from ordinal.gateway.http.errors import ApiError
 from ordinal.sandbox.numbers import Numbers, adopt_numbers
 from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.wire import Frame

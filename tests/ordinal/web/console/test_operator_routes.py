@@ -13,8 +13,8 @@ from typing import Any
 import aiohttp
 import pytest
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.hosting.process_config import LimitTable, ProcessConfig, load_process_config
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.web.console.log_queries import LogQueryRunner, OrdersQuery
 from ordinal.web.console.operator_responses import OrderList

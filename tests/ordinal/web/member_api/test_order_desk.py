@@ -7,9 +7,9 @@ from functools import partial
 
 import pytest
 
+from ordinal.api.errors import ApiError
 from ordinal.client.member_messages import Amendment, NewOrder
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.http.errors import ApiError
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader
 from ordinal.web.member_api.token_session import Responses, TokenSession

@@ -2,10 +2,9 @@
 
 from typing import Annotated, Literal
 
-import msgspec
 from msgspec import Meta
 
-from ordinal.gateway.http.schemas import Request
+from ordinal.api.schemas import Request, Response
 
 Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An exact decimal number.")]
 Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
@@ -24,10 +23,6 @@ Status = Literal[
 Side = Literal["buy", "sell"]
 Action = Literal["new", "change", "delete"]
 Interval = Literal["1s", "5s", "1m", "5m", "1h"]
-
-
-class Response(msgspec.Struct, frozen=True, gc=False):
-    """The base of everything that the server sends. Clients ignore unknown fields, so that fields can be added."""
 
 
 class Level(Response, frozen=True):
