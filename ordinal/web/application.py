@@ -17,6 +17,7 @@ from ordinal.gateway.http.tokens import authenticate, check_account, read_secret
 from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.access import is_local_demo
+from ordinal.web.client_wheel import add_client_routes
 from ordinal.web.openapi import build_document, build_public_document
 
 _STATIC = Path(__file__).with_name("console") / "static"
@@ -40,7 +41,7 @@ def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route,
 
 
 def build_public_application(monitor: Monitor, api: PublicApi) -> web.Application:
-    """Build the application of the public port, which has only the public API and the member API."""
+    """Build the application of the public port, which has only the public API, the member API and its client."""
     application = _create_application(monitor, build_public_document)
     api.add_to(application)
     return application
@@ -52,7 +53,9 @@ def _create_application(monitor: Monitor, build_openapi: Callable[[], object]) -
     hosts = list_hosts((entry.host, entry.public_host or entry.host, *entry.http_hosts), entry.tls)
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
     defences = Defences(Site(hosts, entry.cors_origins), monitor.wrong_tokens)
-    return create_application(OPENAPI_PATH, build_openapi, timeout_ms, defences)
+    application = create_application(OPENAPI_PATH, build_openapi, timeout_ms, defences)
+    add_client_routes(application, timeout_ms)
+    return application
 
 
 def _list_static_routes() -> list[web.RouteDef]:

@@ -125,6 +125,7 @@ ENTRY_MODULES = {
     "ordinal.gateway.ledger_api.run_ledger",
     "ordinal.web.console.run_log_query",
     "ordinal.web.run_monitor",
+    "ordinal.web.client_loader",  # copied into the client's wheel
     "ordinal.fix_tools.bots.run_bots",
     "ordinal.cli.console_script",
     "ordinal.pytest_plugin",

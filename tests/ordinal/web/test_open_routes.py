@@ -33,6 +33,8 @@ PUBLIC = {
     "GET /api/v1/openapi.json",
     "GET /api/v1/stream",
     "GET /api/v1/trades",
+    "GET /client/wheel.js",
+    "GET /client/{name}",
 }
 ONLY_ON_THE_MONITORS_PORT = {
     "GET /",

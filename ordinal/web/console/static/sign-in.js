@@ -3,6 +3,7 @@
 import { get, memberToken, operatorToken } from "./api.js";
 import { closeButton, openDialog } from "./dialog.js";
 import { el, patch } from "./dom.js";
+import { installCommand, wheelUrl } from "./install.js";
 import { actionButton, field, form, onAction } from "./widgets.js";
 
 const neverAborted = new AbortController().signal;
@@ -46,6 +47,11 @@ export function openSignIn() {
     "Sign in",
     tokenForm(memberToken, "Member token, to trade"),
     tokenForm(operatorToken, "Operator token"),
+    el(
+      "div.install",
+      el("p.hint", "To trade from Python, install ", el("a", { href: wheelUrl() }, "the client"), ":"),
+      el("code", installCommand()),
+    ),
     el("div.buttons.last", el("p.hint", "Tokens are kept until you close this tab."), closeButton("Close")),
   );
 }

@@ -1,0 +1,43 @@
+"""The module `ordinal` of an installation that has only the member's client (decision 201).
+
+The client's wheel has this file as `ordinal.py`, and its code in `ordinal_client/`. So it shares no file with a full
+Ordinal. This module replaces itself with a full Ordinal if there is one, and otherwise with that code.
+"""
+
+import sys
+from collections.abc import Iterator
+from importlib.machinery import ModuleSpec, PathFinder
+from importlib.util import module_from_spec, spec_from_file_location
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ordinal_client import *  # type: ignore[import-not-found]  # noqa: F403  (so that editors complete names)
+
+
+def _find_candidates() -> Iterator[ModuleSpec | None]:
+    for finder in sys.meta_path:  # an editable install has a finder of its own
+        if finder is PathFinder:
+            yield from (PathFinder.find_spec("ordinal", [entry]) for entry in sys.path)
+        elif hasattr(finder, "find_spec"):
+            yield finder.find_spec("ordinal", None)
+    yield spec_from_file_location("ordinal", Path(__file__).with_name("ordinal_client") / "__init__.py")
+
+
+def _load() -> None:
+    for spec in _find_candidates():
+        # An unrelated project has the same name on the package index.
+        if (
+            spec
+            and spec.loader
+            and spec.origin
+            and Path(spec.origin).with_name("client").joinpath("member.py").exists()
+        ):
+            sys.modules["ordinal"] = module = module_from_spec(spec)
+            spec.loader.exec_module(module)
+            return
+    raise ImportError("the directory ordinal_client is missing; install the client again")
+
+
+if __name__ == "ordinal":
+    _load()

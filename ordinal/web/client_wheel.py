@@ -1,0 +1,99 @@
+"""Builds the member's client as a wheel from the venue's own installed files, and serves it (decision 201)."""
+
+import base64
+import hashlib
+import io
+import re
+import zipfile
+from functools import cache, partial
+from importlib.metadata import distribution
+from pathlib import Path
+from typing import NamedTuple
+
+from aiohttp import web
+
+from ordinal.gateway.http.application import send_response
+
+_PACKAGE = "ordinal_client"
+_SOURCES = ("__init__.py", "py.typed", "api/*.py", "client/http.py", "client/local_book.py", "client/member*.py")
+_DEPENDENCIES = ("aiohttp", "msgspec")
+_ROOT = Path(__file__).parents[1]
+_IMPORT = re.compile(r"^( *from )ordinal\.", re.MULTILINE)
+
+
+class Wheel(NamedTuple):
+    """A wheel's file name and bytes."""
+
+    name: str
+    content: bytes
+
+
+@cache
+def build_wheel() -> Wheel:
+    """Return the wheel. Its version includes a digest of its files, so that pip replaces any other build."""
+    venue = distribution("ordinal-exchange")
+    files = _read_sources()
+    requirements = [each for each in venue.requires or () if each.startswith(_DEPENDENCIES)]
+    digest = hashlib.sha256(repr((files, requirements)).encode()).hexdigest()[:7]
+    version = f"{venue.version}+h{digest}"  # without a letter, pip would drop leading zeros
+    metadata = [
+        "Metadata-Version: 2.1",
+        "Name: ordinal-client",
+        f"Version: {version}",
+        "Summary: The member's Python client of an Ordinal venue",
+        f"License: {venue.metadata['License-Expression']}",
+        f"Requires-Python: {venue.metadata['Requires-Python']}",
+        *(f"Requires-Dist: {each}" for each in requirements),
+    ]
+    info = f"{_PACKAGE}-{version}.dist-info"
+    files[f"{info}/METADATA"] = "\n".join(metadata) + "\n"
+    files[f"{info}/WHEEL"] = "Wheel-Version: 1.0\nGenerator: ordinal\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+    files[f"{info}/LICENSE"] = venue.read_text("licenses/LICENSE") or ""
+    files[f"{info}/RECORD"] = "".join(map(_format_record, files, files.values())) + f"{info}/RECORD,,\n"
+    return Wheel(f"{_PACKAGE}-{version}-py3-none-any.whl", _compress(files))
+
+
+def _read_sources() -> dict[str, str]:
+    """Return the text of each file, by its path in the wheel."""
+    files = {
+        "ordinal.py": Path(__file__).with_name("client_loader.py").read_text("utf-8"),
+        f"{_PACKAGE}/client/__init__.py": "",  # the original exports the operator's clients
+    }
+    for file in (file for pattern in _SOURCES for file in sorted(_ROOT.glob(pattern))):
+        path = file.relative_to(_ROOT)
+        # Relative imports hold under both names: Python loads the package as `ordinal`, and editors read it in place.
+        files[f"{_PACKAGE}/{path}"] = _IMPORT.sub(r"\1" + "." * len(path.parts), file.read_text("utf-8"))
+    return files
+
+
+def _format_record(path: str, text: str) -> str:
+    data = text.encode()
+    digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=").decode()
+    return f"{path},sha256={digest},{len(data)}\n"
+
+
+def _compress(files: dict[str, str]) -> bytes:
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w") as archive:
+        for path, text in files.items():
+            entry = zipfile.ZipInfo(path)  # its time is a constant, so every node serves the same bytes
+            entry.external_attr = 0o100644 << 16
+            archive.writestr(entry, text, zipfile.ZIP_DEFLATED)
+    return buffer.getvalue()
+
+
+def add_client_routes(application: web.Application, timeout_ms: int) -> None:
+    """Serve the wheel, and its name as a JavaScript module for the pages that show the command to install it."""
+    application.router.add_get("/client/wheel.js", _serve_name)
+    application.router.add_get(f"/client/{{name:{_PACKAGE}-[^/]+[.]whl}}", partial(_serve_wheel, timeout_ms))
+
+
+async def _serve_name(_request: web.Request) -> web.Response:
+    return web.Response(text=f'export const WHEEL = "{build_wheel().name}";\n', content_type="text/javascript")
+
+
+async def _serve_wheel(timeout_ms: int, request: web.Request) -> web.StreamResponse:
+    wheel = build_wheel()
+    if request.match_info["name"] != wheel.name:  # a command in a handout or a notebook outlives an upgrade
+        raise web.HTTPFound(wheel.name)
+    return await send_response(request, web.Response(body=wheel.content, content_type="application/zip"), timeout_ms)
