@@ -36,7 +36,7 @@ _FIX_FIELDS = ("route", "amounts", "echo", "overrides", "message")
 UNIX_EPOCH = datetime.fromtimestamp(0, UTC)
 
 HIDDEN = "***"
-"""Shown instead of the hash of a password or a token, which would allow offline guessing."""
+"""Shown instead of a join code, and of the hash of a password or a token, which would allow offline guessing."""
 _FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
 """A cell that begins like a formula (CWE-1236), or with the escape itself. Some locales split cells at semicolons."""
 
@@ -66,7 +66,7 @@ def _describe_struct(struct: msgspec.Struct) -> dict[str, object]:
 
 def _describe_value(name: str, value: object) -> object:
     """Convert the value of field `name` to types that JSON supports."""
-    if name in ("password_hash", "token_hash"):
+    if name in ("password_hash", "token_hash", "join_code"):
         return HIDDEN
     if isinstance(value, KillScope):  # as a number, it would be shown as the MassScope of the same field name
         return value.name.lower()

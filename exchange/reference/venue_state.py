@@ -12,7 +12,10 @@ from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentDelisted,
     InstrumentSet,
+    JoiningClosed,
+    JoiningOpened,
     LimitSet,
+    ParticipantJoined,
     ParticipantSet,
     RefdataRecord,
     ResultAnnounced,
@@ -72,6 +75,10 @@ class VenueState:
         """Every name that a token with one of SUBMITTER_ROLES has had. The ledger keeps references under it."""
         self.token_hashes: set[str] = set()
         """Every hash that a token has had."""
+        self.joining: JoiningOpened | None = None
+        """The terms on which anyone with the code can join. None while joining is closed."""
+        self.joined: set[str] = set()
+        """The participants that have joined with a code."""
         for record in records:
             self.apply(record)
 
@@ -143,6 +150,12 @@ class VenueState:
                 self.limits[RULES] = LimitSet(RULES, record.rules.value, record.who, record.why)
             case CalendarSet():
                 self.calendar = record
+            case JoiningOpened():
+                self.joining = record
+            case JoiningClosed():
+                self.joining = None
+            case ParticipantJoined() if record.participant in self.participants:
+                self.joined.add(record.participant)
 
     def _list(self, record: InstrumentSet) -> None:
         instrument, symbol = record.instrument, record.instrument.symbol

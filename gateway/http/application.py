@@ -116,6 +116,29 @@ def list_parameters(request: web.Request) -> list[tuple[str, str]]:
     return [*request.match_info.items(), *request.query.items()]
 
 
+async def read_body(request: web.Request, max_bytes: int, timeout_ms: int) -> bytes:
+    """Return a request's body. Raise ApiError if it is too large, late or malformed."""
+    body = bytearray()
+    timeout_s = timeout_ms / 1000
+    try:
+        async with asyncio.timeout(timeout_s):
+            if request.version == HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
+                await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            while chunk := await request.content.readany():
+                body += chunk
+                _check_size(len(body), max_bytes)
+    except TimeoutError as error:
+        raise ApiError("request_timeout", f"the body did not arrive within {timeout_s:g} s") from error
+    except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
+        raise ApiError("malformed_http", "the request body is incomplete or wrongly framed") from error
+    return bytes(body)
+
+
+def _check_size(size: int, max_bytes: int) -> None:
+    if size > max_bytes:
+        raise ApiError("too_large", f"the request body exceeds {max_bytes} bytes; send smaller batches")
+
+
 def identify_unix_user(request: web.Request) -> Token:
     """Return the identity of a Unix socket's client, whom the socket's file permissions make an administrator."""
     return Token(name=name_unix_user(find_peer_uid(request.get_extra_info("socket"))), role="administrator")
@@ -212,7 +235,7 @@ class TokenGuard:
             size = request.content_length or self._limits.body_bytes  # a chunked body may be as large as the limit
         self.check_size(size)
         with self._count_bytes(token, size):
-            body = await self._read_body(request)
+            body = await read_body(request, self._limits.body_bytes, self._limits.timeout_ms)
             # A client can hold back the body until its token has been revoked.
             context = self._create_context(authorize(route, request, identify), request)
             result = await self._call(route, context, list_parameters(request), body)
@@ -222,8 +245,7 @@ class TokenGuard:
 
     def check_size(self, size: int) -> None:
         """Raise ApiError if a body of this many bytes is too large."""
-        if size > (limit := self._limits.body_bytes):
-            raise ApiError("too_large", f"the request body exceeds {limit} bytes; send smaller batches")
+        _check_size(size, self._limits.body_bytes)
 
     @contextmanager
     def _count_bytes(self, token: Token, size: int) -> Iterator[None]:
@@ -232,19 +254,3 @@ class TokenGuard:
             yield
         finally:
             self._buffered_bytes[token.name] -= size
-
-    async def _read_body(self, request: web.Request) -> bytes:
-        body = bytearray()
-        timeout_s = self._limits.timeout_ms / 1000
-        try:
-            async with asyncio.timeout(timeout_s):
-                if request.version == HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
-                    await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-                while chunk := await request.content.readany():
-                    body += chunk
-                    self.check_size(len(body))
-        except TimeoutError as error:
-            raise ApiError("request_timeout", f"the body did not arrive within {timeout_s:g} s") from error
-        except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
-            raise ApiError("malformed_http", "the request body is incomplete or wrongly framed") from error
-        return bytes(body)

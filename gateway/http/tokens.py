@@ -3,6 +3,7 @@
 A token has 256 random bits, so it cannot be guessed from its SHA-256 hash, and no slow password hash is needed.
 """
 
+import base64
 import hashlib
 import secrets
 from collections.abc import Mapping
@@ -22,6 +23,12 @@ Tokens = Mapping[str, Token]
 def generate_token() -> str:
     """Return a new secret token. Its prefix lets secret scanners recognize it."""
     return f"ordinal_{secrets.token_urlsafe(32)}"
+
+
+def derive_token(seed: str) -> str:
+    """Return a token of the same form that follows from a secret text, and is as hard to guess as that."""
+    digest = hashlib.sha256(f"ordinal token {seed}".encode()).digest()
+    return f"ordinal_{base64.urlsafe_b64encode(digest).decode().rstrip('=')}"
 
 
 def hash_token(token: str) -> str:

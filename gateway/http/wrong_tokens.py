@@ -31,9 +31,12 @@ def is_guessable(secret: str) -> bool:
 
 
 class WrongTokens:
-    """Watches the secrets that one server's clients present. `count` is the number of wrong ones."""
+    """Watches the secrets that one server's clients present. `count` is the number of wrong ones.
 
-    def __init__(self, max_failures: int) -> None:
+    `kind` is what the log calls them.
+    """
+
+    def __init__(self, max_failures: int, kind: str = "token") -> None:
         self.count = 0
         self._max_failures = max_failures
         self._failed = FailedLogons(max_failures)
@@ -41,8 +44,8 @@ class WrongTokens:
         self._waiting = 0
         self._verified: dict[tuple[str | int, str], None] = {}
         """The addresses that have presented a valid short token, each with its hash, least recent first."""
-        self._wrong_log = LimitedLog("wrong token")
-        self._limit_log = LimitedLog("too many wrong tokens")
+        self._wrong_log = LimitedLog(f"wrong {kind}")
+        self._limit_log = LimitedLog(f"too many wrong {kind}s")
 
     @asynccontextmanager
     async def attempt(

@@ -124,15 +124,15 @@ class _PatchSession(ByCompId, frozen=True):
 
 
 @asynccontextmanager
-async def _claim(context: Context) -> AsyncIterator[OperatorPeer]:
+async def claim_venue(context: Context) -> AsyncIterator[OperatorPeer]:
     """Become the venue's writer, and complete the plan of any earlier one."""
     async with context.changing.take_turn(context.who), context.connect() as peer:
-        await _claim_log(context, peer)
+        await claim_log(context, peer)
         await context.writer.reconcile(peer)
         yield peer
 
 
-async def _claim_log(context: Context, peer: OperatorPeer) -> VenueState:
+async def claim_log(context: Context, peer: OperatorPeer) -> VenueState:
     """Become the writer of the plan log. Reject a request whose token was revoked while it waited."""
     state = await context.writer.claim(peer)
     context.authorize()
@@ -142,7 +142,7 @@ async def _claim_log(context: Context, peer: OperatorPeer) -> VenueState:
     return state
 
 
-async def _publish(context: Context, peer: OperatorPeer, records: Sequence[RefdataRecord]) -> str:
+async def publish_plan(context: Context, peer: OperatorPeer, records: Sequence[RefdataRecord]) -> str:
     """Commit and publish records, wait until the gateways have applied them, and name each partition's last one."""
     await context.writer.commit(peer, records)
     try:
@@ -182,7 +182,7 @@ async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str
 
 
 async def _carry_out(context: Context, peer: OperatorPeer, plan: Plan, outcome: str) -> Result:
-    location = await _publish(context, peer, plan.records)
+    location = await publish_plan(context, peer, plan.records)
     message = "\n".join([f"{outcome}: {location}", *plan.notes]) if plan.records else "nothing to change"
     return Result(message, [*map(str, plan.changes)])
 
@@ -273,7 +273,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
     A new tick, lot or partition needs a halt, and cancels the orders. A delisted instrument is listed again, halted.
     """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         state = context.writer.log.state
         outcome = _describe_upsert(context, "instrument", symbol, symbol in state.instruments, parameters.only_new)
         if symbol in state.delisted:
@@ -289,7 +289,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
 async def patch_instrument(context: Context, parameters: _PatchInstrument, body: Keys) -> Result:
     """Change some keys of a listed instrument with a JSON merge patch. A new tick, lot or partition needs a halt."""
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         new = _merge_entity(context, find_instrument(context.writer.log.state, symbol), request, parameters.replace)
         return await _change(context, peer, Wanted(Entities(instruments=(new,))), request.why, f"{symbol} changed")
 
@@ -297,7 +297,7 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
 async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -> Result:
     """Add a participant, or replace its limits, fees and credit settings."""
     name, request = parameters.name, _split_body(Participant, parameters.name, body)
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         exists = name in context.writer.log.state.participants
         outcome = _describe_upsert(context, "participant", name, exists, parameters.only_new)
         reader = _create_reader(context)
@@ -329,7 +329,7 @@ async def _check_names(context: Context, given: Entities, only_new: bool, confir
 async def patch_participant(context: Context, parameters: _PatchParticipant, body: Keys) -> Result:
     """Change some keys of a participant with a JSON merge patch."""
     name, request = parameters.name, _split_body(Participant, parameters.name, body)
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         new = _merge_entity(context, find_participant(context.writer.log.state, name), request, parameters.replace)
         return await _change(context, peer, Wanted(Entities(participants=(new,))), request.why, f"{name} changed")
 
@@ -341,7 +341,7 @@ def _select_participants(state: VenueState, names: Sequence[str]) -> list[Partic
 
 async def set_leaderboard(context: Context, parameters: Request, body: SetLeaderboard) -> Result:
     """Set the key `leaderboard` of the named participants, or of all. Any client can read a public member's PnL."""
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         selected = _select_participants(context.writer.log.state, body.participants)
         changed = tuple(msgspec.structs.replace(each, leaderboard=body.public) for each in selected)
         outcome = f"{'shown on' if body.public else 'hidden from'} the leaderboard"
@@ -351,7 +351,7 @@ async def set_leaderboard(context: Context, parameters: Request, body: SetLeader
 async def put_account(context: Context, parameters: _PutNamed, body: Keys) -> Result:
     """Register a value of Account(1) for a participant."""
     name, request = parameters.name, _split_body(Account, parameters.name, body)
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         exists = name in context.writer.log.state.accounts
         outcome = _describe_upsert(context, "account", name, exists, parameters.only_new)
         account, _ = _read_entity(context, Account, request)
@@ -363,7 +363,7 @@ async def put_session(context: Context, parameters: _PutSession, body: Keys) -> 
     password = body.pop("password", None)
     comp_id, request = parameters.comp_id, _split_body(Session, parameters.comp_id, body)
     hashes = {} if password is None else {comp_id: await _hash_password(context, password)}
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         exists = comp_id in context.writer.log.state.sessions
         outcome = _describe_upsert(context, "session", comp_id, exists, parameters.only_new)
         session, unconfirmed = _read_entity(context, Session, request)
@@ -379,7 +379,7 @@ async def patch_session(context: Context, parameters: _PatchSession, body: Keys)
     hashes = {comp_id: await _hash_password(context, body["password"])} if "password" in body else {}
     password = body.pop("password", None)
     request = _split_body(Session, comp_id, body)
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         new = _merge_entity(context, find_session(context.writer.log.state, comp_id), request, parameters.replace)
         wanted = Wanted(Entities(sessions=(new,)), {} if await _is_current(context, comp_id, password) else hashes)
         return await _change(context, peer, wanted, request.why, f"{comp_id} changed")
@@ -409,7 +409,7 @@ def _check_password(context: Context, password: object, key: str) -> str:
 async def change_password(context: Context, parameters: ByCompId, body: SetPassword) -> Result:
     """Change a FIX session's password from its next Logon. This also replaces one that the member has set."""
     comp_id, password_hash = parameters.comp_id, await _hash_password(context, body.password)
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         session = find_session(context.writer.log.state, comp_id)
         wanted = Wanted(Entities(sessions=(session,)), {comp_id: password_hash})
         return await _change(context, peer, wanted, body.why, f"{comp_id} password changed")
@@ -418,7 +418,7 @@ async def change_password(context: Context, parameters: ByCompId, body: SetPassw
 async def delist_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:
     """Delist a halted instrument, and cancel its orders."""
     symbol = parameters.symbol
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         find_partition(context.writer.log.state, symbol)
         return await _change(context, peer, Wanted(delisted=(symbol,)), body.why, f"{symbol} delisted")
 
@@ -433,7 +433,7 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
     symbol = parameters.symbol
     if body.again and body.after_s:
         raise InvalidKeysError([Problem("after_s", "not allowed with `again`, which repeats a payment; omit one")])
-    async with guard_overdrafts(context, body.allow_overdraft), _claim(context) as peer:
+    async with guard_overdrafts(context, body.allow_overdraft), claim_venue(context) as peer:
         if symbol not in context.writer.log.state.delisted:
             find_partition(context.writer.log.state, symbol)
         wanted = Wanted(settled={symbol: body.price}, settles_again=body.again)
@@ -455,7 +455,7 @@ async def pay_due_results(context: Context) -> list[str]:
 
     A replacement needs the same claim, so the plan log alone decides which of the two comes first (decision 184).
     """
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         now = await fetch_venue_time(context.venue, context.data_dir)
         due = [result for result in context.writer.log.state.announced.values() if result.settles_at <= now]
         records: list[RefdataRecord] = []
@@ -470,7 +470,7 @@ async def pay_due_results(context: Context) -> list[str]:
 async def remove_session(context: Context, parameters: ByCompId, body: Command) -> Result:
     """Remove a FIX session, and log its client out. Its orders stay in the book."""
     comp_id = parameters.comp_id
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         find_session(context.writer.log.state, comp_id)
         return await _change(context, peer, Wanted(removed_sessions=(comp_id,)), body.why, f"{comp_id} removed")
 
@@ -488,19 +488,21 @@ async def enable_session(context: Context, parameters: ByCompId, body: Command) 
 async def _set_disabled(context: Context, record: SessionDisabled) -> Result:
     encode_checked(record)
     key, outcome = f"session[{record.session}]", "disabled" if record.disabled else "enabled"
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         find_session(context.writer.log.state, record.session)
         if (record.session in context.writer.log.state.disabled) == record.disabled:
             raise InvalidKeysError([Problem(key, f"is already {outcome}", is_conflict=True)])
-        return Result(f"{record.session} {outcome}: {await _publish(context, peer, [record])}", [f"{key} {outcome}"])
+        return Result(
+            f"{record.session} {outcome}: {await publish_plan(context, peer, [record])}", [f"{key} {outcome}"]
+        )
 
 
 async def _publish_token_sessions(context: Context, plan: Plan) -> str:
     """Publish any sessions of a committed plan. Return a warning if that fails, as `wait_for_tokens` does."""
     if any(isinstance(record, SessionSet | SessionRemoved) for record in plan.records):
         try:
-            async with _claim(context) as peer:
-                await _publish(context, peer, ())
+            async with claim_venue(context) as peer:
+                await publish_plan(context, peer, ())
         except (ApiError, CommandError, ConnectionError, TimeoutError) as error:
             return f", but its FIX sessions are not up to date yet: {reason_of(error)}"
     return ""
@@ -510,7 +512,7 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
     """Create a token and return its secret, or change the role of an operator's token."""
     name, request = parameters.name, _split_body(Token, parameters.name, body)
     async with context.connect(COMMAND) as peer:
-        state = await _claim_log(context, peer)
+        state = await claim_log(context, peer)
         exists = name in state.tokens
         outcome = _describe_upsert(context, "token", name, exists, parameters.only_new)
         token, unconfirmed = _read_entity(context, Token, request)
@@ -528,7 +530,7 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
 async def add_member_tokens(context: Context, parameters: Request, body: AddMemberTokens) -> MemberTokens:
     """Create a trader's token for each participant that has none, under its name, and return the secrets."""
     async with context.connect(COMMAND) as peer:
-        state = await _claim_log(context, peer)
+        state = await claim_log(context, peer)
         equipped = {record.token.participant for record in state.tokens.values() if record.token.role == "trader"}
         names = [each.name for each in _select_participants(state, body.participants) if each.name not in equipped]
         if taken := [name for name in names if name in state.tokens]:
@@ -547,7 +549,7 @@ async def add_member_tokens(context: Context, parameters: Request, body: AddMemb
 async def revoke_token(context: Context, parameters: ByName, body: Command) -> Result:
     """Revoke a token. Every API rejects its next request. A member token's WebSockets close, and its orders stay."""
     async with context.connect(COMMAND) as peer:  # without `changing`, so that it overtakes the token's own requests
-        tokens = (await _claim_log(context, peer)).tokens
+        tokens = (await claim_log(context, peer)).tokens
         if parameters.name not in tokens:
             raise UnknownNameError(f"no token {parameters.name}; allowed: {list_names(tokens)}")
         plan = await context.writer.plan(Wanted(revoked_tokens=(parameters.name,)), context.who, body.why)
@@ -571,7 +573,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
         raise InvalidKeysError(problems)
     if find_guarded_host(context.venue) is not None:
         await context.run_hash(check_demo_credentials, replace(context.venue, password_hashes=body.password_hashes))
-    async with _claim(context) as peer:
+    async with claim_venue(context) as peer:
         state = context.writer.log.state
         given, reader = _read_entities(context, body)
         if body.only_new and (existing := list(find_existing(state, given))):
@@ -583,7 +585,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
             wanted = await _prune(context, peer, wanted)
         plan = await _plan_apply(context, peer, body, wanted, reader)
         unpruned = _explain_unpruned(list_absent(state, given), plan) if body.prune else []
-        location = "" if body.dry_run else await _publish(context, peer, plan.records)
+        location = "" if body.dry_run else await publish_plan(context, peer, plan.records)
     # The peer is closed first, because other changes and an operator's cancel wait for its streams.
     counts = await _count_resting(context, plan) if body.dry_run else {}
     notes += (

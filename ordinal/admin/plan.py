@@ -12,6 +12,7 @@ from typing import NamedTuple, TypeVar
 import msgspec
 from msgspec import structs
 
+from ordinal.admin.display_names import check_display_names
 from ordinal.config.entity_checks import Entities, References, VenueFacts, check_entities, check_one_of, resolve_scales
 from ordinal.config.time_zones import offsets_agree, resolve_future_offsets
 from ordinal.exchange.ledger.limits import LedgerLimits
@@ -162,8 +163,8 @@ class _Planner:
             self._set_assets()
         for instrument in entities.instruments:
             self._set_instrument(instrument, now)
-        for participant in entities.participants:
-            self._set_participant(participant)
+        if entities.participants:
+            self._set_participants(entities.participants)
         for account in entities.accounts:
             self._set_account(account)
         for session in entities.sessions:
@@ -306,11 +307,18 @@ class _Planner:
         action = f"announced at {price}, to be paid at {time_text(settles_at)}"
         self._add(ResultAnnounced(symbol, price, settles_at), [Change(f"instrument[{symbol}]", action)])
 
+    def _set_participants(self, participants: tuple[Participant, ...]) -> None:
+        renamed, problems = check_display_names(self._state, participants)
+        self._problems += problems
+        for new in participants:
+            self._set_participant(structs.replace(new, display_name=renamed[new.name]) if new.name in renamed else new)
+
     def _set_participant(self, new: Participant) -> None:
         key, record = f"participant[{new.name}]", self._state.participants.get(new.name)
         old = None if record is None else record.participant
-        if new.self_trade_prevention is not None:
-            self._require_release_1_1(f"{key}.self_trade_prevention")
+        for name in ("self_trade_prevention", "display_name"):
+            if getattr(new, name) is not None:
+                self._require_release_1_1(f"{key}.{name}")
         if old is not None:
             self._keep(f"{key}.user_partition", old.user_partition, new.user_partition)
             # They were deposited once, so a later change of other settings need not repeat them.
@@ -455,10 +463,13 @@ def format_setting(value: object) -> str:
 
 
 def list_absent(state: VenueState, given: Entities) -> list[str]:
-    """Return the keys of the venue's instruments, participants, accounts and sessions that are not given."""
+    """Return the keys of the venue's instruments, participants, accounts and sessions that are not given.
+
+    A config is not expected to have the participants that have joined with a code.
+    """
     tables = (
         ("instrument", state.instruments, {each.symbol for each in given.instruments}),
-        ("participant", state.participants, {each.name for each in given.participants}),
+        ("participant", state.participants, {each.name for each in given.participants} | state.joined),
         ("account", state.accounts, {each.name for each in given.accounts}),
         (
             "session",

@@ -114,7 +114,7 @@ OTHER_KEYS: Mapping[type[Table], tuple[str, ...]] = {
         "symbol", "name", "identifiers", "partition", "tick", "lot", "largest_order", "base", "quote", "cash_settled",
         "max_price", "description",
     ),
-    Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard"),
+    Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard", "display_name"),
     Session: (
         "comp_id", "participant", "purpose", "home_partition", "disconnect_grace_s", "orders_at_logon", "dialect",
         "time_decimals", "ignored_tags", "echo_tags", "reset_notice_s", "password_change",

@@ -1,7 +1,7 @@
 """The operator service: runs the operator API's requests, and completes plans whose writer has died (decision 124)."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -11,6 +11,7 @@ from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
 from ordinal.admin.entity_routes import ENTITY_ROUTES, pay_due_results
 from ordinal.admin.idempotency import RequestJournal
+from ordinal.admin.joining import JOINING, JOINING_ROUTES, Applicant, admit
 from ordinal.admin.list_routes import LIST_ROUTES
 from ordinal.admin.log_queries import create_queries
 from ordinal.admin.operator_peer import OperatorPeer
@@ -33,7 +34,7 @@ from ordinal.monitor.monitor import Monitor
 
 log = logger()
 
-ADMIN_ROUTES = (*LIST_ROUTES, *ENTITY_ROUTES, *COMMAND_ROUTES)
+ADMIN_ROUTES = (*LIST_ROUTES, *ENTITY_ROUTES, *COMMAND_ROUTES, *JOINING_ROUTES)
 
 _ROUTES = {(route.method, route.path): route for route in ADMIN_ROUTES}
 _PATIENCE_S = 0.5
@@ -81,6 +82,10 @@ class OperatorService:
             return await run()
         with _convert_errors(call):
             return await self._journal.run_once(context, call, run, route.handler in URGENT_HANDLERS)
+
+    async def admit(self, applicants: Sequence[Applicant]) -> list[str | ApiError]:
+        """See `admit` in ordinal.admin.joining. All joins share one author's turns among the changes of entities."""
+        return await admit(replace(self._context, who=JOINING), applicants)
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""

@@ -60,11 +60,19 @@ class UpdateReader:
                 break
             name = table.get(NAME_KEYS[model], number)
             key, old = f"{model.__name__.lower()}[{str(name)[:64]}]", find_entity(self._state, model, name)
-            try:
-                entities.append(self._read(model, key, old, table, merges))
-            except InvalidKeysError as error:
-                self.problems += (Problem(f"{key}.{each.key}", each.message) for each in error.problems)
+            if (entity := self.read_one(model, key, old, table, merges)) is not None:
+                entities.append(entity)
         return tuple(entities)
+
+    def read_one(
+        self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool = False
+    ) -> _Table | None:
+        """Return the entity that takes the place of `old`, if it is valid. Its problems start with `key`."""
+        try:
+            return self._read(model, key, old, table, merges)
+        except InvalidKeysError as error:
+            self.problems += (Problem(f"{key}.{each.key}", each.message) for each in error.problems)
+            return None
 
     def read_calendar(self, table: Keys, merges: bool) -> Calendar | None:
         """Return the calendar if it is valid. Problems have the keys of a config file, in [venue] and [schedule]."""

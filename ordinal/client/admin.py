@@ -19,6 +19,7 @@ import msgspec
 
 from ordinal.api.errors import ApiError, Error
 from ordinal.client.admin_messages import (
+    DEFAULT_MAX_JOINED,
     KEY_HEADER,
     PREFIX,
     RANKING_PATH,
@@ -32,9 +33,12 @@ from ordinal.client.admin_messages import (
     CorrectTrade,
     InstrumentEntry,
     InstrumentList,
+    Joining,
+    JoiningResult,
     Keys,
     MemberTokens,
     MoveFunds,
+    OpenJoining,
     OpenOrder,
     OpenOrders,
     ParticipantEntry,
@@ -193,6 +197,31 @@ class AdminClient:
         """Show or hide participants on the public leaderboard: the named ones, or else all."""
         body = SetLeaderboard(public=public, participants=tuple(participants), why=why)
         return await self._post("/leaderboard", body)
+
+    # --- joining
+
+    async def open_joining(
+        self,
+        participant: Keys,
+        code: str | None = None,
+        max_participants: int = DEFAULT_MAX_JOINED,
+        why: str = "",
+        confirm: bool = False,
+    ) -> JoiningResult:
+        """Let anyone who has the code become a participant with these keys. The result has the code."""
+        body = OpenJoining(
+            participant=participant, code=code, max_participants=max_participants, why=why, confirm=confirm
+        )
+        call = AdminCall("POST", f"{PREFIX}/joining/open", {}, msgspec.json.encode(body), self._key)
+        return msgspec.json.decode(await self.send(call), type=JoiningResult)
+
+    async def close_joining(self, why: str = "") -> Result:
+        """Admit nobody else. Those who have joined keep their tokens."""
+        return await self._post("/joining/close", Command(why=why))
+
+    async def get_joining(self) -> Joining:
+        """Return whether joining is open, and if so its code and its terms."""
+        return await self._get(Joining, "/joining")
 
     # --- the market
 

@@ -109,6 +109,24 @@ class AddMemberTokens(Command, frozen=True, kw_only=True):
     participants: Annotated[tuple[str, ...], Meta(max_length=10_000)] = ()
 
 
+DEFAULT_MAX_JOINED = 200
+MAX_JOINED = 10_000
+
+
+class OpenJoining(Command, frozen=True, kw_only=True):
+    """The terms of joining. `participant` has the keys that each new participant gets, except for its names.
+
+    `credit_check` is true by default, if the venue has a ledger. Without `code`, the venue keeps the one that is in
+    use, or chooses one. `max_participants` includes those who have joined earlier and still have a `display_name`.
+    While joining is open, loosening a risk control by omitting its key needs `confirm`.
+    """
+
+    participant: Keys = field(default_factory=dict)
+    code: Annotated[str, Meta(max_length=128)] | None = None
+    max_participants: Annotated[int, Meta(ge=1, le=MAX_JOINED)] = DEFAULT_MAX_JOINED
+    confirm: bool = False
+
+
 class Quarantine(Command, frozen=True, kw_only=True):
     """The record that a kind of decoder must skip."""
 
@@ -180,6 +198,22 @@ class MemberTokens(Result, frozen=True):
     """`secrets` has the bearer tokens that this request has created, by participant. They are never shown again."""
 
     secrets: dict[str, str] = field(default_factory=dict)
+
+
+class JoiningResult(Result, frozen=True):
+    """`code` is the join code. It is null if the response is that of an earlier request with the same key."""
+
+    code: str | None = None
+
+
+class Joining(Struct, frozen=True):
+    """Whether joining is open, and how many places are taken. The terms are null while it is closed."""
+
+    is_open: bool
+    joined: int
+    max_participants: int | None = None
+    code: str | None = None
+    participant: Keys | None = None
 
 
 class VenueEntities(Struct, frozen=True):
@@ -325,6 +359,7 @@ class Standing(Struct, frozen=True):
     net_deposits: str
     pnl: str
     unpriced: int
+    display_name: str | None = None
 
 
 class Ranking(Struct, frozen=True):
@@ -341,6 +376,7 @@ class PublicStanding(Struct, frozen=True):
     rank: int
     participant: str
     pnl: str
+    display_name: str | None = None
 
 
 class Leaderboard(Struct, frozen=True):

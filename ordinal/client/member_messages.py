@@ -10,6 +10,7 @@ from ordinal.api.public_messages import Side
 from ordinal.api.schemas import Request, Response, matching
 
 STREAM_PATH = "/api/v1/member/stream"
+JOIN_PATH = "/api/v1/join"
 START = "start"
 """The cursor before a participant's first event."""
 
@@ -69,6 +70,25 @@ class Amendment(Request, frozen=True):
     quantity: DecimalText | None = None
     price: DecimalText | None = None
     stop_price: DecimalText | None = None
+
+
+class Join(Request, frozen=True):
+    """A join code, in any case, and the name under which others see the new participant.
+
+    `retry_key` is a random secret that the client makes up. A repeated request with the same key and name gets the same
+    participant and token, even after joining was closed. Whoever knows the key can get the token.
+    """
+
+    code: str
+    name: str
+    retry_key: Annotated[str, matching("[!-~]{32,128}", "32 to 128 random ASCII characters.")] | None = None
+
+
+class Joined(Response, frozen=True):
+    """A new participant, and the secret of its member token."""
+
+    participant: str
+    token: str
 
 
 class MemberIdentity(Response, frozen=True):

@@ -117,6 +117,8 @@ class Monitor:
         self._metrics: dict[bool, bytes] = {}
         self.disconnects = Disconnects()
         self.wrong_tokens = WrongTokens(config.limits.select(GatewayLimits).failed_logons)
+        self.wrong_codes = WrongTokens(config.limits.select(GatewayLimits).failed_logons, "join code")
+        """Apart from the tokens, so that mistyped join codes cannot delay an operator."""
         self._observer = PipelineObserver()
         self.pipeline = Pipeline(config.venue, datetime.now(UTC), self.health.status, {}, [], [], [])
 
@@ -215,7 +217,7 @@ class Monitor:
             health=self.health,
             plan_log=end,
             http_disconnects=self.disconnects.counts,
-            wrong_tokens=self.wrong_tokens.count,
+            wrong_tokens=self.wrong_tokens.count + self.wrong_codes.count,
             certificate_problem=self._validity.explain(datetime.now(UTC)),
         )
 

@@ -24,6 +24,7 @@ from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.application import build_application, build_public_application
+from ordinal.web.join_api import JoinApi
 from ordinal.web.member_api.members import Members
 from ordinal.web.member_api.server import MemberApi
 from ordinal.web.openapi import build_document
@@ -75,6 +76,9 @@ def build_applications(
     if extension is None:  # a sandbox takes orders only through its proxy, and its config does not have its ports
         member_api.add_to(main)
     add_open_routes(public, [LEADERBOARD_ROUTE], serve_with_context(valuer, timeout_ms))
+    join_api = JoinApi(monitor, operator, valuer.ledger, timeout_ms)
+    join_api.add_to(main)
+    join_api.add_to(public)
     return main, public, local
 
 

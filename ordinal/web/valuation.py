@@ -215,6 +215,20 @@ class MonitorLedger:
                 raise ApiError("not_ready", "no ledger service responds; see /health/ready") from error
             raise
 
+    async def has_account(self, name: str) -> bool:
+        """Return whether the ledger has opened an account. Raises ApiError."""
+
+        async def ask(ledger: LedgerClient) -> bool:
+            try:
+                await ledger.get_balances(name)
+            except ApiError as error:
+                if error.code != "unknown_account":
+                    raise
+                return False
+            return True
+
+        return await self.read(ask)
+
     async def close(self) -> None:
         """Close the connections."""
         await self._connections.close()

@@ -31,6 +31,9 @@ RATE_DECIMALS = 8
 ALL_SYMBOLS = "*"
 """The key of a participant's fee rate for the instruments that its table does not name."""
 
+DISPLAY_NAME_CHARACTERS = 40
+"""The length of a display name, in Unicode code points."""
+
 # Records omit default values, so these must not depend on the rest of the config.
 DEFAULT_SYMBOL_PARTITION = "sym-1"
 DEFAULT_USER_PARTITION = "user-1"
@@ -96,6 +99,13 @@ _Amounts = Annotated[
     ACCEPTS_INTEGER,
 ]
 _Title = Annotated[str, matching(r"[^\x00-\x1f\x7f-\x9f]{1,128}", "1 to 128 printable characters in quotes")]
+_DisplayName = Annotated[
+    str,
+    matching(
+        rf"[^\x00-\x1f\x7f-\x9f]{{1,{DISPLAY_NAME_CHARACTERS}}}",
+        f"1 to {DISPLAY_NAME_CHARACTERS} printable characters of any script, in quotes",
+    ),
+]
 _Description = Annotated[
     str,
     matching(r"[^\x00-\x09\x0b-\x1f\x7f-\x9f]{1,1000}", "1 to 1000 printable characters or line breaks, in quotes"),
@@ -286,6 +296,7 @@ class Participant(Table, frozen=True, kw_only=True):
     opening_balances: _Amounts = {}
     leaderboard: bool = False
     self_trade_prevention: SelfTradePrevention | None = None
+    display_name: _DisplayName | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         return _check_notional("max_notional", self.max_notional)

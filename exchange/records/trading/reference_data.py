@@ -234,6 +234,34 @@ class TokenRevoked(Payload, frozen=True, tag=Kind.TOKEN_REVOKED.value):
     why: str = ""
 
 
+class JoiningOpened(Payload, frozen=True, tag=Kind.JOINING_OPENED.value):
+    """Lets anyone who has `join_code` become a participant with the keys of `participant`, except for its name.
+
+    It replaces any earlier terms. The code is stored as it is, because the hash of so short a text would not hide it.
+    """
+
+    participant: Participant
+    join_code: _Text
+    max_participants: _Positive
+    who: str = CONFIG
+    why: str = ""
+
+
+class JoiningClosed(Payload, frozen=True, tag=Kind.JOINING_CLOSED.value):
+    """Ends joining with a code."""
+
+    who: str = CONFIG
+    why: str = ""
+
+
+class ParticipantJoined(Payload, frozen=True, tag=Kind.PARTICIPANT_JOINED.value):
+    """Notes that a participant of the same plan has joined with a code."""
+
+    participant: _Text
+    who: str = CONFIG
+    why: str = ""
+
+
 RefdataRecord = (
     InstrumentSet
     | InstrumentDelisted
@@ -249,8 +277,11 @@ RefdataRecord = (
     | SessionDisabled
     | TokenSet
     | TokenRevoked
+    | JoiningOpened
+    | JoiningClosed
+    | ParticipantJoined
 )
-"""Any record of this module. Symbol partitions receive no assets, no tokens and no RulesSet."""
+"""Any record of this module. Symbol partitions receive no assets, no tokens, no RulesSet and nothing about joining."""
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode
 

@@ -35,6 +35,7 @@ PUBLIC = {
     "GET /api/v1/trades",
     "GET /client/wheel.js",
     "GET /client/{name}",
+    "POST /api/v1/join",
 }
 ONLY_ON_THE_MONITORS_PORT = {
     "GET /",

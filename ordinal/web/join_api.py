@@ -1,0 +1,174 @@
+"""Serves `POST /api/v1/join` to anyone, on the monitor's HTTP ports (decision 213)."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from aiohttp import web
+
+from ordinal.admin.display_names import normalize_name
+from ordinal.admin.joining import WRONG_CODE, Applicant, Places, check_code, find_earlier_join, normalize_code
+from ordinal.admin.operator_peer import repeat_until_timeout
+from ordinal.admin.service import OperatorService
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
+from ordinal.client.member_messages import JOIN_PATH, Join, Joined
+from ordinal.errors import CommandError, UnreachableError
+from ordinal.exchange.records.tables import InvalidKeysError
+from ordinal.exchange.streams.api import ForeignRecordsError, LogError
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.http.application import add_open_routes, list_parameters, read_body, send_result, to_api_error
+from ordinal.gateway.http.connections import renew_connection
+from ordinal.gateway.http.routes import ANYONE, Route
+from ordinal.gateway.http.tokens import derive_token, generate_token, hash_token
+from ordinal.monitor.monitor import Monitor
+from ordinal.web.valuation import MonitorLedger
+
+log = logger()
+
+JOIN_BODY_BYTES = 4_096
+JOIN_QUEUE = 1_024
+"""Joins with the right code that wait at one monitor. A further one is rejected."""
+_JOINS_PER_PLAN = 50
+"""A plan is built without a pause, in a process that may carry orders."""
+_PAUSE_S = 0.05
+"""Between two plans, so that a command which polls for the plan log finds it free."""
+_LEDGER_WAIT_S = 2
+
+_BUSY = "Too many people are trying to join. Try again in a moment."
+_NOT_READY = "The venue cannot add you right now. Try again in a moment."
+_REMEDIES = {"retry_key`": "allowed: 32 to 128 random ASCII characters, without spaces"}
+
+
+class _Waiting(NamedTuple):
+    """`outcome` gets the new participant, or why there is none."""
+
+    applicant: Applicant
+    outcome: asyncio.Future[str | ApiError]
+
+
+class JoinApi:
+    """Rejects what it can from the monitor's own state, and admits the others together, one plan at a time."""
+
+    def __init__(self, monitor: Monitor, operator: OperatorService, ledger: MonitorLedger, timeout_ms: int) -> None:
+        self._monitor = monitor
+        self._operator = operator
+        self._ledger = ledger
+        self._timeout_ms = timeout_ms
+        self._places: Places | None = None
+        self._waiting: dict[str, _Waiting] = {}
+        """By the hash of the token, in the order of arrival. A join stays here until it has its outcome."""
+        self._admitting: asyncio.Task[None] | None = None
+        monitor.on_tokens.append(self._forget_places)
+
+    def add_to(self, application: web.Application) -> None:
+        """Add the route to an application."""
+        add_open_routes(application, [JOIN_ROUTE], self._serve)
+        application.on_cleanup.append(self._stop)
+
+    async def _serve(self, route: Route, request: web.Request) -> web.StreamResponse:
+        body = await read_body(request, JOIN_BODY_BYTES, self._timeout_ms)
+        result = await route.call(partial(self._join, request), list_parameters(request), body)
+        return await send_result(request, result, self._timeout_ms)
+
+    async def _join(self, request: web.Request, body: Join) -> Joined:
+        if self._monitor.tokens is None:
+            raise ApiError("not_ready", _NOT_READY)
+        try:
+            name = normalize_name(body.name)
+        except ValueError as error:
+            raise ApiError("invalid_request", str(error)) from error
+        token = generate_token() if body.retry_key is None else derive_token(f"{body.retry_key} {name}")
+        applicant = Applicant(normalize_code(body.code), name, hash_token(token))
+        if not self._is_repeated(applicant):
+            await self._check_code(request, applicant.code)
+        renew_connection(request, is_protected=True)  # a flood from the same address must not evict it
+        return Joined(await self._find_participant(applicant), token)
+
+    def _is_repeated(self, applicant: Applicant) -> bool:
+        """A retry needs no valid code, because joining may have been closed since its first attempt."""
+        return applicant.token_hash in self._waiting or applicant.token_hash in self._monitor.entities.token_hashes
+
+    async def _check_code(self, request: web.Request, code: str) -> None:
+        if self._monitor.entities.joining is None:  # there is nothing to guess, so nothing to count
+            check_code(self._monitor.entities, code)
+        attempt = self._monitor.wrong_codes.attempt
+        try:
+            async with attempt(code, request.remote or "", JOIN_PATH, lambda: request.transport is not None):
+                check_code(self._monitor.entities, code)
+        except ApiError as error:  # the limiter's own texts are for programmers
+            texts = {"unauthorized": WRONG_CODE, "overloaded": _BUSY}
+            raise ApiError(error.code, texts.get(error.code, error.message)) from None
+
+    async def _find_participant(self, applicant: Applicant) -> str:
+        """Return the participant of this join, or of its first attempt. Raises ApiError."""
+        if applicant.token_hash not in self._waiting:
+            if (earlier := find_earlier_join(self._monitor.entities, applicant.token_hash)) is not None:
+                return earlier
+            self._enqueue(applicant)
+        outcome = await asyncio.shield(self._waiting[applicant.token_hash].outcome)
+        if isinstance(outcome, ApiError):
+            raise ApiError(outcome.code, outcome.message)
+        return outcome
+
+    def _enqueue(self, applicant: Applicant) -> None:
+        self._places = self._places or Places(self._monitor.entities)
+        self._places.check(applicant.name)
+        if len(self._waiting) >= JOIN_QUEUE:
+            raise ApiError("overloaded", _BUSY)
+        self._waiting[applicant.token_hash] = _Waiting(applicant, asyncio.get_running_loop().create_future())
+        if self._admitting is None or self._admitting.done():
+            self._admitting = asyncio.create_task(self._admit_all())
+
+    def _forget_places(self) -> None:
+        self._places = None
+
+    async def _admit_all(self) -> None:
+        while batch := list(islice(self._waiting.values(), _JOINS_PER_PLAN)):
+            try:
+                outcomes = await self._operator.admit([it.applicant for it in batch])
+                await self._wait_for_ledger([it for it in outcomes if isinstance(it, str)])
+            except Exception as error:  # every waiting request needs an outcome
+                outcomes = [_explain_failure(error)] * len(batch)
+            for (applicant, future), outcome in zip(batch, outcomes, strict=True):
+                del self._waiting[applicant.token_hash]
+                future.set_result(outcome)
+            await asyncio.sleep(_PAUSE_S)
+
+    async def _wait_for_ledger(self, participants: list[str]) -> None:
+        """Wait until a query shows the opening balances. An order would find them even before that."""
+        with suppress(ApiError, TimeoutError):
+            async with asyncio.timeout(_LEDGER_WAIT_S):
+                async for _ in repeat_until_timeout():
+                    if not participants or await self._ledger.has_account(participants[-1]):
+                        return
+
+    async def _stop(self, _: web.Application) -> None:
+        if self._admitting is not None:
+            self._admitting.cancel()
+            await asyncio.wait([self._admitting])
+
+
+def _explain_failure(error: Exception) -> ApiError:
+    """Convert the exception that is being handled. Its details go to the log, and not to an anonymous client."""
+    if not isinstance(error, CommandError | ForeignRecordsError | InvalidKeysError | LogError):
+        return to_api_error(error, JOIN_PATH)
+    log.warning("joins failed", reason=reason_of(error))
+    if isinstance(error, InvalidKeysError):
+        return ApiError("forbidden", "The settings for joining are out of date. Ask the organizer to open it again.")
+    return ApiError("not_ready" if isinstance(error, UnreachableError) else "outcome_unknown", _NOT_READY)
+
+
+async def join(admit: Callable[[Join], Awaitable[Joined]], parameters: Request, body: Join) -> Joined:
+    """Become a participant, while the operator has opened joining. The token can trade at once.
+
+    The message of an error can be shown as it is to the person who joins.
+    """
+    return await admit(body)
+
+
+JOIN_ROUTE = Route("POST", JOIN_PATH, join, ANYONE, remedies=_REMEDIES)
