@@ -70,10 +70,10 @@ async def list_instrument_settings(context: Context, parameters: Search) -> Inst
 
 
 async def list_participants(context: Context, parameters: Search) -> Participants:
-    """List the participants."""
-    state = await context.read_state()
-    page, total = parameters.select(state.participants.values(), lambda it: (it.participant.name,))
-    return Participants([ParticipantEntry(**asdict(it.participant)) for it in page], total)
+    """List the participants. `search` matches a name or a display name."""
+    participants = (record.participant for record in (await context.read_state()).participants.values())
+    page, total = parameters.select(participants, lambda it: (it.name, it.display_name or ""))
+    return Participants([ParticipantEntry(**asdict(it)) for it in page], total)
 
 
 async def get_instrument_settings(context: Context, parameters: BySymbol) -> InstrumentEntry:

@@ -350,7 +350,7 @@ class Valuation(Struct, frozen=True, omit_defaults=True):
     overdrawn: dict[str, str] = {}
 
 
-class Standing(Struct, frozen=True):
+class Standing(Struct, frozen=True, omit_defaults=True):
     """A member's rank and totals. These leave out its positions without a price, which `unpriced` counts."""
 
     rank: int
@@ -370,7 +370,7 @@ class Ranking(Struct, frozen=True):
     currency: str
 
 
-class PublicStanding(Struct, frozen=True):
+class PublicStanding(Struct, frozen=True, omit_defaults=True):
     """A member's rank among those on the leaderboard."""
 
     rank: int

@@ -254,6 +254,10 @@ class Valuer:
         """Return the participants that are on the leaderboard."""
         return {name for name, it in self._monitor.entities.participants.items() if it.participant.leaderboard}
 
+    def find_display_name(self, participant: str) -> str | None:
+        """Return a participant's current display name. Rankings are cached without it, so a new one shows at once."""
+        return self._monitor.entities.participants[participant].participant.display_name
+
     async def value_member(self, participant: str) -> Valuation:
         """Return a participant's current valuation."""
         if participant not in self._monitor.entities.participants:

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import Annotated
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import (
@@ -24,8 +25,11 @@ class _Member(Request, frozen=True):
     participant: Annotated[str, Meta(max_length=64)]
 
 
-def _select(parameters: Search, members: Iterable[Standing]) -> tuple[list[Standing], int]:
-    return parameters.select(members, lambda member: (member.participant,))
+def _select(valuer: Valuer, parameters: Search, members: Iterable[Standing]) -> tuple[list[Standing], int]:
+    page, total = parameters.select(
+        members, lambda it: (it.participant, valuer.find_display_name(it.participant) or "")
+    )
+    return [replace(it, display_name=valuer.find_display_name(it.participant)) for it in page], total
 
 
 async def get_valuation(valuer: Valuer, parameters: _Member) -> Valuation:
@@ -36,7 +40,7 @@ async def get_valuation(valuer: Valuer, parameters: _Member) -> Valuation:
 async def get_ranking(valuer: Valuer, parameters: Search) -> Ranking:
     """List the members by PnL, highest first. The result is cached for a second, or longer in a large venue."""
     currency, members = await valuer.rank_members()
-    return Ranking(*_select(parameters, members), currency)
+    return Ranking(*_select(valuer, parameters, members), currency)
 
 
 async def get_leaderboard(valuer: Valuer, parameters: Search) -> Leaderboard:
@@ -44,8 +48,10 @@ async def get_leaderboard(valuer: Valuer, parameters: Search) -> Leaderboard:
     if not valuer.list_public_members():
         return Leaderboard([], 0, None)
     currency, members = await valuer.rank_public_members()
-    page, total = _select(parameters, members)
-    return Leaderboard([PublicStanding(each.rank, each.participant, each.pnl) for each in page], total, currency)
+    page, total = _select(valuer, parameters, members)
+    return Leaderboard(
+        [PublicStanding(each.rank, each.participant, each.pnl, each.display_name) for each in page], total, currency
+    )
 
 
 LEADERBOARD_ROUTE = Route("GET", "/api/v1/leaderboard", get_leaderboard, ANYONE)
