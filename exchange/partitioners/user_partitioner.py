@@ -1,7 +1,8 @@
 """The user partitioner: splits a symbol partition's trade tape into one stream per participant.
 
 Each participant has one stream per symbol partition, in its user partition. A tape record goes only to the participants
-involved (architecture, sessions: delivery). A matcher heartbeat goes to each user partition once.
+involved (architecture, sessions: delivery). A matcher heartbeat goes to each user partition once. The partitioner
+also copies the operator's news to the news streams.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -10,9 +11,10 @@ import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
-from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
+from ordinal.exchange.records.partitions import ALL_PARTICIPANTS, PartitionKind
 from ordinal.exchange.records.positions import Destination, Outputs
-from ordinal.exchange.records.trading import clock, reference_data, trade_tape
+from ordinal.exchange.records.trading import clock, news, reference_data, trade_tape
+from ordinal.exchange.records.trading.news import NewsDelivered, news_stream
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reference_data import ParticipantSet, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import (
@@ -44,7 +46,7 @@ _REMOVED = Liquidity.REMOVED
 _AUCTION = Liquidity.AUCTION
 _ADDRESSED = (Report, PositionSettled)
 _TAPE = trade_tape.STREAM
-_INPUT_STREAMS = (_TAPE, clock.HEARTBEAT_STREAM, reference_data.STREAM)
+_INPUT_STREAMS = (_TAPE, clock.HEARTBEAT_STREAM, reference_data.STREAM, news.STREAM)
 _STATE = "state"
 _decode_state = msgspec.msgpack.Decoder(list[tuple[str, str]]).decode
 
@@ -61,7 +63,7 @@ class UserPartitioner:
         self._heartbeat_destinations: dict[Destination, None] = {}
 
     def reads(self, stream: str) -> bool:
-        """Return True for the tape, heartbeats and reference data. Requests are seen only through their responses."""
+        """Return True for the tape, heartbeats, reference data and news. Requests are seen only in responses."""
         return stream in _INPUT_STREAMS
 
     def apply(
@@ -91,6 +93,8 @@ class UserPartitioner:
             return self._deliver_heartbeats(position, payload)
         if stream == reference_data.STREAM:
             self._on_reference_data(payload)
+        elif stream == news.STREAM:
+            return self._deliver_news(position, sequencing_time, payload)
         return ()
 
     def reject_quarantined(
@@ -123,6 +127,18 @@ class UserPartitioner:
             return ()
         output = encode(FeedHeartbeat(position, record.tick_time))
         return [(destination, output) for destination in self._heartbeat_destinations]
+
+    def _deliver_news(self, position: int, now: UtcNs, payload: bytes) -> Outputs:
+        record = try_decode(news.decode_published, payload)
+        if record is None or PartitionKind.of(record.public_partition) is not PartitionKind.USER:
+            return ()
+        is_private = record.participants is not None
+        names = self._destinations if record.participants is None else record.participants
+        recipients = [(self._destinations[name][0], name) for name in names if name in self._destinations]
+        if not is_private:
+            recipients.append((record.public_partition, ALL_PARTICIPANTS))
+        output = encode(NewsDelivered(position, now, record.id, record.headline, record.text, is_private))
+        return [((partition, news_stream(self._partition, name)), output) for partition, name in recipients]
 
     def _on_reference_data(self, payload: bytes) -> None:
         record = decode_reference_data(payload)

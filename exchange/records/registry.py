@@ -22,6 +22,7 @@ from ordinal.exchange.records.platform.session_journal import JournalRecord
 from ordinal.exchange.records.trading.clock import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import MarketDataRecord
 from ordinal.exchange.records.trading.moved_orders import MovedRecord
+from ordinal.exchange.records.trading.news import NewsPublished
 from ordinal.exchange.records.trading.operator_commands import OperatorCommand
 from ordinal.exchange.records.trading.order_entry import GatewayAlive, OrderStreamPayload
 from ordinal.exchange.records.trading.plans import PlanRecord, RequestRecord
@@ -33,7 +34,7 @@ _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
 )
 _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload | MarketDataRecord
-_OperatorRecord = PlanRecord | RequestRecord | OperatorCommand | MovedRecord | ScriptStep
+_OperatorRecord = PlanRecord | RequestRecord | OperatorCommand | MovedRecord | ScriptStep | NewsPublished
 _ClearingRecord = Submission | SubmissionWithOptions | AnyOperation | Transaction | Effect
 
 AnyRecord = _PlatformRecord | Projected | NotProjected | _TradingRecord | _OperatorRecord | _ClearingRecord

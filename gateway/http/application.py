@@ -220,9 +220,9 @@ class TokenGuard:
         self, application: web.Application, routes: Sequence[Route], identify: Identify, allow_head: bool = True
     ) -> None:
         """Serve routes to the tokens that have their roles. With `allow_head`, a GET route also answers HEAD."""
-        _add_routes(application, routes, partial(self._serve, identify=identify), allow_head)
+        _add_routes(application, routes, partial(self.serve, identify=identify), allow_head)
 
-    async def _serve(self, route: Route, request: web.Request, identify: Identify) -> web.StreamResponse:
+    async def serve(self, route: Route, request: web.Request, identify: Identify) -> web.StreamResponse:
         """Answer a request whose token may use the route. Raises ApiError."""
         check_fetch_site(request.headers)
         async with attempt_secret(request, read_secret(request.headers.get("Authorization", ""))):

@@ -71,7 +71,7 @@ async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes
     while stop > 0:
         payloads: list[bytes] = []
         reached = 0
-        async for position, payload in _read_retained(client, session, start, stop):
+        async for position, payload in read_retained(client, SESSION, session, start, stop):
             if payload is not None and isinstance(decode_journal_record(payload), SessionState):
                 payloads, reached = [payload], position + 1
             elif payload is not None and payloads and position == reached:
@@ -103,7 +103,7 @@ async def read_runs_from(
     position = await _find_state_before(client, session, end, sequence_index, number)
     state: SessionState | None = None
     is_removed = False
-    async for _, payload in _read_retained(client, session, position, end):
+    async for _, payload in read_retained(client, SESSION, session, position, end):
         if payload is None:
             is_removed = True  # keep `state`: if it has the current sequence index, the gap contains no reset
             continue
@@ -130,7 +130,7 @@ async def read_runs_between(
 
     Each comes with the journal position from which to read the remaining runs. Missing records are one MissingRun.
     """
-    async for position, payload in _read_retained(client, session, first, end):
+    async for position, payload in read_retained(client, SESSION, session, first, end):
         if payload is None:
             yield MissingRun(0), position + 1
             continue
@@ -140,22 +140,22 @@ async def read_runs_between(
             yield run, position + (number == len(runs))
 
 
-async def _read_retained(
-    client: StreamClient, session: str, first: int, end: int
+async def read_retained(
+    client: StreamClient, partition: str, stream: str, first: int, end: int
 ) -> AsyncIterator[tuple[int, bytes | None]]:
-    """Yield (position, payload) of a journal's records [first, end); (last position, None) for each missing range."""
+    """Yield (position, payload) of a stream's records [first, end); (last position, None) for each missing range."""
     while first < end:
         try:
-            async for payload in read_records(client, SESSION, session, first, end):
+            async for payload in read_records(client, partition, stream, first, end):
                 yield first, payload
                 first += 1
         except HistoryRemovedError:
-            first = await find_first_retained(partial(_read_one, client, session), first, end)
+            first = await find_first_retained(partial(_read_one, client, partition, stream), first, end)
             yield first - 1, None
 
 
-async def _read_one(client: StreamClient, session: str, position: int) -> None:
-    async for _ in read_records(client, SESSION, session, position, position + 1):
+async def _read_one(client: StreamClient, partition: str, stream: str, position: int) -> None:
+    async for _ in read_records(client, partition, stream, position, position + 1):
         pass
 
 

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from ordinal.admin.emergency import PartitionNames
 from ordinal.admin.log_queries import LogQueries
+from ordinal.admin.news import NewsPublisher
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.writer import VenueWriter
 from ordinal.api.schemas import Request
@@ -60,6 +61,7 @@ class Context:
     """Held from the preview of a bust, a correction or a settlement until it has been published."""
     read_state: Callable[[], Awaitable[VenueState]]
     """Returns the venue's entities as the plan log has them now. Raises CommandError."""
+    news: NewsPublisher
     authorize: Callable[[], Token | None] = lambda: None
     """Returns the request's token, if it has one. Raises ApiError if that has been revoked or has lost its role.
 
@@ -67,6 +69,8 @@ class Context:
     """
     creates_only: bool = False
     """Whether the request has the header `If-None-Match: *`."""
+    idempotency_key: str = ""
+    """Only news needs it. The service handles the keys of other requests."""
     names: dict[str, PartitionNames] = field(default_factory=dict)
     """What the service's kill switches and halts have read so far."""
 

@@ -47,10 +47,6 @@ class RequestJournal:
         journal promptly shows a definite outcome, or has shown one before.
         """
         who, key = context.who, call.idempotency_key
-        if not _KEY.fullmatch(key):
-            raise ApiError(
-                "invalid_request", f"{KEY_HEADER}: not allowed; allowed: 1 to 128 ASCII characters, no spaces"
-            )
         starting = asyncio.ensure_future(self._start(context, call, is_urgent))
         try:
             await asyncio.wait((starting,), timeout=_URGENT_S if is_urgent else None)
@@ -139,6 +135,12 @@ class RequestJournal:
             async with asyncio.timeout(timeout_s), self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
                 await peer.claim(COMMAND, REQUESTS)
                 await peer.publish(COMMAND, REQUESTS, [encode(outcome)])
+
+
+def check_key(key: str) -> None:
+    """Raise ApiError unless an idempotency key is valid."""
+    if not _KEY.fullmatch(key):
+        raise ApiError("invalid_request", f"{KEY_HEADER}: not allowed; allowed: 1 to 128 ASCII characters, no spaces")
 
 
 def _is_definite(outcome: RequestEnded | None) -> bool:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec import Struct, structs
 
-from ordinal.client.admin_messages import OpenOrder, OpenOrders, PastCommand, PastCommands
+from ordinal.client.admin_messages import OpenOrder, OpenOrders, PastCommand, PastCommands, PastNews, PastNewsItem
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
@@ -28,7 +28,7 @@ from ordinal.exchange.records.ledger.names import trades_stream
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
 from ordinal.exchange.records.platform import decoder_commands, epochs, venue_time
 from ordinal.exchange.records.positions import End, Position, Record
-from ordinal.exchange.records.trading import operator_commands, plans, reference_data, trade_tape
+from ordinal.exchange.records.trading import news, operator_commands, plans, reference_data, trade_tape
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
@@ -172,6 +172,22 @@ def _read_committed(log: History, limit: int) -> Iterator[Record]:
             run = []
         else:
             run.append(record)
+
+
+class ListNews(_Query, frozen=True):
+    """Lists the news items."""
+
+    limit: int
+
+    def run(self, deployment: Deployment) -> PastNews:
+        """Return the latest `limit`, newest first."""
+        if not (partitions := deployment.venue.symbol_partitions):
+            return PastNews([])
+        log, items = read_log(deployment.observer), []
+        for record in read_last(log, news.select_news_partition(partitions), news.STREAM, self.limit):
+            item, time = news.decode_published(record.payload), time_text(record.sequencing_time)
+            items.append(PastNewsItem(item.id, time, item.who, item.headline, item.text, item.participants))
+        return PastNews(items[::-1])
 
 
 # --- busts, corrections and settlements
@@ -445,6 +461,7 @@ AnyQuery = (
     ListOrders
     | CountOrders
     | ListCommands
+    | ListNews
     | FindTradePrice
     | TryAmendment
     | FindOverdrafts

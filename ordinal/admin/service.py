@@ -10,10 +10,12 @@ from typing import TypeVar
 from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
 from ordinal.admin.entity_routes import ENTITY_ROUTES, pay_due_results
-from ordinal.admin.idempotency import RequestJournal
+from ordinal.admin.idempotency import RequestJournal, check_key
 from ordinal.admin.joining import JOINING, JOINING_ROUTES, Applicant, admit
 from ordinal.admin.list_routes import LIST_ROUTES
 from ordinal.admin.log_queries import create_queries
+from ordinal.admin.news import NewsPublisher
+from ordinal.admin.news_routes import NEWS_ROUTES, publish_news
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.writer import VenueWriter
@@ -34,7 +36,7 @@ from ordinal.monitor.monitor import Monitor
 
 log = logger()
 
-ADMIN_ROUTES = (*LIST_ROUTES, *ENTITY_ROUTES, *COMMAND_ROUTES, *JOINING_ROUTES)
+ADMIN_ROUTES = (*LIST_ROUTES, *ENTITY_ROUTES, *COMMAND_ROUTES, *JOINING_ROUTES, *NEWS_ROUTES)
 
 _ROUTES = {(route.method, route.path): route for route in ADMIN_ROUTES}
 _PATIENCE_S = 0.5
@@ -57,8 +59,9 @@ class OperatorService:
         # A command may hold a lock while it reads the log, so it must not wait for the slots of lists.
         self._lists, self._checks = create_queries(deployment, config_path), create_queries(deployment, config_path)
         self._writer = VenueWriter(deployment.venue, self.data_dir, self._checks)
+        news = NewsPublisher(deployment, self._writer)
         self._context = Context(
-            "", deployment, self._writer, self._checks, FairQueue(), FairQueue(), FairQueue(), self.read_state
+            "", deployment, self._writer, self._checks, FairQueue(), FairQueue(), FairQueue(), self.read_state, news
         )
         self._keeps_reader = config_path is not None
         self._reader: OperatorPeer | None = None
@@ -68,7 +71,14 @@ class OperatorService:
         """Run a request of `who`, and return its JSON. Raises ApiError. `authorize` is that of the Context."""
         route = _ROUTES[call.method, call.path]
         queries = replace(self._lists if call.method == "GET" else self._checks, holder=who)
-        context = replace(self._context, who=who, queries=queries, authorize=authorize, creates_only=call.creates_only)
+        context = replace(
+            self._context,
+            who=who,
+            queries=queries,
+            authorize=authorize,
+            creates_only=call.creates_only,
+            idempotency_key=call.idempotency_key,
+        )
         body = call.body or (b"" if route.body is None else b"{}")
 
         async def run() -> bytes:
@@ -79,6 +89,9 @@ class OperatorService:
             return response
 
         if call.method == "GET" or not call.idempotency_key:
+            return await run()
+        check_key(call.idempotency_key)
+        if route.handler is publish_news:  # its own record has the key
             return await run()
         with _convert_errors(call):
             return await self._journal.run_once(context, call, run, route.handler in URGENT_HANDLERS)
@@ -104,7 +117,7 @@ class OperatorService:
     async def _read(self, read: Callable[[OperatorPeer], Awaitable[_Result]]) -> _Result:
         """Read the `command` partition through the connection that this service keeps."""
         if self._reader is not None and self._reader.client(COMMAND).failed.done():
-            await self.close()
+            await self._close_reader()
         if self._reader is None:  # consoles poll the lists, so they share one connection
             self._reader = OperatorPeer(self._context.venue, self.data_dir)
             self._reader.start([COMMAND])
@@ -114,7 +127,11 @@ class OperatorService:
             return await read(peer)
 
     async def close(self) -> None:
-        """Close the connection that a service with a `config_path` keeps."""
+        """Stop publishing news, and close the connection that a service with a `config_path` keeps."""
+        await self._context.news.close()
+        await self._close_reader()
+
+    async def _close_reader(self) -> None:
         peer, self._reader = self._reader, None
         if peer is not None:
             await peer.close()

@@ -38,12 +38,15 @@ from ordinal.client.admin_messages import (
     Keys,
     MemberTokens,
     MoveFunds,
+    NewsResult,
     OpenJoining,
     OpenOrder,
     OpenOrders,
     ParticipantEntry,
     Participants,
     PastCommands,
+    PastNews,
+    PublishNews,
     Quarantine,
     Ranking,
     Result,
@@ -261,6 +264,18 @@ class AdminClient:
             return await self._post(f"/participants/{{name}}/{action}", command, name=name)
         return await self._post(f"/venue/{action}", command)
 
+    async def publish_news(
+        self, headline: str, text: str = "", participants: Iterable[str] | None = None
+    ) -> NewsResult:
+        """Send a news item to these participants or, without any argument for them, to all and to the public."""
+        if isinstance(participants, str):  # its letters could be the names of others
+            participants = [participants]
+        body = PublishNews(
+            headline=headline, text=text, participants=None if participants is None else (*participants,)
+        )
+        call = AdminCall("POST", f"{PREFIX}/news", {}, msgspec.json.encode(body), self._key)
+        return msgspec.json.decode(await self.send(call), type=NewsResult)
+
     # --- recovery
 
     async def quarantine(self, record: Quarantine) -> Result:
@@ -312,6 +327,10 @@ class AdminClient:
     async def list_sessions(self) -> Sessions:
         """Return the FIX sessions with their stored sequence numbers."""
         return await self._get(Sessions, "/sessions")
+
+    async def list_news(self, limit: int = 100) -> PastNews:
+        """Return the latest news items with their authors and recipients, newest first."""
+        return await self._get(PastNews, "/news", limit=str(limit))
 
     async def list_tokens(self) -> Tokens:
         """Return the tokens that are not revoked."""

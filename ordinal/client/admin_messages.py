@@ -90,6 +90,21 @@ class Settle(MoveFunds, frozen=True, kw_only=True):
     after_s: Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S)] = 0
 
 
+NEWS_HEADLINE_CHARACTERS = 200
+NEWS_CHARACTERS = 2_000
+NEWS_RECIPIENTS = 1_000
+
+
+class PublishNews(Request, frozen=True, kw_only=True):
+    """A news item in plain text. Without `participants` it is for all, and anyone can read it without a token."""
+
+    headline: Annotated[
+        str, Meta(max_length=NEWS_HEADLINE_CHARACTERS), matching(r"(?=.*\S)[^\x00-\x1f\x7f-\x9f]+", "One line.")
+    ]
+    text: Annotated[str, Meta(max_length=NEWS_CHARACTERS), matching(r"[^\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]*")] = ""
+    participants: Annotated[tuple[str, ...], Meta(min_length=1, max_length=NEWS_RECIPIENTS)] | None = None
+
+
 class SetPassword(Command, frozen=True, kw_only=True):
     """A session's new password."""
 
@@ -192,6 +207,12 @@ class TokenResult(Result, frozen=True):
 
     secret: str | None = None
     warning: str | None = None
+
+
+class NewsResult(Result, frozen=True):
+    """`id` is the item's, as its recipients see it."""
+
+    id: str = ""
 
 
 class MemberTokens(Result, frozen=True):
@@ -317,6 +338,23 @@ class PastCommands(Struct, frozen=True):
 
     commands: list[PastCommand]
     has_more: bool = False
+
+
+class PastNewsItem(Struct, frozen=True):
+    """A news item and its author. `participants` is null if it was for all."""
+
+    id: str
+    time: str
+    who: str
+    headline: str
+    text: str
+    participants: tuple[str, ...] | None
+
+
+class PastNews(Struct, frozen=True):
+    """The latest news items, newest first."""
+
+    news: list[PastNewsItem]
 
 
 class Position(Struct, frozen=True):

@@ -28,11 +28,21 @@ from ordinal.api.public_messages import Side
 from ordinal.client import member_messages as messages
 from ordinal.client.http import NotSentError, convert_client_errors, create_session, format_target
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
-from ordinal.client.member_messages import Fill, MemberIdentity, Order, OrderEvent, OrderType, Settlement, TimeInForce
+from ordinal.client.member_messages import (
+    Fill,
+    MemberIdentity,
+    News,
+    NewsEvent,
+    Order,
+    OrderEvent,
+    OrderType,
+    Settlement,
+    TimeInForce,
+)
 
 __all__ = [
-    "ApiError", "AsyncClient", "Balance", "Book", "Client", "Fill", "Instrument", "Level", "MemberIdentity", "Order",
-    "OrderEvent", "Position", "Positions", "RejectError", "Settlement",
+    "ApiError", "AsyncClient", "Balance", "Book", "Client", "Fill", "Instrument", "Level", "MemberIdentity", "News",
+    "NewsEvent", "Order", "OrderEvent", "Position", "Positions", "RejectError", "Settlement",
 ]  # fmt: skip
 
 Number = Decimal | int | str | float
@@ -48,7 +58,8 @@ _INCONCLUSIVE_CODES = ("unauthorized", "forbidden", "internal_error", "NOT_ENTIT
 """The errors of a retry that say nothing about the earlier attempt."""
 _MOMENTARY_REJECTS = ("THROTTLED", "GATE_CLOSED")
 """The rejects that leave the ID unused. If a retry gets one, the earlier attempt may still be executed."""
-_CursorMessage = messages.Authenticated | OrderEvent | messages.StreamHeartbeat
+_Event = TypeVar("_Event", OrderEvent, NewsEvent)
+_CursorMessage = messages.Authenticated | OrderEvent | NewsEvent | messages.EventWithheld | messages.StreamHeartbeat
 _decode_message = msgspec.json.Decoder(messages.VenueMessage).decode
 
 
@@ -271,12 +282,26 @@ class AsyncClient:
         """Return the cursor after the participant's latest event."""
         return (await self._call("GET", "member", messages.MemberState)).cursor
 
-    async def follow_events(self, cursor: str | None = None) -> AsyncGenerator[OrderEvent, None]:
+    async def list_news(self, limit: int = 100) -> list[News]:
+        """List the latest news items for all and for this participant, newest first."""
+        return (await self._call("GET", "news", messages.NewsList, limit=str(limit))).news
+
+    def follow_news(self, cursor: str | None = None) -> AsyncGenerator[NewsEvent, None]:
+        """Yield the news items after `cursor`, or from the first iteration on, each exactly once.
+
+        It takes the same cursors as `follow_events`, and reconnects in the same way.
+        """
+        return self._follow(NewsEvent, cursor)
+
+    def follow_events(self, cursor: str | None = None) -> AsyncGenerator[OrderEvent, None]:
         """Yield the participant's events after `cursor`, or from the first iteration on, each exactly once.
 
         This reconnects for as long as it takes. It raises ApiError if the token or the cursor is not valid, and with
         the code `withheld`, whose `outcome` is the cursor to continue from, if the operator has withheld a report.
         """
+        return self._follow(OrderEvent, cursor)
+
+    async def _follow(self, kind: type[_Event], cursor: str | None) -> AsyncGenerator[_Event, None]:
         await self.get_identity()  # fails at once for a wrong URL
         while True:
             with suppress(OSError, aiohttp.ClientError):  # includes TimeoutError
@@ -284,8 +309,10 @@ class AsyncClient:
                     await socket.send_str(msgspec.json.encode(messages.Authenticate(self._token, cursor)).decode())
                     while (message := await _receive(socket)) is not None:
                         cursor = message.cursor
-                        if isinstance(message, OrderEvent):
+                        if isinstance(message, kind):
                             yield message
+                        elif isinstance(message, messages.EventWithheld) and kind is OrderEvent:
+                            raise ApiError("withheld", "the operator has withheld a report that may be yours", cursor)
             await asyncio.sleep(RECONNECT_S)
 
     async def _enter(
@@ -371,8 +398,6 @@ async def _receive(socket: aiohttp.ClientWebSocketResponse) -> _CursorMessage | 
     while (frame := await socket.receive()).type is aiohttp.WSMsgType.TEXT:
         with suppress(msgspec.ValidationError):  # a type that a later version has added
             message = _decode_message(frame.data)
-            if isinstance(message, messages.EventWithheld):
-                raise ApiError("withheld", "the operator has withheld a report that may be yours", message.cursor)
             if isinstance(message, _CursorMessage):
                 return message
             if isinstance(message, messages.RequestError) and message.code not in TEMPORARY_CODES:
@@ -433,12 +458,18 @@ class Client:
     get_instrument = _block(AsyncClient.get_instrument)
     get_book = _block(AsyncClient.get_book)
     get_cursor = _block(AsyncClient.get_cursor)
+    list_news = _block(AsyncClient.list_news)
 
     def follow_events(self, cursor: str | None = None) -> Generator[OrderEvent, None, None]:
         """See AsyncClient.follow_events."""
-        events = self._client.follow_events(cursor)
+        return self._iterate(self._client.follow_events(cursor))
 
-        async def receive() -> OrderEvent:
+    def follow_news(self, cursor: str | None = None) -> Generator[NewsEvent, None, None]:
+        """See AsyncClient.follow_news."""
+        return self._iterate(self._client.follow_news(cursor))
+
+    def _iterate(self, events: AsyncGenerator[_Result, None]) -> Generator[_Result, None, None]:
+        async def receive() -> _Result:
             return await anext(events)
 
         while True:  # once `events` is dropped, the event loop closes it

@@ -208,6 +208,26 @@ class Fills(Response, frozen=True):
     settlements: list[Settlement] = []
 
 
+class News(Response, frozen=True):
+    """A news item from the operator, in plain text. A `private` one was sent only to some participants.
+
+    `id` is the same for all recipients. It is random, so it gives no order.
+    """
+
+    id: str
+    time: datetime
+    headline: str
+    text: str
+    private: bool
+
+
+class NewsList(Response, frozen=True):
+    """News items, newest first. For a member token, the event stream has every later item from `cursor`."""
+
+    news: list[News]
+    cursor: str | None
+
+
 # --- WebSocket
 
 
@@ -275,6 +295,12 @@ class OrderEvent(Response, frozen=True, tag="event"):
     settlement: Settlement | None = None
 
 
+class NewsEvent(News, frozen=True, tag="news"):
+    """A news item for the participant or for all. Resume from `cursor`, as after any event."""
+
+    cursor: str
+
+
 class EventWithheld(Response, frozen=True, tag="withheld"):
     """The operator has quarantined a report, which may have been for this participant. Ask the operator."""
 
@@ -310,4 +336,6 @@ class RequestError(Response, frozen=True, tag="error"):
 
 OrderRequest = EnterOrder | ReplaceOrder | CancelOrder | CancelOrders
 MemberMessage = Authenticate | OrderRequest
-VenueMessage = Authenticated | OrderEvent | EventWithheld | StreamHeartbeat | OrderResult | CancelResult | RequestError
+VenueMessage = (
+    Authenticated | OrderEvent | NewsEvent | EventWithheld | StreamHeartbeat | OrderResult | CancelResult | RequestError
+)

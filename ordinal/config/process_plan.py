@@ -30,7 +30,15 @@ from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, oper
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
 from ordinal.exchange.records.platform import decoder_commands, epochs, venue_time
 from ordinal.exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
-from ordinal.exchange.records.trading import clock, market_data, moved_orders, operator_commands, plans, reference_data
+from ordinal.exchange.records.trading import (
+    clock,
+    market_data,
+    moved_orders,
+    news,
+    operator_commands,
+    plans,
+    reference_data,
+)
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
 
@@ -138,6 +146,7 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
     emergency = operator_commands.emergency_stream(OPERATOR)
     operator_streams = (
         moved_orders.STREAM,
+        news.STREAM,
         operator_commands.STREAM,
         emergency,
         f"{emergency}/*",

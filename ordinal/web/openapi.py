@@ -18,6 +18,7 @@ from ordinal.gateway.http.routes import Route
 from ordinal.gateway.public_api.server import ROUTES, STREAM_PATH
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES, PIPELINE_ROUTE
 from ordinal.web.join_api import JOIN_ROUTE
+from ordinal.web.member_api.news import NEWS_ROUTE
 from ordinal.web.member_api.routes import DEMO_TOKENS_ROUTE, MEMBER_ROUTES
 from ordinal.web.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 
@@ -73,7 +74,11 @@ def _describe_routes(routes: tuple[Route, ...]) -> Json:
     statuses[REJECTED] += ", or the reason why the venue rejected a member's request, such as INSTRUMENT_HALTED"
     messages = ClientMessage, ServerMessage, MemberMessage, VenueMessage
     document = build_openapi(
-        "Ordinal market data", (*routes, *MEMBER_ROUTES, JOIN_ROUTE, DEMO_TOKENS_ROUTE), Error, statuses, messages
+        "Ordinal market data",
+        (*routes, *MEMBER_ROUTES, NEWS_ROUTE, JOIN_ROUTE, DEMO_TOKENS_ROUTE),
+        Error,
+        statuses,
+        messages,
     )
     stream = {
         "operationId": "open_stream",

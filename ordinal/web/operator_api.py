@@ -8,6 +8,7 @@ from typing import Any
 from aiohttp import web
 
 from ordinal.admin.command_routes import URGENT_HANDLERS
+from ordinal.admin.news_routes import publish_news
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
@@ -41,6 +42,8 @@ _QUERY_BODY_BYTES = 1024
 """The console's queries take no body. A short one is read, so that the error can say so."""
 _REQUESTS_PER_AUTHOR = 32
 """Unfinished requests of one token or user. Each can have its own connections to the stream engine."""
+_NEWS_PER_AUTHOR = 1_000
+"""Unfinished requests to publish news, which are counted apart. They share their connections."""
 
 
 class OperatorApi:
@@ -104,13 +107,14 @@ def _is_create_only(route: Route, request: web.Request) -> bool:
 
 
 def _create_admin_guard(service: OperatorService, timeout_ms: int, identify: Identify, who_prefix: str) -> TokenGuard:
-    running: Counter[tuple[str, bool]] = Counter()
+    running: Counter[tuple[str, bool, bool]] = Counter()
     limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
 
     async def call(route: Route, context: Any, parameters: Iterable[tuple[str, str]], body: bytes) -> bytes:
         who, request = context
-        share = who, route.handler in URGENT_HANDLERS
-        if running[share] >= _REQUESTS_PER_AUTHOR:
+        is_news = route.handler is publish_news
+        share = who, route.handler in URGENT_HANDLERS, is_news
+        if running[share] >= (_NEWS_PER_AUTHOR if is_news else _REQUESTS_PER_AUTHOR):
             raise ApiError("overloaded", f"{who} has {running[share]} unfinished requests; retry later")
         running[share] += 1
         try:

@@ -13,6 +13,7 @@ import msgspec
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.fees import Fee
+from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.trade_tape import (
     ContractSettled,
@@ -89,8 +90,17 @@ class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):
     symbol_position: int
 
 
-UserFeedPayload = ReportPayload | Fill | FillAmended | ContractSettled | PositionSettled | FeedHeartbeat | NotDelivered
-"""A record of a user stream."""
+UserFeedPayload = (
+    ReportPayload
+    | Fill
+    | FillAmended
+    | ContractSettled
+    | PositionSettled
+    | FeedHeartbeat
+    | NotDelivered
+    | NewsDelivered
+)
+"""A record of a user stream or of a news stream."""
 
 decode_user_feed: Callable[[bytes], UserFeedPayload] = msgspec.msgpack.Decoder(UserFeedPayload).decode
 """Decode and validate a record of a user stream. Raises one of DECODE_ERRORS if it is malformed."""

@@ -17,7 +17,8 @@ from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.client import member_messages as messages
 from ordinal.client.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
 from ordinal.exchange.fair_queue import PacedQueue
-from ordinal.exchange.records.trading.user_feed import NotDelivered, decode_user_feed
+from ordinal.exchange.records.trading.news import NewsDelivered
+from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.gateway.http.application import attempt_secret, to_api_error
 from ordinal.gateway.http.connections import get_share, renew_connection
@@ -25,7 +26,7 @@ from ordinal.gateway.http.schemas import decode_body
 from ordinal.gateway.http.tokens import check_role, name_holder
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
-from ordinal.web.member_api.presenter import present_event
+from ordinal.web.member_api.presenter import present_event, present_news
 from ordinal.web.member_api.reports import BATCH_RECORDS, Positions, ReportStream, format_cursor
 
 MEMBER_MESSAGE_BYTES = 4_096
@@ -209,16 +210,16 @@ class MemberConnection:
         try:
             while True:
                 changed.clear()
-                behind = [it for name, it in reports.streams.items() if self._positions[name] < it.end]
-                for stream in behind:
-                    await self._send_batch(stream)
+                behind = [name for name, it in reports.event_streams.items() if self._positions[name] < it.end]
+                for name in behind:
+                    await self._send_batch(name, reports.event_streams[name])
                 if not behind:
                     await changed.wait()
         finally:
             reports.readers.discard(changed)
 
-    async def _send_batch(self, stream: ReportStream) -> None:
-        partition, first = stream.partition, self._positions[stream.partition]
+    async def _send_batch(self, partition: str, stream: ReportStream) -> None:
+        first = self._positions[partition]
         try:
             payloads = await self._access.reports.read(stream, first, min(stream.end, first + BATCH_RECORDS))
         except HistoryRemovedError:
@@ -245,9 +246,9 @@ async def _find_start(desk: OrderDesk, cursor: str | None) -> Positions:
     with suppress(TimeoutError):
         async with asyncio.timeout(_CURSOR_WAIT_S):
             await reports.wait_until(lambda: all(positions[name] <= end for name, end in reports.ends.items()))
-    for partition, stream in reports.streams.items():
+    for partition, stream in reports.event_streams.items():
         if positions[partition] > stream.end:
-            await desk.catch_up(partition)
+            await desk.catch_up(stream.partition)
         if positions[partition] > stream.end:
             problem = f"cursor: {cursor} is ahead of the participant's events, which end at {partition}:{stream.end}"
             raise ApiError("conflict", f"{problem}; start again from GET /api/v1/orders")
@@ -259,12 +260,17 @@ def _encode_events(partition: str, payloads: list[bytes], positions: Positions) 
     frames = []
     for record in map(decode_user_feed, payloads):
         positions[partition] += 1
-        cursor = format_cursor(positions)
-        event = (
-            messages.EventWithheld(cursor) if type(record) is NotDelivered else present_event(partition, record, cursor)
-        )
+        event = _present_record(partition, record, format_cursor(positions))
         frames.append(None if event is None else _encode(event))
     return frames
+
+
+def _present_record(partition: str, record: UserFeedPayload, cursor: str) -> messages.VenueMessage | None:
+    if type(record) is NotDelivered:
+        return messages.EventWithheld(cursor)
+    if type(record) is NewsDelivered:
+        return messages.NewsEvent(**msgspec.structs.asdict(present_news(record)), cursor=cursor)
+    return present_event(partition, record, cursor)
 
 
 def _decode(text: str, schema: type[_Schema]) -> _Schema | None:

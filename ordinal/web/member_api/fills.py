@@ -26,7 +26,7 @@ async def read_fills(
     take_turn: _TakeTurn,
 ) -> Fills:
     """Return the latest `limit` fills before `ends`, newest first. `charge` gets the cost of each read, in requests."""
-    positions = {name: min(end, reports.streams[name].end) for name, end in ends.items()}
+    positions = {name: min(ends[name], stream.end) for name, stream in reports.streams.items()}
     batches: dict[str, list[user_feed.UserFeedPayload]] = {name: [] for name in positions}
     fills: list[Fill] = []
     settlements: list[Settlement] = []

@@ -18,6 +18,7 @@ from ordinal.gateway.transport.allowance import Allowance
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import SECOND_NS, MonotonicNs
 from ordinal.web.member_api.gateways import locate_gateways
+from ordinal.web.member_api.news import PublicNews
 from ordinal.web.member_api.order_desk import Attempt, OrderDesk
 from ordinal.web.member_api.reports import MemberReports, UserPartitionReader
 from ordinal.web.member_api.token_session import TokenSession
@@ -79,6 +80,7 @@ class Members:
         self._venue = venue
         self._connect = connect
         self.gateways = locate_gateways(venue, monitor)
+        self.public_news = PublicNews(venue, connect)
         self._accesses: dict[str, TokenAccess] = {}
         """By the hash of the token's secret."""
         self._readers: dict[str, UserPartitionReader] = {}
@@ -106,7 +108,7 @@ class Members:
                 self._close(lambda _, access: access.is_idle(), _STOPPED)
         finally:
             self._close(lambda _, __: True, _STOPPED)
-            await asyncio.gather(*self._closing, return_exceptions=True)
+            await asyncio.gather(*self._closing, self.public_news.close(), return_exceptions=True)
 
     def _open_reports(self, participant: str) -> MemberReports:
         partition = self._monitor.entities.participants[participant].participant.user_partition

@@ -5,12 +5,13 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal, cast
 
-from ordinal.client.member_messages import EventKind, Fill, Order, OrderEvent, OrderStatus, Settlement
+from ordinal.client.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
 from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading import user_feed
 from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
+from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType, OrdStatus, Side, TimeInForce
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
@@ -175,6 +176,11 @@ def explain_reject(record: tape.OrderRejected | tape.RequestRejected | tape.Mass
     assert record.reject_reason is not None
     code, _, message = format_request_reject(record.reject_reason, record.detail).partition(": ")
     return code, message
+
+
+def present_news(record: NewsDelivered) -> News:
+    """Describe a news item."""
+    return News(record.id, _present_time(record.time), record.headline, record.text, record.is_private)
 
 
 def present_settlement(record: tape.PositionSettled) -> Settlement:

@@ -16,6 +16,7 @@ from ordinal.client.member_messages import START
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import split_order_id
+from ordinal.exchange.records.trading.news import name_mailbox, select_news_partition
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reject_reasons import Reject
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed, user_stream
@@ -29,8 +30,9 @@ BATCH_RECORDS = 256
 """The most records of one read. This many of the latest are kept, so that a reader that keeps up needs no read."""
 _LOADED_RECORDS = 5 * MEMBER_HISTORY
 
+NEWS = "news"
 Positions = dict[str, int]
-"""A position in each of a participant's user streams, by symbol partition."""
+"""A position in each of a participant's user streams, by symbol partition, and under NEWS one in its news stream."""
 Outcome = OrderState | tape.ReplaceRejected
 """The record that has used up a ClOrdID."""
 _Key = TypeVar("_Key")
@@ -56,8 +58,8 @@ class FoundOrder(NamedTuple):
 
 
 def format_cursor(positions: Mapping[str, int]) -> str:
-    """Return the cursor of these positions."""
-    return ",".join([f"{partition}:{position}" for partition, position in positions.items()])
+    """Return the cursor of these positions. It names the news stream only once that has an item."""
+    return ",".join([f"{name}:{position}" for name, position in positions.items() if position or name != NEWS])
 
 
 class ReportStream:
@@ -176,10 +178,13 @@ def _remember(records: OrderedDict[_Key, _Value], key: _Key, value: _Value) -> N
 
 
 class MemberReports:
-    """A participant's user streams. They are current once `load` has returned."""
+    """A participant's user streams and its news stream. They are current once `load` has returned."""
 
     def __init__(self, participant: str, symbol_partitions: Iterable[str], reader: "UserPartitionReader") -> None:
         self.streams = {name: ReportStream(name, participant) for name in symbol_partitions}
+        self.news = ReportStream(select_news_partition(self.streams), name_mailbox(participant))
+        self.event_streams = self.streams | {NEWS: self.news}
+        """The streams that a cursor covers."""
         self.reader = reader
         self.sessions: dict[str, Callable[[str, tape.Report], None]] = {}
         """By CompID: what receives the responses to a session's requests, with their symbol partitions."""
@@ -191,13 +196,13 @@ class MemberReports:
     @property
     def ends(self) -> Positions:
         """The positions after the latest records."""
-        return {partition: stream.end for partition, stream in self.streams.items()}
+        return {name: stream.end for name, stream in self.event_streams.items()}
 
     def parse_cursor(self, cursor: str) -> Positions:
         """Return the positions of a valid Cursor. A partition that was added since starts at 0. Raises ApiError."""
         pairs = [] if cursor == START else [pair.split(":") for pair in cursor.split(",")]
-        positions = dict.fromkeys(self.streams, 0) | {partition: int(position) for partition, position in pairs}
-        if len(positions) > len(self.streams):
+        positions = dict.fromkeys(self.event_streams, 0) | {partition: int(position) for partition, position in pairs}
+        if len(positions) > len(self.event_streams):
             raise ApiError("invalid_request", "cursor: is not one of this venue; use one that it has sent")
         return positions
 
@@ -239,6 +244,7 @@ class MemberReports:
             return
         async with self._loading:
             await self.reader.subscribed.wait()
+            self.news.skip_to(self.reader.ends.get(self.news.name, 0))
             for stream in self.streams.values():
                 if not stream.end:
                     stream.end = max(0, self.reader.ends.get(stream.name, 0) - _LOADED_RECORDS)
@@ -282,16 +288,16 @@ class MemberReports:
 
 
 class UserPartitionReader:
-    """Follows a user partition from its live edge, as a gateway does (architecture, rule 3)."""
+    """Follows a user partition from its live edge, as a gateway does (architecture, rule 3). `streams` narrows it."""
 
-    def __init__(self, partition: str, client: StreamClient) -> None:
+    def __init__(self, partition: str, client: StreamClient, streams: tuple[str, ...] | None = None) -> None:
         self.partition = partition
         self.client = client
         self.ends: dict[str, int] = {}
         """By user stream."""
         self.members: dict[str, MemberReports] = {}
         self.subscribed = asyncio.Event()
-        client.subscribe(partition, self, SEQUENCED, None)
+        client.subscribe(partition, self, SEQUENCED, None, streams)
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Start at the current ends on the first subscription. Later ones keep the existing positions."""
@@ -309,9 +315,11 @@ class UserPartitionReader:
         if run.first > end:
             raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {end}")
         self.ends[run.stream] = max(end, run.first + len(run.payloads))
-        partition, _, participant = run.stream.partition("/")
-        if (member := self.members.get(participant)) is not None and partition in member.streams:
+        partition, _, recipient = run.stream.partition("/")
+        if (member := self.members.get(recipient)) is not None and partition in member.streams:
             member.extend(member.streams[partition], run.first, run.payloads)
+        elif (member := self.members.get(recipient.partition("/")[0])) is not None and run.stream == member.news.name:
+            member.extend(member.news, run.first, run.payloads)
 
     def on_level(self, end: End) -> None:
         """Do nothing: this reader tracks stream positions only."""

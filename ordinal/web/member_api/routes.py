@@ -38,7 +38,7 @@ from ordinal.web.member_api.presenter import OrderState, present_order
 from ordinal.web.member_api.reports import BATCH_RECORDS, format_cursor
 from ordinal.web.valuation import Valuer
 
-_READ_COST = 20
+READ_COST = 20
 """The number of requests that a list counts as."""
 
 
@@ -178,5 +178,5 @@ MEMBER_ROUTES = (
 )
 DEMO_TOKENS_ROUTE = Route("GET", "/api/v1/demo-tokens", list_demo_tokens, ANYONE)
 
-COSTS = dict.fromkeys((list_own_orders, list_fills, get_own_balances, get_own_positions), _READ_COST)
+COSTS = dict.fromkeys((list_own_orders, list_fills, get_own_balances, get_own_positions), READ_COST)
 """By handler, for those that count as more than one request."""

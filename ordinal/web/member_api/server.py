@@ -1,7 +1,8 @@
 """Serves the member API on the monitor's HTTP ports."""
 
 import time
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
 from functools import partial
 
 from aiohttp import web
@@ -17,7 +18,9 @@ from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicNs
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
 from ordinal.web.member_api.members import Members, TokenAccess
-from ordinal.web.member_api.routes import COSTS, DEMO_TOKENS_ROUTE, MEMBER_ROUTES, Context
+from ordinal.web.member_api.news import NEWS_ROUTE, NewsContext
+from ordinal.web.member_api.order_desk import OrderDesk
+from ordinal.web.member_api.routes import COSTS, DEMO_TOKENS_ROUTE, MEMBER_ROUTES, READ_COST, Context
 from ordinal.web.valuation import Valuer
 
 MEMBER_TOKEN_BYTES = 4 * 1024 * 1024
@@ -39,11 +42,13 @@ class MemberApi:
         self._turns = PacedQueue(_BACKLOG_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
         limits = RequestLimits(MEMBER_MESSAGE_BYTES, MEMBER_TOKEN_BYTES, timeout_ms)
         self._guard = TokenGuard(self._open, limits, self._call)
+        self._news_guard = TokenGuard(self._open_if_member, limits, self._list_news)
 
     def add_to(self, application: web.Application) -> None:
         """Add the API's routes to an application."""
         self._guard.add_routes(application, MEMBER_ROUTES, self._identify)
         add_open_routes(application, [DEMO_TOKENS_ROUTE], self._serve_demo_tokens)
+        add_open_routes(application, [NEWS_ROUTE], self._serve_news)
         application.router.add_get(STREAM_PATH, self._serve_stream, allow_head=False)
 
     def _identify(self, request: web.Request) -> Token:
@@ -60,10 +65,24 @@ class MemberApi:
     ) -> bytes | CsvFile:
         desk = access.open_desk(COSTS.get(route.handler, 1))
         context = Context(access.token, desk, self._valuer, access.charge, self._turns)
-        result = await desk.run(partial(route.call, context, parameters, body))
-        if isinstance(result, bytes):
-            access.charge(len(result) // _BYTES_PER_REQUEST)
-        return result
+        return await _run_charged(access, desk, partial(route.call, context, parameters, body))
+
+    async def _serve_news(self, route: Route, request: web.Request) -> web.StreamResponse:
+        if "Authorization" in request.headers:  # with a wrong token, a member must not silently miss its own items
+            return await self._news_guard.serve(replace(route, role="viewer", scoped=True), request, self._identify)
+        result = await self._list_news(route, None, list_parameters(request), b"")
+        return await send_result(request, result, self._timeout_ms)
+
+    def _open_if_member(self, token: Token, request: web.Request) -> TokenAccess | None:
+        return None if token.participant is None else self._open(token, request)
+
+    async def _list_news(
+        self, route: Route, access: TokenAccess | None, parameters: Iterable[tuple[str, str]], body: bytes
+    ) -> bytes | CsvFile:
+        if access is None:
+            return await route.call(NewsContext(self._members.public_news), parameters, body)
+        context = NewsContext(self._members.public_news, access.reports)
+        return await _run_charged(access, access.open_desk(READ_COST), partial(route.call, context, parameters, body))
 
     async def _serve_demo_tokens(self, route: Route, request: web.Request) -> web.StreamResponse:
         result = await route.call(self._monitor.tokens or {}, list_parameters(request))
@@ -71,3 +90,12 @@ class MemberApi:
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
         return await MemberConnection(request, self._authenticate, self._turns, self._timeout_ms).serve()
+
+
+async def _run_charged(
+    access: TokenAccess, desk: OrderDesk, call: Callable[[], Awaitable[bytes | CsvFile]]
+) -> bytes | CsvFile:
+    result = await desk.run(call)
+    if isinstance(result, bytes):
+        access.charge(len(result) // _BYTES_PER_REQUEST)
+    return result

@@ -34,6 +34,7 @@ MARKET_OPERATOR = {
     "POST phase", "POST orders/X/cancel", "POST trades/X/bust", "POST trades/X/correct", "POST sessions/X/kill",
     "POST sessions/X/unkill", "POST sessions/X/disable", "POST sessions/X/enable", "POST sessions/X/reset",
     "POST participants/X/kill", "POST participants/X/unkill", "POST venue/kill", "POST venue/unkill",
+    "POST news", "GET news",
 }  # fmt: skip
 ADMINISTRATOR = {
     "POST leaderboard", "POST member-tokens", "PATCH participants/X", "PATCH sessions/X",

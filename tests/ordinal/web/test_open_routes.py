@@ -30,6 +30,7 @@ PUBLIC = {
     "GET /api/v1/instruments",
     "GET /api/v1/leaderboard",
     "GET /api/v1/member/stream",  # its first message must have a token
+    "GET /api/v1/news",  # a token adds the member's own
     "GET /api/v1/openapi.json",
     "GET /api/v1/stream",
     "GET /api/v1/trades",

@@ -1,0 +1,102 @@
+"""Serves GET /api/v1/news from the ends of the news streams (decision 211). Docstrings appear in OpenAPI."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Annotated, NamedTuple
+
+from msgspec import Meta
+
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
+from ordinal.client.member_messages import NewsList
+from ordinal.config.venue import Venue
+from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
+from ordinal.exchange.records.trading.news import NewsDelivered, decode_delivered, news_stream, select_news_partition
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.gateway.http.routes import ANYONE, Route
+from ordinal.gateway.sessions.journal_reader import read_retained
+from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S
+from ordinal.web.member_api.presenter import present_news
+from ordinal.web.member_api.reports import MemberReports, UserPartitionReader, format_cursor
+
+NEWS_PER_LIST = 1_000
+"""The most items of one response. The monitor keeps this many public items in memory."""
+
+
+class PublicNews:
+    """The latest items for all. It connects at the first request, and is woken only by its own stream."""
+
+    def __init__(self, venue: Venue, connect: Callable[[], dict[str, StreamClient]]) -> None:
+        self._venue = venue
+        self._connect = connect
+        self._reader: UserPartitionReader | None = None
+        self._items: deque[NewsDelivered] = deque(maxlen=NEWS_PER_LIST)
+        self._end = 0
+        self._reading = asyncio.Lock()
+
+    async def read(self) -> deque[NewsDelivered]:
+        """Return the items, oldest first. Raises ApiError."""
+        if not self._venue.symbol_partitions:
+            return self._items
+        stream = news_stream(select_news_partition(self._venue.symbol_partitions), ALL_PARTICIPANTS)
+        try:
+            async with asyncio.timeout(MEMBER_REQUEST_TIMEOUT_S), self._reading:
+                reader = await self._open(stream)
+                end = reader.ends.get(stream, 0)
+                first = max(self._end, end - NEWS_PER_LIST)
+                async for position, payload in read_retained(reader.client, reader.partition, stream, first, end):
+                    if payload is not None:
+                        self._items.append(decode_delivered(payload))
+                    self._end = position + 1
+        except TimeoutError:
+            reader = None
+        if reader is None or not reader.client.connected:
+            raise ApiError("not_ready", "the venue's log cannot be reached; retry, or see /health/ready")
+        return self._items
+
+    async def _open(self, stream: str) -> UserPartitionReader:
+        if self._reader is not None and self._reader.client.failed.done():
+            await self.close()
+        if self._reader is None:
+            partition = select_news_partition(self._venue.user_partitions)
+            self._reader = UserPartitionReader(partition, self._connect()[partition], (stream,))
+            self._reader.client.start()
+        await self._reader.subscribed.wait()
+        return self._reader
+
+    async def close(self) -> None:
+        """Disconnect."""
+        reader, self._reader = self._reader, None
+        if reader is not None:
+            await reader.client.close()
+
+
+class NewsContext(NamedTuple):
+    """One request. `reports` is that of a member token, and None for any other client."""
+
+    public: PublicNews
+    reports: MemberReports | None = None
+
+
+class _NewsQuery(Request, frozen=True):
+    limit: Annotated[int, Meta(ge=1, le=NEWS_PER_LIST, description="The largest number of items.")] = 100
+
+
+async def list_news(context: NewsContext, parameters: _NewsQuery) -> NewsList:
+    """List the latest news items for all and, with a member token, the participant's own. The newest is first."""
+    items = {item.symbol_position: item for item in [*await context.public.read()][-parameters.limit :]}
+    cursor = None
+    if (reports := context.reports) is not None:
+        # The member's own stream also has the items for all, but only those since it became a participant.
+        cursor, end, reader = format_cursor(reports.ends), reports.news.end, reports.reader
+        first = max(0, end - parameters.limit)
+        async for _, payload in read_retained(reader.client, reader.partition, reports.news.name, first, end):
+            if payload is not None:
+                item = decode_delivered(payload)
+                items[item.symbol_position] = item
+    latest = sorted(items, reverse=True)[: parameters.limit]
+    return NewsList([present_news(items[position]) for position in latest], cursor)
+
+
+NEWS_ROUTE = Route("GET", "/api/v1/news", list_news, ANYONE)
