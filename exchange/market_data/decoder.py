@@ -293,7 +293,7 @@ class MarketDataDecoder:
         elif isinstance(record, OpenInterestCounted) and record.symbol in self._state.instruments:
             self._emit(OpenInterestChanged(record.symbol, record.transact_time, record.quantity))
         elif isinstance(record, TradeAmended) and record.symbol in self._state.instruments:
-            trade, summary = _publish_amended_trade(record), self.state.instruments[record.symbol].summary
+            trade, summary = publish_amended_trade(record), self.state.instruments[record.symbol].summary
             self._emit(self._trades.amend(record.symbol, record.cause, record.transact_time, trade, summary))
             self._marks.amend(record)
             self._publish_marks()
@@ -321,8 +321,7 @@ class MarketDataDecoder:
         self._roll_over(time)
         self._display(instrument, maker.order_position, maker.attributes.side, trade.maker_display)
         self._display(instrument, taker.order_position, taker.attributes.side, trade.taker_display)
-        aggressor = None if trade.is_auction else _public_side(taker.attributes.side)
-        public = PublicTrade(trade.cause, trade.number, time, trade.price, trade.quantity, aggressor, trade.units)
+        public = publish_trade(trade)
         symbol = instrument.definition.symbol
         self._trades.add(symbol, public)
         new_trades = self._new_trades[symbol]
@@ -402,7 +401,16 @@ def _public_side(side: Side) -> Side:
     return _BUY if side is _BUY else _SELL
 
 
-def _publish_amended_trade(record: TradeAmended) -> PublicTrade:
+def publish_trade(trade: Trade) -> PublicTrade:
+    """Return a trade without its parties."""
+    aggressor = None if trade.is_auction else _BUY if trade.taker.attributes.side is _BUY else _SELL
+    return PublicTrade(
+        trade.cause, trade.number, trade.transact_time, trade.price, trade.quantity, aggressor, trade.units
+    )
+
+
+def publish_amended_trade(record: TradeAmended) -> PublicTrade:
+    """Return a trade as it stands after a bust or correction, without its parties."""
     aggressor = None if record.is_auction else _public_side(record.taker.attributes.side)
     terms = record.price, record.quantity, aggressor, record.units
     return PublicTrade(record.trade_cause, record.trade_number, record.trade_time, *terms)

@@ -1,6 +1,6 @@
 """Converts the feed's state, which is in ticks, lots and nanoseconds, to the JSON types of the public API. Sans-I/O."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from itertools import groupby
 from typing import Any, NamedTuple, cast
@@ -10,10 +10,12 @@ from msgspec.structs import asdict
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
 from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState, MarketState
-from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle
+from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary
 from ordinal.exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
 from ordinal.exchange.record_text import price_text, quantity_text, time_text
 from ordinal.exchange.records.codec import decimal_text
+from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -26,9 +28,14 @@ SLICE_LEVELS = 1_000
 Step = Callable[[], None]
 """Adds the next levels to a book that has been presented."""
 
-_SNAPSHOT_TRADES = 50
-_INTERVALS = {"1s": (1, 1), "5s": (5, 1), "1m": (60, 60), "5m": (300, 60), "1h": (3_600, 3_600)}
+INTERVALS: Mapping[messages.Interval, tuple[int, int]] = {
+    "1s": (1, 1), "5s": (5, 1), "15s": (15, 1), "30s": (30, 1),
+    "1m": (60, 60), "5m": (300, 60), "15m": (900, 60), "30m": (1_800, 60),
+    "1h": (3_600, 3_600), "4h": (14_400, 3_600), "1d": (86_400, 3_600),
+}  # fmt: skip
 """The seconds of each candle interval, and of the stored candles from which it is built."""
+
+_SNAPSHOT_TRADES = 50
 _SIDES: Mapping[Side, messages.Side] = {Side.BUY: "buy", Side.SELL: "sell"}
 _ACTIONS: Mapping[UpdateAction, messages.Action] = {
     UpdateAction.NEW: "new",
@@ -60,6 +67,16 @@ class MarketPresenter(NamedTuple):
             instrument, self.partitions[partition], partition in self.stale_partitions, self.later, self.venue
         )
 
+    def list_traded(self, symbol: str) -> list[InstrumentState]:
+        """Return an instrument's state in each partition where it has traded. Raises as `get_presenter` does."""
+        self.get_presenter(symbol)
+        states = (partition.instruments.get(symbol) for partition in self.partitions.values())
+        return [state for state in states if state is not None and state.summary.trades]
+
+    def has_traded_elsewhere(self, symbol: str) -> bool:
+        """Return whether an instrument has trades in a partition that it has left."""
+        return any(state is not self.instruments[symbol] for state in self.list_traded(symbol))
+
     def list_stale_symbols(self) -> list[str]:
         """Return the symbols whose books may be out of date."""
         return [symbol for symbol, each in self.instruments.items() if each.partition in self.stale_partitions]
@@ -85,6 +102,7 @@ class InstrumentPresenter:
         self._symbol = instrument.definition.symbol
         self._units = instrument.definition.units
         self._status = present_phase(instrument.phase)
+        self._present_trade = partial(present_trade, instrument.partition)
         self._update_trades: tuple[list[messages.Trade], list[messages.Trade]] | None = None
         """The encoded trades and amended trades of the current update, which are the same for every depth."""
 
@@ -140,15 +158,12 @@ class InstrumentPresenter:
 
     def present_candles(self, interval: messages.Interval, limit: int) -> messages.Candles:
         """Return the latest `limit` candles."""
-        seconds, stored_seconds = _INTERVALS[interval]
+        seconds, stored_seconds = INTERVALS[interval]
         summary = self._summary
-        # Candles after the last trade are from before venue time was set back.
-        now = summary.trades[-1].time if summary.trades else 0
-        stored = (candle for candle in summary.candles[stored_seconds] if candle.start <= now)
-        merged = _merge_candles(stored, seconds * SECOND_NS)
+        merged = merge_candles(summary, interval)
         if seconds > stored_seconds and merged and merged[0].start <= summary.last_dropped.get(stored_seconds, -1):
             del merged[0]  # its first part has been dropped
-        candles = [messages.Candle(time_text(each.start), *self._format_candle(each)) for each in merged[-limit:]]
+        candles = [present_candle(each, summary.units) for each in merged[-limit:]]
         return messages.Candles(
             self._symbol, interval, candles, len(merged) > limit or stored_seconds in summary.last_dropped
         )
@@ -231,20 +246,6 @@ class InstrumentPresenter:
     def _present_change(self, change: LevelChange) -> messages.Change:
         return messages.Change(_ACTIONS[change.action], _SIDES[change.side], *self._format_level(change.level))
 
-    def _present_trade(self, trade: PublicTrade) -> messages.Trade:
-        return messages.Trade(
-            id=self._instrument.format_trade_id(trade),
-            time=time_text(trade.time),
-            price=price_text(trade.price, trade.units),
-            quantity=quantity_text(trade.quantity, trade.units),
-            aggressor=None if trade.aggressor is None else _SIDES[trade.aggressor],
-        )
-
-    def _format_candle(self, candle: Candle) -> tuple[str, str, str, str, str, int]:
-        prices, units = (candle.open, candle.high, candle.low, candle.close), self._summary.units
-        first, high, low, last = (price_text(price, units) for price in prices)
-        return first, high, low, last, quantity_text(candle.volume, units), candle.trades
-
     def _present_indication(self) -> messages.Indication | None:
         indication = self._instrument.indication
         if indication is None or indication.price is None:
@@ -258,7 +259,7 @@ class InstrumentPresenter:
 
     def _present_statistics(self) -> messages.Statistics | None:
         day = self._summary.statistics
-        return None if day is None else messages.Statistics(*self._format_candle(day))
+        return None if day is None else messages.Statistics(*_format_candle(day, self._summary.units))
 
 
 def present_phase(phase: TradingPhase) -> messages.Status:
@@ -266,10 +267,39 @@ def present_phase(phase: TradingPhase) -> messages.Status:
     return cast(messages.Status, phase.name.lower())
 
 
+def present_trade(partition: str, trade: PublicTrade) -> messages.Trade:
+    """Return the JSON type of a partition's trade."""
+    return messages.Trade(
+        id=format_trade_id(partition, trade.cause, trade.number),
+        time=time_text(trade.time),
+        price=price_text(trade.price, trade.units),
+        quantity=quantity_text(trade.quantity, trade.units),
+        aggressor=None if trade.aggressor is None else _SIDES[trade.aggressor],
+    )
+
+
+def present_candle(candle: Candle, units: Units) -> messages.Candle:
+    """Return the JSON type of a candle."""
+    return messages.Candle(time_text(candle.start), *_format_candle(candle, units))
+
+
+def merge_candles(summary: TradeSummary, interval: messages.Interval) -> list[Candle]:
+    """Return the candles of an interval. The first is incomplete if the summary has dropped a part of it."""
+    seconds, stored_seconds = INTERVALS[interval]
+    # Candles after the last trade are from before venue time was set back.
+    now, length_ns = summary.trades[-1].time if summary.trades else 0, seconds * SECOND_NS
+    stored = [candle for candle in summary.candles[stored_seconds] if candle.start <= now]
+    if seconds == stored_seconds:
+        return stored
+    periods = groupby(stored, lambda candle: candle.start - candle.start % length_ns)
+    return [Candle.merge(start, list(parts)) for start, parts in periods]
+
+
+def _format_candle(candle: Candle, units: Units) -> tuple[str, str, str, str, str, int]:
+    prices = candle.open, candle.high, candle.low, candle.close
+    first, high, low, last = (price_text(price, units) for price in prices)
+    return first, high, low, last, quantity_text(candle.volume, units), candle.trades
+
+
 def _format_price(trade: PublicTrade | None) -> str | None:
     return None if trade is None else price_text(trade.price, trade.units)
-
-
-def _merge_candles(candles: Iterable[Candle], interval_ns: int) -> list[Candle]:
-    periods = groupby(candles, lambda candle: candle.start - candle.start % interval_ns)
-    return [Candle.merge(start, list(parts)) for start, parts in periods]

@@ -6,19 +6,22 @@ The handlers of routes do not await, and their docstrings appear in the OpenAPI 
 import asyncio
 import time
 from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Annotated, Literal
 
 import msgspec
 from aiohttp import WSCloseCode, web
 from msgspec import Meta
+from msgspec.structs import replace
 
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
 from ordinal.api.public_messages import Depth, Interval, Symbol
 from ordinal.api.schemas import Request
-from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
+from ordinal.exchange.market_data.summary import find_period
 from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.connections import get_share
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
@@ -27,12 +30,14 @@ from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import decode_parameters
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.public_api.connection import WebSocketConnection
-from ordinal.gateway.public_api.presenter import MarketPresenter
+from ordinal.gateway.public_api.presenter import INTERVALS, MarketPresenter
+from ordinal.gateway.public_api.ranges import NotInFeedError, PageQuery, Place, present_candle_page, present_trade_page
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
 from ordinal.gateway.public_api.unsent import UnsentResponses
 from ordinal.gateway.public_api.whole_books import WholeBooks
-from ordinal.gateway.transport.eviction import ConnectionsByAddress
+from ordinal.gateway.transport.eviction import ConnectionsByAddress, site_of
+from ordinal.times import MICROSECOND_NS, UtcNs
 
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
@@ -49,15 +54,37 @@ class _BookQuery(Request, frozen=True):
     depth: Depth = 10
 
 
-class _TradesQuery(Request, frozen=True):
+class _RangeQuery(Request, frozen=True):
     symbol: Symbol
-    limit: Annotated[int, Meta(ge=1, le=RECENT_TRADES, description="The largest number of trades.")] = 100
+    limit: Annotated[int, Meta(ge=1, le=messages.PAGE_ROWS, description="The largest number of rows.")] = 100
+    start: Annotated[datetime, Meta(tz=True, description="The range includes this time.")] | None = None
+    end: Annotated[datetime, Meta(tz=True, description="The range ends before this time.")] | None = None
+    cursor: messages.Cursor | None = None
+
+    def __post_init__(self) -> None:
+        if self.start is not None and self.end is not None and self.end < self.start:
+            raise ValueError(f"end: {self.end.isoformat()} is before start; give a later end")
+
+    def find_page(self, interval: Interval | None) -> PageQuery | None:
+        """Return the requested page, widened to whole candles, or None if the request has no range."""
+        if self.start is None and self.end is None and self.cursor is None:
+            return None
+        start = _count_nanoseconds(self.start or UNIX_EPOCH)
+        before = Place(_count_nanoseconds(self.end or datetime.max.replace(tzinfo=UTC)))
+        if self.cursor is not None:
+            before = min(before, Place.parse(self.cursor))
+        if interval is not None:
+            seconds, _ = INTERVALS[interval]
+            start, before = find_period(start, seconds).start, Place(find_period(before.time - 1, seconds).stop)
+        return PageQuery(self.symbol, interval, start, before, self.limit)
 
 
-class _CandlesQuery(Request, frozen=True):
-    symbol: Symbol
+class _CandlesQuery(_RangeQuery, frozen=True):
     interval: Interval = "1m"
-    limit: Annotated[int, Meta(ge=1, le=max(CANDLES_KEPT.values()), description="The largest number of candles.")] = 100
+
+
+def _count_nanoseconds(moment: datetime) -> UtcNs:
+    return (moment - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
 
 
 def list_instruments(market: MarketPresenter, parameters: _InstrumentsQuery) -> messages.Instruments:
@@ -76,21 +103,32 @@ def get_book(market: MarketPresenter, parameters: _BookQuery) -> messages.Book:
     return market.get_presenter(parameters.symbol).present_book(parameters.depth)
 
 
-def list_trades(market: MarketPresenter, parameters: _TradesQuery) -> messages.Trades:
-    """List an instrument's latest trades."""
-    return market.get_presenter(parameters.symbol).present_trades(parameters.limit)
+def list_trades(market: MarketPresenter, parameters: _RangeQuery) -> messages.Trades:
+    """List an instrument's latest trades, or the latest ones of a time range."""
+    if page := parameters.find_page(None):
+        return present_trade_page(market, page)
+    latest = market.get_presenter(parameters.symbol).present_trades(parameters.limit)
+    return replace(latest, has_more=latest.has_more or market.has_traded_elsewhere(parameters.symbol))
 
 
 def list_candles(market: MarketPresenter, parameters: _CandlesQuery) -> messages.Candles:
-    """List an instrument's latest candles."""
-    return market.get_presenter(parameters.symbol).present_candles(parameters.interval, parameters.limit)
+    """List an instrument's latest candles, or the latest ones that overlap a time range."""
+    if page := parameters.find_page(parameters.interval):
+        return present_candle_page(market, page)
+    latest = market.get_presenter(parameters.symbol).present_candles(parameters.interval, parameters.limit)
+    return replace(latest, has_more=latest.has_more or market.has_traded_elsewhere(parameters.symbol))
 
 
+_RANGE_REMEDIES = {
+    r"`\$\.(start|end)`": "allowed: a time with a zone, such as 2030-01-31T09:30:00Z; in a URL, write + as %2B",
+    r"`\$\.cursor`": "allowed: the `next` of the previous page",
+    r"`\$\.interval`": f"allowed: {', '.join(INTERVALS)}",
+}
 ROUTES = (
     Route("GET", "/api/v1/instruments", list_instruments, ANYONE),
     Route("GET", "/api/v1/book", get_book, ANYONE),
-    Route("GET", "/api/v1/trades", list_trades, ANYONE),
-    Route("GET", "/api/v1/candles", list_candles, ANYONE),
+    Route("GET", "/api/v1/trades", list_trades, ANYONE, remedies=_RANGE_REMEDIES),
+    Route("GET", "/api/v1/candles", list_candles, ANYONE, remedies=_RANGE_REMEDIES),
 )
 
 
@@ -123,11 +161,14 @@ class PublicApi:
             query = decode_parameters(list_parameters(request), route.parameters, route.remedies)
         except ApiError as error:
             raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
-        async with self._books.open_market(query, request.remote or "", get_share(request)) as market:
-            if request.transport is None:  # the client has left while it waited
-                return web.Response()
-            result = route.handler(market, query)
-        body = msgspec.json.encode(result)
+        try:
+            async with self._books.open_market(query, request.remote or "", get_share(request)) as market:
+                if request.transport is None:  # the client has left while it waited
+                    return web.Response()
+                result = route.handler(market, query)
+            body = msgspec.json.encode(result)
+        except NotInFeedError as error:
+            body = await self._source.query_tapes(str(site_of(request.remote or "")), error.query)
         with self._unsent.hold(request.remote or "", len(body), partial(self._drop_slow_reader, request)):
             return await send_result(request, body, self._limits.http_client_timeout_ms)
 

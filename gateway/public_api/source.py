@@ -13,10 +13,15 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
+from ordinal.gateway.http.child_query import ChildQueries
 from ordinal.gateway.public_api.presenter import MarketPresenter
+from ordinal.gateway.public_api.ranges import TapeQuery
 from ordinal.times import MonotonicNs
 
 log = logger()
+
+TAPE_QUERY_TIMEOUT_MS = 20_000
+"""Time after which a query of the tapes is given up. Only one runs at a time, because anyone may ask."""
 
 _FIRST_RETRY_S, _MAX_RETRY_S = 1.0, 30.0
 _LOADING = "market data is loading; retry later"
@@ -35,6 +40,7 @@ class MarketDataSource:
         self._get_state = get_state
         self._connect = connect
         self._config = config
+        self._tapes = ChildQueries("ordinal.gateway.public_api.run_tape_query", config.path, 1, TAPE_QUERY_TIMEOUT_MS)
         self._feed: MarketDataFeed | None = None
         self._reason = _LOADING
         self.listeners: list[Listener] = []
@@ -50,6 +56,16 @@ class MarketDataSource:
             raise ApiError("not_ready", self._reason)
         stale = self._feed.stale_partitions(time.time_ns(), MonotonicNs(time.monotonic_ns()))
         return MarketPresenter(self._feed.instruments, self._feed.markets, stale, self._get_state())
+
+    async def query_tapes(self, holder: str, query: TapeQuery) -> bytes:
+        """Return the JSON of a page that the feed does not have, once it is the holder's turn. Raises ApiError."""
+        try:
+            return await self._tapes.run(holder, query)
+        except ApiError as error:
+            if error.code != "query_timeout":
+                raise
+            problem = f"reading these older trades took over {TAPE_QUERY_TIMEOUT_MS} ms"
+            raise ApiError(error.code, f"{problem}; retry later, or ask for a shorter interval") from error
 
     async def run(self) -> None:
         """Follow the market until cancelled."""

@@ -1,10 +1,10 @@
 """The JSON of the public API. Docstrings and annotations appear in the OpenAPI document."""
 
-from typing import Annotated, Literal
+from typing import Annotated, Generic, Literal, TypeVar
 
 from msgspec import Meta
 
-from ordinal.api.schemas import Request, Response
+from ordinal.api.schemas import Request, Response, matching
 
 Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An exact decimal number.")]
 Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
@@ -22,7 +22,15 @@ Status = Literal[
 ]
 Side = Literal["buy", "sell"]
 Action = Literal["new", "change", "delete"]
-Interval = Literal["1s", "5s", "1m", "5m", "1h"]
+Interval = Literal["1s", "5s", "15s", "30s", "1m", "5m", "15m", "30m", "1h", "4h", "1d"]
+Cursor = Annotated[
+    str, matching("[0-9]{1,21}:[a-z0-9-]{0,64}:[0-9]{1,19}:[0-9]{1,19}", "The `next` of the previous page.")
+]
+PAGE_ROWS = 10_000
+"""The largest `limit` of trades or candles."""
+
+_Number = TypeVar("_Number")
+_Time = TypeVar("_Time")
 
 
 class Level(Response, frozen=True):
@@ -119,46 +127,62 @@ class Book(Response, frozen=True):
     indication: Indication | None
 
 
-class Trade(Response, frozen=True):
-    """A trade. Its `id` is also in the parties' execution reports. `aggressor` is null in an auction."""
+class TradeFields(Response, Generic[_Number, _Time], frozen=True):
+    """The fields of a trade. The server writes numbers and times as text, and the client reads them as objects."""
 
     id: str
-    time: Time
-    price: Decimal
-    quantity: Decimal
+    time: _Time
+    price: _Number
+    quantity: _Number
     aggressor: Side | None
 
 
+class Trade(TradeFields[Decimal, Time], frozen=True):
+    """A trade. Its `id` is also in the parties' execution reports. `aggressor` is null in an auction."""
+
+
 class Trades(Response, frozen=True):
-    """An instrument's latest trades, oldest first. `has_more` is set if there were older ones."""
+    """An instrument's latest trades, oldest first. `has_more` is set if there may be older ones.
+
+    For a time range, pass `next` as `cursor` to get those. It is null on the last page; others may be short or empty.
+    `history_removed` is set on the last page if the venue no longer has the range's older trades.
+    """
 
     symbol: str
     trades: list[Trade]
     has_more: bool = False
+    next: str | None = None
+    history_removed: bool = False
 
 
-class Candle(Response, frozen=True):
-    """The trades of the interval that begins at `start`."""
+class CandleFields(Response, Generic[_Number, _Time], frozen=True):
+    """The fields of a candle, with types as in TradeFields."""
 
-    start: Time
-    open: Decimal
-    high: Decimal
-    low: Decimal
-    close: Decimal
-    volume: Decimal
+    start: _Time
+    open: _Number
+    high: _Number
+    low: _Number
+    close: _Number
+    volume: _Number
     trades: int
+
+
+class Candle(CandleFields[Decimal, Time], frozen=True):
+    """The trades of the interval that begins at `start`. Intervals are aligned with midnight UTC."""
 
 
 class Candles(Response, frozen=True):
     """An instrument's latest candles, oldest first. An interval without trades has no candle.
 
-    `has_more` is set if there were older ones.
+    `has_more`, `next` and `history_removed` are as for Trades.
     """
 
     symbol: str
     interval: Interval
     candles: list[Candle]
     has_more: bool = False
+    next: str | None = None
+    history_removed: bool = False
 
 
 # --- WebSocket

@@ -94,7 +94,7 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
         {"id": ANY, "time": ANY, "price": "100.0", "quantity": "0.001", "aggressor": "buy"},
         {"id": ANY, "time": ANY, "price": "101.0", "quantity": "0.003", "aggressor": "buy"},
     ]
-    latest = {"symbol": symbol, "trades": trades[1:], "has_more": True}
+    latest = {"symbol": symbol, "trades": trades[1:], "has_more": True, "next": None, "history_removed": False}
     assert await api.get("trades", symbol=symbol, limit=1) == (200, latest)
     assert not (await api.get("trades", symbol=symbol, limit=2))[1]["has_more"]
     bids, asks = [level("99.5", "0.500", 2), level("99.0", "0.100")], [level("101.0", "0.497")]
@@ -122,7 +122,11 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
         ("book", {}, 400, "missing required field `symbol`"),
         ("book", {"symbol": "ALFA", "depth": -1}, 400, "Expected `int` >= 0 - at `$.depth`"),
         ("book", {"symbol": "ALFA", "levels": 3}, 400, "unknown field `levels`"),
-        ("trades", {"symbol": "ALFA", "limit": 501}, 400, "Expected `int` <= 500 - at `$.limit`"),
+        ("trades", {"symbol": "ALFA", "limit": 10_001}, 400, "Expected `int` <= 10000 - at `$.limit`"),
+        ("trades", {"symbol": "NONE", "start": "2030-01-01T00:00:00Z"}, 404, "no instrument 'NONE'"),
+        ("trades", {"symbol": "ALFA", "start": "2030-01-01T00:00:00"}, 400, "`$.start`; allowed: a time with a zone"),
+        ("trades", {"symbol": "ALFA", "start": "2030-01-02T00:00:00Z", "end": "2030-01-01T00:00:00Z"}, 400, "before"),
+        ("candles", {"symbol": "ALFA", "cursor": "1"}, 400, "`$.cursor`; allowed: the `next`"),
         ("candles", {"symbol": "ALFA", "interval": "2m"}, 400, "Invalid enum value '2m'"),
         ("stream", {}, 400, "needs a WebSocket handshake"),
     ],
