@@ -141,7 +141,7 @@ class PublicApi:
     def __init__(self, source: MarketDataSource, limits: HttpLimits, disconnects: Disconnects) -> None:
         self._disconnects = disconnects
         self._source = source
-        self._books = WholeBooks(source.get_market)
+        self._books = WholeBooks(source.get_market, source.open_symbol)
         self._limits = limits
         self._unsent = UnsentResponses(HTTP_RESPONSE_BYTES)
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}

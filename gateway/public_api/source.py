@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 
 from ordinal.api.errors import ApiError
@@ -45,6 +45,13 @@ class MarketDataSource:
         self._reason = _LOADING
         self.listeners: list[Listener] = []
         self.on_interrupted: list[Callable[[], None]] = []
+        self.open_symbol: Callable[[object], Awaitable[None]] | None = None
+        """Only a sandbox sets this. It gets each query or message, and lists a symbol that is new."""
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether `get_market` would succeed."""
+        return self._feed is not None
 
     def get_market(self) -> MarketPresenter:
         """Return the market, which is valid until the next `await`. Raise ApiError if it is disabled or not loaded."""

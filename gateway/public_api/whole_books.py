@@ -1,7 +1,7 @@
 """Presents a whole book in slices, because its size has no limit and the event loop carries orders (decision 176)."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from ordinal.exchange.fair_queue import FairQueue
@@ -14,7 +14,10 @@ from ordinal.gateway.transport.turns import Share
 class WholeBooks:
     """Presents one large book at a time, so that there is only one copy of its levels. Addresses take turns."""
 
-    def __init__(self, get_market: Callable[[], MarketPresenter]) -> None:
+    def __init__(
+        self, get_market: Callable[[], MarketPresenter], open_symbol: Callable[[object], Awaitable[None]] | None = None
+    ) -> None:
+        self._open_symbol = open_symbol
         self._get_market = get_market
         self._queue = FairQueue()
 
@@ -24,6 +27,8 @@ class WholeBooks:
 
         A book that the block presents is that of one moment, but has all its levels only after the block.
         """
+        if self._open_symbol is not None:
+            await self._open_symbol(request)
         market = self._get_market()
         if not _asks_for_large_book(request, market):
             yield market

@@ -527,6 +527,17 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
     return TokenResult(message, [*map(str, plan.changes)], secret, _OWN_REFERENCES if has_own_references else None)
 
 
+async def add_known_token(context: Context, token: Token, secret: str, why: str) -> None:
+    """Create a token with a secret that the caller has chosen. No route does this, because it may be guessable."""
+    async with context.connect(COMMAND) as peer:
+        await claim_log(context, peer)
+        wanted = Wanted(Entities(tokens=(token,)), token_hashes={token.name: hash_token(secret)})
+        plan = await context.writer.plan(wanted, context.who, why)
+        await context.writer.commit(peer, plan.records)
+        await wait_for_tokens(peer, context.writer.log.end)
+    await _publish_token_sessions(context, plan)
+
+
 async def add_member_tokens(context: Context, parameters: Request, body: AddMemberTokens) -> MemberTokens:
     """Create a trader's token for each participant that has none, under its name, and return the secrets."""
     async with context.connect(COMMAND) as peer:

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
-from ordinal.admin.entity_routes import ENTITY_ROUTES, pay_due_results
+from ordinal.admin.entity_routes import ENTITY_ROUTES, add_known_token, pay_due_results
 from ordinal.admin.idempotency import RequestJournal, check_key
 from ordinal.admin.joining import JOINING, JOINING_ROUTES, Applicant, admit
 from ordinal.admin.list_routes import LIST_ROUTES
@@ -99,6 +99,10 @@ class OperatorService:
     async def admit(self, applicants: Sequence[Applicant]) -> list[str | ApiError]:
         """See `admit` in ordinal.admin.joining. All joins share one author's turns among the changes of entities."""
         return await admit(replace(self._context, who=JOINING), applicants)
+
+    async def add_known_token(self, who: str, token: Token, secret: str, why: str) -> None:
+        """Create a sandbox's token, whose secret its client has chosen. Raises CommandError or InvalidKeysError."""
+        await add_known_token(replace(self._context, who=who), token, secret, why)
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""

@@ -20,7 +20,7 @@ DecimalText = Annotated[str, matching(r"[0-9]{1,19}(\.[0-9]{1,18})?", 'A decimal
 Cursor = Annotated[
     str,
     Meta(max_length=2_048),
-    matching(f"{START}|[a-z0-9-]+:[0-9]{{1,18}}(,[a-z0-9-]+:[0-9]{{1,18}})*", "A cursor that the venue has sent."),
+    matching(f"{START}|[a-z0-9.-]+:[0-9]{{1,18}}(,[a-z0-9.-]+:[0-9]{{1,18}})*", "A cursor that the venue has sent."),
 ]
 OrderType = Literal["limit", "market", "stop", "stop_limit"]
 TimeInForce = Literal["day", "gtc", "ioc", "fok", "at_the_opening", "at_the_close"]

@@ -12,11 +12,13 @@ from ordinal.exchange.partitioners.user_partitioner import split_tape_record
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode, try_decode
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import scripts, trade_tape
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
+from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name
 from ordinal.exchange.records.trading.ids import format_exec_id
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     HeldRequest,
+    InvalidOrder,
+    InvalidReplace,
     MassCancel,
     MassRequest,
     decode_order_stream,
@@ -46,7 +48,7 @@ from ordinal.sandbox.orders import ClientOrder, ClientOrders, Order, as_kept, fo
 from ordinal.sandbox.requests import Request, build_free_request
 from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
 from ordinal.sandbox.script import Script, check_fill_quantity
-from ordinal.sandbox.steps import NotLoggedOnError, OrderEndedError, StepError
+from ordinal.sandbox.steps import FIX_ONLY, NotLoggedOnError, OrderEndedError, StepError, explain_fix_only
 from ordinal.sandbox.wire import ENVELOPE_TAG, Frame, index_fields
 
 MAX_WAITING_SCRIPTS = 10_000
@@ -144,6 +146,8 @@ class RuleDriver:
         """The position of the last step read, and the cause of the last tape record."""
         self._last_reports: dict[str, Field] = {}
         """By session, a field that identifies its latest report."""
+        self.last_events: dict[str, tuple[int, int]] = {}
+        """By participant, the cause and the ordinal of its latest report."""
 
     # --- the partition
 
@@ -204,6 +208,7 @@ class RuleDriver:
             for order in self.orders.on_connection_state(record):
                 self._enqueue(record.session, (order, _CANCEL_ON_DISCONNECT))
         for report in split_tape_record(record):
+            self.last_events[report.participant] = report.cause, report.ordinal
             if isinstance(report, RequestRejected) or (isinstance(report, StatusUnknown) and _is_carrier(report)):
                 self._last_reports[report.session] = Tag.CL_ORD_ID, report.cl_ord_id.encode("latin-1", "replace")
             elif isinstance(report, OrderReport | OrderRejected) and not isinstance(report, StatusReport):
@@ -250,13 +255,14 @@ class RuleDriver:
         self._has_caught_up = True
         self._last_reports.clear()  # no fault must wait for a report that the earlier run has sent
 
-    async def wait_until_idle(self) -> None:
-        """Wait until the requests that are sequenced now have had their steps without a delay.
+    async def wait_until_idle(self, session: str | None = None) -> None:
+        """Wait until the requests that are sequenced now, of one session or all, have had their steps without a delay.
 
         That excludes a session whose fault step waits for its client to read.
         """
         await self._read_to_end()
-        await self._wait_until(lambda: all(it.waits_for_client or not it.is_running for it in self._lanes.values()))
+        lanes = self._lanes.values() if session is None else [self._lanes[session]]
+        await self._wait_until(lambda: all(it.waits_for_client or not it.is_running for it in lanes))
         await self._wait_for_outcomes()
 
     async def wait_for_room(self, session: str) -> None:
@@ -366,10 +372,15 @@ class RuleDriver:
             return (ACCEPT if needs_no_room else Step(do="reject", text=problem),)
         if request.kind == "status" and request.msg_type != ORDER_STATUS_REQUEST:
             return (ACCEPT,)  # an order that is resent
-        order = request.first_order
-        if order is None or order.entry is request:
-            return self.rules.select_steps(request.fields)
-        return self.rules.select_steps(index_fields(order.terms) | request.fields)
+        order, fields = request.first_order, request.fields
+        if order is not None and order.entry is not request:
+            fields = index_fields(order.terms) | fields
+        if (token := find_token_name(request.session)) is None:
+            return self.rules.select_steps(fields)
+        # The member API sends status requests for its own needs, and its clients get the venue's own rejects.
+        if request.kind == "status" or isinstance(request.subject, InvalidOrder | InvalidReplace):
+            return (ACCEPT,)
+        return _adapt_to_token(self.rules.select_steps(fields | {Tag.SENDER_COMP_ID: token.encode()}))
 
     def _find_excess(self, request: Request) -> str:
         """Return the limit for which a request cannot have its rule, or an empty string."""
@@ -560,6 +571,14 @@ class RuleDriver:
         """Restore the quotes that have traded. That waits for any move under way, which it would otherwise undo."""
         if self._tasks is not None and self._finished >= self._last_house_step:
             self._publish_for_house(self.orders.house.plan_renewals())
+
+
+def _adapt_to_token(steps: Sequence[Step]) -> Sequence[Step]:
+    """Return the steps of a rule for a request of the member API, which does not reply while that is pending."""
+    for step in steps:
+        if step.do in FIX_ONLY:  # without it, the bot's test would pass without having tested anything
+            return (Step(do="reject", text=f"the step {explain_fix_only(step.do)}; give its rule a `session`"),)
+    return [Step(do="silent", after=step.after) if step.do == "pending" else step for step in steps]
 
 
 def _ends_step(script: Script, step: Step, record: ScriptStep) -> bool:

@@ -15,7 +15,9 @@ from typing import NamedTuple
 import msgspec
 
 from ordinal.exchange.records.trading.order_entry import CancelOrder, Side, StatusRequest
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.scripts import ReleaseRequest
+from ordinal.exchange.records.trading.trade_tape import CancelRejected
 from ordinal.gateway.fix.codec.fields import parse_unsigned
 from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
@@ -86,6 +88,14 @@ def build_carrier(to: Address, envelope: Envelope, answered: int | None = None, 
         return ReleaseRequest(to.participant, None, sealed, None, to.session, answered, cancel, is_rejected=True)
     status = StatusRequest(0, 0, to.route + sealed, None, cl_ord_id, None, symbol, Side.BUY)
     return ReleaseRequest(to.participant, None, b"", None, to.session, answered, status)
+
+
+def is_carrier_reject(record: object) -> bool:
+    """Return whether a record is the reject of a cancel that only carries a message."""
+    if not isinstance(record, CancelRejected) or record.reject_reason is not RejectReason.SCRIPTED:
+        return False
+    envelope = read_envelope(record.detail.encode("latin-1"))
+    return envelope is not None and bool(envelope.message)
 
 
 def encode_carried_fields(carrier: ReleaseRequest) -> bytes:

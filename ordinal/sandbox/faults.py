@@ -8,7 +8,7 @@ from msgspec import Meta
 from ordinal.exchange.records.tables import Problem, Table, not_allowed
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
 from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Tag
-from ordinal.sandbox.rules import MAX_DELAY_S, Seconds
+from ordinal.sandbox.rules import FAULT_ACTIONS, MAX_DELAY_S, Seconds
 from ordinal.sandbox.steps import StepError
 from ordinal.sandbox.wire import Frame
 
@@ -62,14 +62,19 @@ class FaultScript:
 
     def count_order(self) -> bool:
         """Count an order of the client, and return whether it is to be rejected."""
-        return bool(self._count(is_order=True))
+        return bool(self._count(("reject",)))
+
+    def count_event(self) -> Outcome:
+        """Count an event of the member API, and return the faults that are due. It has no frames."""
+        due = self._count(("delay", "disconnect"))
+        return Outcome([], self._delay_s + sum(float(fault.seconds) for fault in due), [fault.fault for fault in due])
 
     def apply(self, frame: Frame) -> Outcome:
         """Count a message from the venue, and apply the faults that are due. A resent one is not counted."""
         data = frame.encode()
         if frame.msg_type in ADMIN_MSG_TYPES or not (self._pending or self._delay_s):
             return Outcome([data], 0, [])
-        due = [] if frame.find(Tag.POSS_DUP_FLAG) == b"Y" else self._count(is_order=False)
+        due = [] if frame.find(Tag.POSS_DUP_FLAG) == b"Y" else self._count(FAULT_ACTIONS)
         names, frames = [fault.fault for fault in due], [data]
         if "skip" in names or "disconnect" in names:
             frames = []
@@ -80,8 +85,8 @@ class FaultScript:
             frames.append(_mark_duplicate(frame).encode())
         return Outcome(frames, self._delay_s + sum(float(fault.seconds) for fault in due), list(names))
 
-    def _count(self, is_order: bool) -> list[Fault]:
-        counted = [(fault, left - ((fault.fault == "reject") == is_order)) for fault, left in self._pending]
+    def _count(self, names: tuple[str, ...]) -> list[Fault]:
+        counted = [(fault, left - (fault.fault in names)) for fault, left in self._pending]
         self._pending = [(fault, left) for fault, left in counted if left]
         return [fault for fault, left in counted if not left]
 

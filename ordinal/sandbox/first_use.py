@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import PREFIX, AdminCall, Apply
-from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Participant, Purpose, Session
+from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Participant, Purpose, Session, Token
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.files import write_private_file
-from ordinal.gateway.http.tokens import DEMO
+from ordinal.gateway.http.tokens import DEMO, hash_token
 from ordinal.sandbox.instruments import Description, Instruments, Listing, Use, build_alias
 from ordinal.sandbox.script import AUTHOR
 
@@ -31,6 +31,7 @@ PASSWORD_HASH = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash(D
 
 _ANY_PRECISION = {"tick": "0.000000001", "lot": "0.00000001", "largest_order": "90000000000"}
 _TITLE_LENGTH = 128
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,31}")
 _NAME_LENGTH = 27
 """Leaves room for a suffix within the 32 characters of a name."""
 
@@ -85,6 +86,26 @@ class FirstUse:
                 new = dict.fromkeys(it.participant for it in changed if it.participant not in state.participants)
                 await self._apply(participant=[Participant(name=name) for name in new], session=changed)
 
+    async def open_token(self, secret: str) -> None:
+        """Create a trader's token, unless the secret is or was in use. Raises ApiError or CommandError.
+
+        The token and its participant are named after the secret, or else after its hash: a long secret may be real.
+        """
+        async with self._turn:
+            state, token_hash = await self._operator.read_state(), hash_token(secret)
+            if token_hash in state.index_tokens() or state.is_withdrawn(token_hash):
+                return
+            if secret == COUNTERPARTY:
+                raise ApiError("forbidden", f"token {secret}: that is the sandbox's counterparty; use any other token")
+            if len(state.sessions) >= MAX_SESSIONS:
+                raise ApiError("too_large", f"the sandbox has {MAX_SESSIONS} sessions and tokens; reset it")
+            name = secret if _NAME.fullmatch(secret) and secret not in state.tokens else f"BOT-{token_hash[:12]}"
+            if name not in state.participants:
+                drop_copies = self._widen_drop_copies(state, {}, name)
+                await self._apply(participant=[Participant(name=name)], session=drop_copies)
+            token = Token(name=name, role="trader", participant=name)
+            await self._operator.add_known_token(AUTHOR, token, secret, "first use")
+
     def _find_name(self, identity: Identity) -> str | None:
         return self.names.get(identity) or self.names.pop(identity._replace(sub_ids=None), None)
 
@@ -96,10 +117,11 @@ class FirstUse:
         suffixed = (f"{base[:_NAME_LENGTH]}.{number}" for number in itertools.count(2))
         return next(name for name in itertools.chain([base[:32]], suffixed) if name not in taken)
 
-    def _widen_drop_copies(self, state: VenueState, newest: dict[str, Session]) -> list[Session]:
+    def _widen_drop_copies(self, state: VenueState, newest: dict[str, Session], *others: str) -> list[Session]:
         """Return each drop copy that was created on first use, with every participant that trades in its scope."""
         sessions = {name: record.session for name, record in state.sessions.items()} | newest
-        trading = tuple(dict.fromkeys(it.participant for it in sessions.values() if it.purpose == "order_entry"))
+        owners = (it.participant for it in sessions.values() if it.purpose == "order_entry")
+        trading = tuple(dict.fromkeys((*owners, *others)))
         own = (
             sessions[name]
             for identity, name in self.names.items()

@@ -23,6 +23,7 @@ from ordinal.sandbox.groups import Field
 from ordinal.sandbox.wire import NO_SYMBOL
 
 MAX_INSTRUMENTS = 5_000
+ALIAS_PREFIX = "ALIAS-"
 _CACHED_DESCRIPTIONS = 4 * MAX_INSTRUMENTS
 
 COMPONENT_TAGS = (
@@ -246,7 +247,7 @@ def _fits(traits: _Traits, own: _Traits, is_defined: bool = True, use: Use = Use
 
 def build_alias(symbol: str) -> str:
     """Return a symbol that the venue allows, in place of any text."""
-    return f"ALIAS-{hashlib.sha256(symbol.encode()).hexdigest()[:16]}"
+    return f"{ALIAS_PREFIX}{hashlib.sha256(symbol.encode()).hexdigest()[:16]}"
 
 
 def _read_traits(named: Description) -> _Traits:

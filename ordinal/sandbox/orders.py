@@ -24,6 +24,7 @@ from ordinal.exchange.records.trading.order_entry import (
     HeldRequest,
     MassCancel,
     MassRequest,
+    MemberRequest,
     NewOrder,
     OrderAttributes,
     OrdStatus,
@@ -54,6 +55,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.sandbox.envelope import Address, Envelope, apply_patch, read_envelope
 from ordinal.sandbox.groups import Field
+from ordinal.sandbox.holdings import Holdings
 from ordinal.sandbox.instruments import Instruments, describe, may_mean
 from ordinal.sandbox.kept import (
     OVERNIGHT_CODES,
@@ -67,6 +69,7 @@ from ordinal.sandbox.kept import (
 )
 from ordinal.sandbox.quotes import HouseBook
 from ordinal.sandbox.requests import Request, find_pending_status, read_request
+from ordinal.sandbox.rules import ACCEPT
 from ordinal.sandbox.wire import Frame, index_fields, to_fix_4_4
 from ordinal.times import UtcNs
 
@@ -269,6 +272,7 @@ class ClientOrders:
     def __init__(self, instruments: Instruments) -> None:
         self._instruments = instruments
         self.house = HouseBook()
+        self.holdings = Holdings()
         self.unanswered: dict[int, Request] = {}
         self.orders: dict[int, ClientOrder] = {}
         self.kept: dict[str, KeptOrder] = {}
@@ -308,6 +312,8 @@ class ClientOrders:
         if isinstance(subject, NewOrder | ReplaceOrder):
             terms = subject.attributes if isinstance(subject, NewOrder) else subject
             request.exceeds_limits = (terms.quantity or 0) > self._max_quantities.get(terms.symbol, MAX_INT)
+        if self._is_resent_by_token(request):
+            return request
         if request.kind == "order":
             self._add_orders(request)
         elif request.msg_type == LIST_CANCEL_REQUEST:
@@ -327,20 +333,42 @@ class ClientOrders:
             self._forget_ended()
         return request
 
+    def _is_resent_by_token(self, request: Request) -> bool:
+        """Return whether the member API repeats an order or a replace, which must not get a rule of its own.
+
+        If the first request has no answer yet, its answer will go to this one. Otherwise the matcher answers.
+        """
+        if not request.is_from_token or request.kind not in ("order", "replace"):
+            return False
+        known = self._by_cl_ord_id.get((request.participant, request.cl_ord_id))
+        if not isinstance(known, ClientOrder) or known.kept is not None:
+            return False
+        request.steps, identity = (ACCEPT,), (request.session, request.kind, request.cl_ord_id)
+        for first in (known.entry, *known.changes):
+            if not first.is_answered and (first.session, first.kind, first.cl_ord_id) == identity:
+                record, latest = first.record, request.subject
+                aimed = replace(first.subject, sequence_index=latest.sequence_index, msg_seq_num=latest.msg_seq_num)
+                assert isinstance(aimed, MemberRequest)
+                first.record = replace(record, request=aimed) if isinstance(record, PossDupRequest) else aimed
+                self._take_answered(request.position)
+        return True
+
     def _add_orders(self, request: Request) -> None:
         subject = request.subject
         known = self._by_cl_ord_id.get((request.participant, request.cl_ord_id))
+        may_keep = bool(request.message) and not request.is_from_token
         if (
-            known is not None
+            may_keep
+            and known is not None
             and request.fields.get(Tag.POSS_RESEND) == b"Y"
             and isinstance(known := follow(known), KeptOrder)
         ):
             request.kind, request.kept = "status", [known]  # as the matcher answers a resend of its own orders
-        elif isinstance(subject, NewOrder) and (not request.message or _is_representable(request, subject.attributes)):
+        elif isinstance(subject, NewOrder) and (not may_keep or _is_representable(request, subject.attributes)):
             request.order = ClientOrder(request, subject.attributes, subject.units, subject.cl_ord_id)
             self.orders[request.position] = request.order
             self._add_cl_ord_id(request, subject.cl_ord_id, request.order)
-        elif request.message and not request.is_refused:
+        elif may_keep and not request.is_refused:
             request.kept = [*list_orders(request)]
             for order in request.kept:
                 self.kept[order.key] = order
@@ -378,7 +406,9 @@ class ClientOrders:
         found = (
             order or self._by_cl_ord_id.get((participant, cl_ord_id)) or self._by_order_id.get((participant, order_id))
         )
-        return follow(found) if found is not None and found.entry.participant == participant else None
+        if found is None or found.entry.participant != participant:
+            return None
+        return None if request.is_from_token and isinstance(follow(found), KeptOrder) else follow(found)
 
     def find_sent(self, sender: Address, cl_ord_id: str) -> Order | None:
         """Return the order for which a session has used a ClOrdID."""
@@ -467,6 +497,8 @@ class ClientOrders:
         for report in split_tape_record(record):
             if report.participant == COUNTERPARTY:
                 self.house.on_report(report)
+            elif isinstance(report, Fill | FillAmended):
+                self.holdings.book(report)
             if not isinstance(report, OrderReport) or isinstance(report, StatusReport):
                 continue
             if (order := self._by_position.get(report.order_position)) is None:

@@ -17,12 +17,12 @@ from collections import OrderedDict, defaultdict
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, suppress
 from itertools import chain
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
 from ordinal.exchange.records.tables import read_table
-from ordinal.exchange.records.trading.entities import Purpose
+from ordinal.exchange.records.trading.entities import Purpose, find_token_name
 from ordinal.exchange.records.trading.scripts import ReleaseRequest, ScriptStep
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
@@ -107,15 +107,23 @@ log = logger()
 class Handover(NamedTuple):
     """What a reset keeps: connections that are logged on, those that have sent nothing yet, and earlier numbers."""
 
-    relays: "list[_Relay]"
-    silent: "list[_Relay]"
+    relays: "list[Relay]"
+    silent: "list[Relay]"
     earlier_numbers: dict[Identity, Numbers]
+
+
+class Tokens(Protocol):
+    """The clients of the member API."""
+
+    async def inject(self, token: str, step: Step) -> None:
+        """Apply a fault step to a token's clients, once its earlier events have passed. Raises StepError."""
 
 
 class Proxy:
     """Relays the connections of one run of the venue. It implements the driver's Sessions."""
 
     driver: RuleDriver
+    tokens: Tokens
 
     def __init__(self, gateway: Gateway, first_use: FirstUse, ids: RunIds) -> None:
         self.ids = ids
@@ -125,12 +133,13 @@ class Proxy:
         self.log = WireLog()
         self.first_use = first_use
         self.gateway = gateway
-        self.relays: dict[str, _Relay] = {}
+        self.relays: dict[str, Relay] = {}
         """By session, the connection that is logged on."""
         self.recent_reports: dict[str, OrderedDict[Field, None]] = defaultdict(OrderedDict)
         """By session, a field of each of the latest reports, on whichever connection they have come from the venue."""
-        self._faults: dict[str, FaultScript] = {}
-        self.connections: set[_Relay] = set()
+        self.faults: dict[str, FaultScript] = {}
+        """By the name of a session, or of a token."""
+        self.connections: set[Relay] = set()
         for port in gateway.ports.values():
             port.registry.application = NumberedApplication(port.registry.application, self.next_logons)
 
@@ -140,7 +149,7 @@ class Proxy:
             log.warning("connection refused", reason=f"the sandbox has {MAX_CONNECTIONS} connections")
             client.close()
             return
-        self.connections.add(_Relay(self, client, purpose))
+        self.connections.add(Relay(self, client, purpose))
 
     async def log_out(self) -> None:
         """Send every client a Logout, and wait a moment for them to disconnect."""
@@ -189,6 +198,10 @@ class Proxy:
         for relay in handover.silent:
             relay.move_to(self)
 
+    def continue_from(self, earlier: "Proxy") -> None:
+        """Take over the message log and the pending faults from the venue before a restart."""
+        self.log, self.faults = earlier.log, earlier.faults
+
     def get_numbers(self, name: str) -> Numbers:
         """Return the numbers with which a session continues. They are None if its first Logon will decide them."""
         session = self.find_session(name)
@@ -221,13 +234,14 @@ class Proxy:
 
     def find_faults(self, session: str) -> FaultScript:
         """Return the faults of a session, which need not exist yet. Raises StepError for too many names."""
-        if session not in self._faults and len(self._faults) >= 2 * MAX_SESSIONS:
-            raise StepError(f"{len(self._faults)} sessions have faults; reset the sandbox")
-        return self._faults.setdefault(session, FaultScript())
+        if session not in self.faults and len(self.faults) >= 2 * MAX_SESSIONS:
+            raise StepError(f"{len(self.faults)} sessions have faults; reset the sandbox")
+        return self.faults.setdefault(session, FaultScript())
 
     def count_order(self, session: str) -> bool:
         """See Sessions."""
-        return session in self._faults and self._faults[session].count_order()
+        faults = self.faults.get(find_token_name(session) or session)
+        return faults is not None and faults.count_order()
 
     def add_event(self, session: str, text: str) -> None:
         """See Sessions."""
@@ -251,6 +265,9 @@ class Proxy:
 
     async def inject(self, session: str, step: Step, last_report: Field | None) -> None:
         """See Sessions."""
+        if (token := find_token_name(session)) is not None:
+            await self.tokens.inject(token, step)
+            return
         relay = self.relays.get(session)
         if relay is not None and last_report is not None:
             await relay.wait_for_report(last_report)
@@ -266,7 +283,7 @@ class Proxy:
                 context.log_out(reason, ConnectionEnd.LOGOUT)
 
 
-class _Relay:
+class Relay:
     """One connection of a client, and the proxy's own connection to the gateway. A reset may replace the latter."""
 
     client: ClientSession
@@ -432,9 +449,9 @@ class _Relay:
             if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
                 self._remedies.add(remedy)
                 self._warn("wrong option", remedy)
-            if frame is not None and self._to_venue:
+            if frame is not None and self.session != UNIDENTIFIED:
                 self._note_received(frame)
-        if self._to_venue:
+        if self.session != UNIDENTIFIED:
             adapted = iter(await self._adapt_all([*filter(None, frames)]))
             pieces = [data if frame is None else next(adapted) for data, frame in zip(pieces, frames, strict=True)]
         await self._loop.sock_sendall(self._venue, b"".join(pieces))
@@ -499,7 +516,7 @@ class _Relay:
                 self._note_report(frame)
                 if self._is_disconnected or (frame.msg_type == LOGON and not self._on_logon()):
                     continue
-                if self._to_client:
+                if self.session != UNIDENTIFIED:
                     self.client.on_sent(frame)
                     adapted = self.client.address_reply(self._proxy.ids.to_client(self._adapt_outbound(frame)))
                 else:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Literal
 
+from ordinal.exchange.records.trading.entities import find_token_name
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     HeldRequest,
@@ -177,6 +178,11 @@ class Request:
     def is_free(self) -> bool:
         """Whether only the rules know the message, so that it may have any number of answers, or none."""
         return self.is_wrapped and self.kind == "other"
+
+    @property
+    def is_from_token(self) -> bool:
+        """Whether the member API has sent it. That API knows only the matcher's reports (decision 207)."""
+        return find_token_name(self.session) is not None
 
     @property
     def is_refused(self) -> bool:

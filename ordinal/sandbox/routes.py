@@ -3,18 +3,19 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Annotated, Any, TypeVar
 
 from msgspec import Meta, Struct, field
 
 from ordinal.api.errors import ApiError
-from ordinal.api.schemas import Request
+from ordinal.api.schemas import Request, matching
 from ordinal.client.admin_messages import Keys
 from ordinal.client.sandbox import PREFIX
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
-from ordinal.exchange.records.trading.entities import Instrument, Name, Session
+from ordinal.exchange.records.trading.entities import Instrument, Name, Session, Symbol
 from ordinal.exchange.records.trading.order_entry import (
     OrdStatus,
     Side,
@@ -30,11 +31,11 @@ from ordinal.sandbox.numbers import Numbers
 from ordinal.sandbox.orders import Order, as_kept, is_busted
 from ordinal.sandbox.rules import MAX_RULES_BYTES, Action, InvalidRulesError, Rules, Step, load_defaults, parse_json
 from ordinal.sandbox.run_ids import RunIds
-from ordinal.sandbox.steps import StepError
+from ordinal.sandbox.steps import FIX_ONLY, StepError, explain_fix_only
 from ordinal.sandbox.templates import parse_template
 from ordinal.sandbox.venue import SandboxVenue
 from ordinal.sandbox.wire import index_fields
-from ordinal.sandbox.wire_log import LoggedMessage, present_entry
+from ordinal.sandbox.wire_log import LoggedMessage, present_entry, selects
 
 _Table = TypeVar("_Table", bound=Table)
 _SIDE_NAMES = {f"{side:d}": side.name.lower() for side in Side}
@@ -44,7 +45,7 @@ _Limit = Annotated[int, Meta(ge=1, le=1_000)]
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """The running venue, the ports by purpose, and the function that replaces the venue with a new one.
+    """The running venue, the ports by purpose, and the functions that replace the venue with a new one.
 
     `authority` is as in Ports.
     """
@@ -52,6 +53,7 @@ class Context:
     venue: SandboxVenue
     ports: Mapping[str, int]
     reset: Callable[[Entities, Rules | None, bool], Awaitable[SandboxVenue]]
+    restart: Callable[[], Awaitable[None]]
     authority: str | None
 
 
@@ -179,6 +181,17 @@ class SequenceNumbers(Request, frozen=True):
     next_out: _SeqNum | None = None
 
 
+class Deposit(Request, frozen=True):
+    """An amount of an asset, such as `{"asset": "USD", "amount": "10000"}`."""
+
+    asset: Symbol
+    amount: Annotated[str, matching(r"-?[0-9]{1,19}(\.[0-9]{1,18})?", 'A decimal number in quotes, such as "10.25".')]
+
+
+class _ByParticipant(Request, frozen=True):
+    participant: Name
+
+
 class _OrderQuery(Request, frozen=True):
     session: str = ""
     limit: Annotated[int, Meta(ge=1, le=10**9)] = 1_000
@@ -223,7 +236,7 @@ async def list_open_orders(context: Context, parameters: _OrderQuery) -> Sandbox
     """List the clients' open orders, including those that have had no answer."""
     await context.venue.wait_until_idle()
     orders = context.venue.driver.orders.list_all()
-    selected = [order for order in orders if order.is_open and parameters.session in ("", order.entry.session)]
+    selected = [order for order in orders if order.is_open and selects(parameters.session, order.entry.session)]
     return SandboxOrders(
         [_present_order(context.venue.proxy.ids, it) for it in selected[: parameters.limit]], len(selected)
     )
@@ -236,7 +249,7 @@ async def list_fills(context: Context, parameters: _OrderQuery) -> SandboxFills:
     fills = [
         (order, number)
         for order in orders
-        if parameters.session in ("", order.entry.session)
+        if selects(parameters.session, order.entry.session)
         for number in range(len(order.fills), 0, -1)
         if not is_busted(order.fills[number - 1])
     ]
@@ -269,6 +282,7 @@ async def send_messages(context: Context, parameters: _BySession, body: Messages
         raise ApiError(
             "invalid_request", "message: no request supplies its tags; write values, or use orders/ORDER/send"
         )
+    _require_fix_client(context.venue, parameters.session, "send")
     await context.venue.wait_until_idle()
     if (session := context.venue.proxy.find_session(parameters.session)) is None:
         raise ApiError(
@@ -295,6 +309,8 @@ async def list_faults(context: Context, parameters: _BySession) -> PendingFaults
 async def add_fault(context: Context, parameters: _BySession, body: bytes) -> PendingFaults:
     """Schedule a fault for a session, which need not have logged on yet. The body is JSON with the keys of a Fault."""
     fault = _read_table(Fault, _read_json(body), "")
+    if fault.fault in FIX_ONLY:
+        _require_fix_client(context.venue, parameters.session, f"the fault {fault.fault}")
     context.venue.proxy.find_faults(parameters.session).add(fault)
     return await list_faults(context, parameters)
 
@@ -309,6 +325,7 @@ async def set_numbers(context: Context, parameters: _BySession, body: SequenceNu
     """Set either sequence number of a session, without telling its client. The session need not have logged on yet."""
     if body.next_in is None and body.next_out is None:
         raise ApiError("invalid_request", "next_in, next_out: both are missing; allowed: either or both, from 1")
+    _require_fix_client(context.venue, parameters.session, "a sequence number")
     await context.venue.wait_until_idle()
     context.venue.proxy.set_numbers(parameters.session, Numbers(body.next_in, body.next_out))
     return SequenceNumbers(*context.venue.proxy.get_numbers(parameters.session))
@@ -348,6 +365,24 @@ async def reset(context: Context, parameters: Request, body: Reset) -> Done:
     venue = await context.reset(entities, None if body.rules is None else _read_rules(body.rules), body.keep_sessions)
     await house.enter_orders(venue, body.orders)
     return Done("the sandbox is reset")
+
+
+async def restart(context: Context, parameters: Request) -> Done:
+    """Stop the venue, and start it again with its orders, fills and rules. All clients must connect again."""
+    await context.venue.wait_until_idle()
+    await asyncio.shield(context.restart())
+    return Done("the sandbox has restarted")
+
+
+async def add_deposit(context: Context, parameters: _ByParticipant, body: Deposit) -> Done:
+    """Add an amount to a participant's balance in the member API, or take a negative one off."""
+    context.venue.valuer.deposit(parameters.participant, body.asset, Decimal(body.amount))
+    return Done(f"{body.amount} {body.asset} deposited")
+
+
+def _require_fix_client(venue: SandboxVenue, name: str, what: str) -> None:
+    if venue.members.is_token(name) and venue.proxy.find_session(name) is None:
+        raise ApiError("conflict", f"{name} is a member token: {explain_fix_only(what)}")
 
 
 def _read_rules(text: str) -> Rules:
@@ -436,5 +471,7 @@ ROUTES = (
     Route("GET", f"{PREFIX}/quotes", list_quotes, ANYONE),
     Route("PUT", f"{PREFIX}/quotes/{{symbol}}", set_quote, ANYONE, table=house.QuotePrices),
     Route("DELETE", f"{PREFIX}/quotes/{{symbol}}", withdraw_quote, ANYONE),
+    Route("POST", f"{PREFIX}/participants/{{participant}}/deposits", add_deposit, ANYONE),
     Route("POST", f"{PREFIX}/reset", reset, ANYONE),
+    Route("POST", f"{PREFIX}/restart", restart, ANYONE),
 )

@@ -61,6 +61,7 @@ from ordinal.sandbox.steps import (
     StepError,
     choose_reason,
     count_share,
+    explain_fix_only,
     list_changes,
     select_fill,
 )
@@ -125,10 +126,17 @@ class Script:
     def _first_order(self) -> Order | None:
         return self.kept[0] if self.kept else self.order
 
+    @property
+    def _is_for_token(self) -> bool:
+        """Whether the member API reports the outcome, so that the sandbox cannot keep the order or send a message."""
+        return _is_for_token(self.request, self.order)
+
     def plan(self, step: Step) -> Records:
         """Yield the records of a step that is not a fault. Raises StepError."""
         if step.do == "silent":
             return
+        if step.do in ("send", "pending") and self._is_for_token:
+            raise StepError(explain_fix_only(step.do))
         if step.do == "send":
             for message in self.render(step):
                 yield self.send(message)
@@ -320,7 +328,7 @@ class Script:
     def exceeds_matcher(self, step: Step) -> bool:
         """Return whether a step gives a scripted order terms or a fill that the matcher cannot represent."""
         order, request = self.order, self._find_unanswered()
-        if order is None or not order.is_scripted:
+        if order is None or not order.is_scripted or self._is_for_token:
             return False
         if not order.is_open and not (step.do == "correct" and order.cum_qty == order.attributes.quantity):
             return False
@@ -402,6 +410,7 @@ class Script:
         if (
             step.do == "fill"
             and self._ended_as is not None
+            and not self._is_for_token
             and order is not None
             and order.report
             and not order.is_open
@@ -482,6 +491,10 @@ class Script:
         return int(ticks)
 
 
+def _is_for_token(request: Request | None, order: ClientOrder | None) -> bool:
+    return (request is not None and request.is_from_token) or (order is not None and order.entry.is_from_token)
+
+
 def _aim_at(order: ClientOrder, request: Request, is_rejected: bool) -> SessionRecord:
     """Return the record of a cancel, replace or status request so that the matcher finds its order.
 
@@ -498,7 +511,8 @@ def _aim_at(order: ClientOrder, request: Request, is_rejected: bool) -> SessionR
     head = subject.sequence_index, subject.msg_seq_num, subject.route, *ids
     if request.kind == "cancel":
         return CancelOrder(*head, terms.side)
-    if order.is_scripted and not order.fits(request):  # it is rejected, or too late, so its terms do not matter
+    if order.is_scripted and not order.fits(request) and not _is_for_token(request, order):
+        # It is rejected, or too late, so its terms do not matter.
         return ReplaceOrder(*head, None, terms.side, terms.order_type, None, None, None, order.units)
     return replace(subject, order_position=order.position, symbol=terms.symbol)
 

@@ -3,8 +3,8 @@
 import asyncio
 import shutil
 import socket
-from collections.abc import Callable, Mapping
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -28,7 +28,7 @@ from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.sites import check_fetch_site
 from ordinal.gateway.message_log.files import UNIDENTIFIED
-from ordinal.sandbox.proxy import Handover
+from ordinal.sandbox.proxy import Handover, Proxy
 from ordinal.sandbox.routes import ROUTES, Context
 from ordinal.sandbox.rules import Rules
 from ordinal.sandbox.steps import StepError
@@ -117,11 +117,15 @@ class Sandbox:
 
     # --- the venue
 
-    async def _start(self, entities: Entities, rules: Rules, handover: Handover | None = None) -> None:
+    async def _start(
+        self, entities: Entities, rules: Rules, handover: Handover | None = None, earlier: Proxy | None = None
+    ) -> None:
         venue = self._venue = SandboxVenue(declare_entities(self._config, entities), rules, ROUTES, self._serve_http)
         await venue.open(self._dialect)
         if handover is not None:
             await venue.proxy.resume(handover)
+        if earlier is not None:
+            venue.proxy.continue_from(earlier)
         venue.failed.add_done_callback(lambda failed: self._on_failure(venue, failed.result()))
         self._is_open.set()
 
@@ -145,18 +149,31 @@ class Sandbox:
         return await asyncio.shield(self._replace_venue(entities, rules or Rules(self._first_rules), keeps_sessions))
 
     async def _replace_venue(self, entities: Entities, rules: Rules, keeps_sessions: bool) -> SandboxVenue:
+        async with self._change_venue():
+            handover = await self._venue.detach_clients() if keeps_sessions else None
+            await self._venue.close()
+            shutil.rmtree(default_data_dir(self._config.file))
+            self._config = write_config(self._directory, is_exposed=not is_loopback(self._host))
+            await self._start(entities, rules, handover)
+            return self._venue
+
+    async def _restart(self) -> None:
+        """Stop the venue as a signal would, and start it again from its log, with the same rules."""
+        async with self._change_venue():
+            stopped = self._venue
+            await stopped.proxy.log_out()
+            await stopped.close()
+            await self._start(Entities(), stopped.driver.rules, earlier=stopped.proxy)
+
+    @asynccontextmanager
+    async def _change_venue(self) -> AsyncIterator[None]:
         async with self._changing:
             self._is_open.clear()
             try:
-                handover = await self._venue.detach_clients() if keeps_sessions else None
-                await self._venue.close()
-                shutil.rmtree(default_data_dir(self._config.file))
-                self._config = write_config(self._directory, is_exposed=not is_loopback(self._host))
-                await self._start(entities, rules, handover)
+                yield
             except Exception as error:
                 self._end(repr(error))
                 raise
-            return self._venue
 
     # --- the ports
 
@@ -189,8 +206,8 @@ class Sandbox:
         async def wait_until_open(request: web.Request, handler: Handler) -> web.StreamResponse:
             await self._is_open.wait()
             if application is not self._application:
-                raise ApiError("not_ready", "the sandbox was reset; repeat the request on a new connection")
-            return await handler(request)
+                raise ApiError("not_ready", "the sandbox has started again; repeat the request on a new connection")
+            return await self._venue.members.serve(request, handler)
 
         async def serve(route: Route, request: web.Request) -> web.StreamResponse:
             check_fetch_site(request.headers)
@@ -201,7 +218,8 @@ class Sandbox:
             body = body or (b"" if route.body in (None, bytes) else b"{}")
             async with self._serving:
                 await self._is_open.wait()  # a reset outlasts a request that was cancelled
-                context = Context(self._venue, self._ports, self._reset, self._tls.authority if self._tls else None)
+                authority = self._tls.authority if self._tls else None
+                context = Context(self._venue, self._ports, self._reset, self._restart, authority)
                 try:
                     result = await route.call(context, list_parameters(request), body)
                 except StepError as error:

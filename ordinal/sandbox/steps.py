@@ -17,6 +17,8 @@ ENDINGS = {
     "reject": OrdStatus.REJECTED,
     "done_for_day": OrdStatus.DONE_FOR_DAY,
 }
+FIX_ONLY = ("send", "skip", "duplicate", "garble")
+"""The steps and faults for which the member API has no equivalent."""
 _DEFAULT_REASONS = {
     Tag.ORD_REJ_REASON: 0,
     Tag.CXL_REJ_REASON: 2,
@@ -39,6 +41,11 @@ class OrderEndedError(StepError):
 
 class NotLoggedOnError(StepError):
     """A step would end a connection, but the client has none."""
+
+
+def explain_fix_only(name: str) -> str:
+    """Return why a step or a fault cannot be applied to a client of the member API."""
+    return f"{name} applies only to FIX clients, not to the member API"
 
 
 def choose_reason(step: Step, tag: bytes) -> int:

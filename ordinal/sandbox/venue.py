@@ -21,6 +21,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import DECODER_SERVICE, ProcessConfig
+from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.records.trading import scripts
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Participant
 from ordinal.exchange.records.trading.ids import SANDBOX_NAME, find_run_suffix
@@ -30,11 +31,15 @@ from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.sites import ANY_HOST
 from ordinal.gateway.http.tokens import DEMO, hash_token
+from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.run_gateway import Gateway, run_gateway
 from ordinal.gateway.sessions.ports.registry import Application
+from ordinal.monitor.monitor import Monitor
+from ordinal.sandbox.balances import SandboxValuer
 from ordinal.sandbox.combined_port import CombinedApplication
 from ordinal.sandbox.driver import RuleDriver
 from ordinal.sandbox.first_use import PASSWORD_HASH, FirstUse
+from ordinal.sandbox.members import SandboxMembers
 from ordinal.sandbox.proxy import LOGON_TIMEOUT_S, Handover, Proxy
 from ordinal.sandbox.rules import Rules
 from ordinal.sandbox.run_ids import RunIds, create_suffix
@@ -110,6 +115,8 @@ class SandboxVenue:
     operator: OperatorService
     proxy: Proxy
     driver: RuleDriver
+    members: SandboxMembers
+    valuer: SandboxValuer
     _gateway: Gateway
 
     def __init__(self, venue: Venue, rules: Rules, routes: tuple[Route, ...], serve: Serve) -> None:
@@ -123,7 +130,7 @@ class SandboxVenue:
         self._stack = AsyncExitStack()
         bodies = import_bodies(self._config) | {
             "gateway": partial(run_gateway, adapt=self._adapt_gateway),
-            "monitor": partial(run_monitor, extension=self),
+            "monitor": partial(run_monitor, extension=self, create=self._create_members),
         }
         self._host = Host(self._config, bodies, held=self._config.services)
 
@@ -145,6 +152,8 @@ class SandboxVenue:
         self.proxy = Proxy(self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)))
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
         self.driver = self.proxy.driver = RuleDriver(client, self._rules, self.proxy, first_use.instruments)
+        self.members.proxy = self.valuer.proxy = self.proxy
+        self.proxy.tokens = self.members
         client.start()
         self._watch(client.failed)
         self._stack.push_async_callback(client.close)
@@ -194,6 +203,13 @@ class SandboxVenue:
         self._gateway = gateway
         gateway.order_entry.holds_requests = True
         return CombinedApplication(gateway.order_entry, gateway.market_data)
+
+    def _create_members(
+        self, monitor: Monitor, source: MarketDataSource, venue: Venue, service: Service
+    ) -> tuple[SandboxMembers, SandboxValuer]:
+        self.members = SandboxMembers(monitor, source, venue, service.connect)
+        self.valuer = SandboxValuer(monitor, source, self._data_dir / "deposits.json")
+        return self.members, self.valuer
 
     def serve(self, application: web.Application, operator: OperatorService, limits: ListenerLimits) -> None:
         """See Extension."""

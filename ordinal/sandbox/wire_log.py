@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import msgspec
 
 from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.trading.entities import find_token_name
 from ordinal.gateway.message_log.files import ChunkKind, MessageLogEntry
 from ordinal.history.messages import entry_to_json, format_entry
 from ordinal.sandbox.wire import mask_credentials
@@ -79,7 +80,12 @@ class WireLog:
 
     def select(self, after: int, session: str) -> Iterator[MessageLogEntry]:
         """Yield the entries with a number above `after`, of one session unless that is empty."""
-        return (it for it in self._entries if it.connection > after and session in ("", it.gateway))
+        return (it for it in self._entries if it.connection > after and selects(session, it.gateway))
+
+
+def selects(name: str, session: str) -> bool:
+    """Return whether a query's `name` selects a session. It may be empty, or the name of the session's token."""
+    return not name or name in (session, find_token_name(session))
 
 
 def present_entry(entry: MessageLogEntry) -> LoggedMessage:

@@ -11,8 +11,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote
+from weakref import WeakSet
 
 from ordinal.api.errors import ApiError
 from ordinal.client.sandbox import call_sandbox
@@ -21,6 +22,9 @@ from ordinal.exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.history.field_names import FIELD_NAMES
 from ordinal.testing.faults import Fault, decode_fault, encode_fault
 from ordinal.testing.messages import Key, ReceivedMessage
+
+if TYPE_CHECKING:
+    from ordinal.client.member import Client
 
 Table = Mapping[str, object]
 """The keys of a config table, or of a rule."""
@@ -79,6 +83,8 @@ class TemporaryVenue:
         self._start: dict[str, Any] = {"instruments": instruments, "sessions": sessions, "book": book, "rules": rules}
         self._directory = directory
         self._awaited: set[int] = set()
+        self._clients: WeakSet[Client] = WeakSet()
+        """A client that is no longer referred to closes itself."""
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
@@ -95,7 +101,9 @@ class TemporaryVenue:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._stack.close()
+        with self._stack:
+            for client in self._clients:
+                client.close()
 
     def reset(
         self,
@@ -116,6 +124,36 @@ class TemporaryVenue:
         self._awaited.clear()
         body = {"instrument": instruments, "session": sessions, "orders": book, "rules": _format_rules(rules)}
         self._call("POST", "/reset", body | {"keep_sessions": keep_sessions}, invalid=ConfigError)
+
+    def restart(self) -> None:
+        """Stop the venue, and start it again on the same ports with its orders, fills, quotes and rules.
+
+        Every connection is lost. A `Client` reconnects by itself, and a FIX client gets a Logout.
+        """
+        self._call("POST", "/restart")
+
+    # --- the member API
+
+    def open_client(self, participant: str) -> "Client":
+        """Return a client that trades as a participant, which is created if it is new. Its name is also its token.
+
+        The client outlasts a reset, and is closed with the venue. Raises ValueError for a name that is not allowed.
+        """
+        from ordinal.client.member import Client  # tests of FIX clients need not load aiohttp
+
+        client = Client(self.url, participant)
+        try:
+            if client.get_identity().participant != participant:
+                raise ValueError(f"participant {participant!r}: allowed: 1 to 32 of A-Z a-z 0-9 _ . -")
+        except ApiError as error:
+            raise ValueError(f"participant {participant!r}: {error.message}") from None
+        self._clients.add(client)
+        return client
+
+    def deposit(self, participant: str, asset: str, amount: Price) -> None:
+        """Add an amount to a participant's balance, or take a negative one off. Raises ValueError."""
+        body = {"asset": asset, "amount": _format_number(amount)}
+        self._call("POST", f"/participants/{quote(participant, safe='')}/deposits", body)
 
     # --- what the venue does
 
@@ -155,7 +193,7 @@ class TemporaryVenue:
         Raises ValueError if a price is invalid, or if the instrument does not trade.
         """
         sides = (("bid", bid), ("ask", ask))
-        prices = {key: it if isinstance(it, str) else f"{Decimal(str(it)):f}" for key, it in sides if it is not None}
+        prices = {key: _format_number(it) for key, it in sides if it is not None}
         self._call("PUT", f"/quotes/{quote(symbol, safe='')}", prices)
 
     def withdraw_quote(self, symbol: str) -> None:
@@ -252,6 +290,10 @@ class TemporaryVenue:
             if error.code == "unreachable":
                 raise CheckFailedError(f"{error.message}; see {self.directory / 'venue.log'}") from error
             raise (invalid if error.code == "invalid_request" else ValueError)(error.message) from None
+
+
+def _format_number(number: Price) -> str:
+    return number if isinstance(number, str) else f"{Decimal(str(number)):f}"
 
 
 def _format_rules(rules: RuleSource) -> str:

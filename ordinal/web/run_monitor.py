@@ -1,6 +1,7 @@
 """The monitor service, which also serves the operator API."""
 
 import asyncio
+from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
@@ -11,6 +12,7 @@ from aiohttp import web
 
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.config.deployment import admin_socket, deployment_path, load_deployment
+from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.hosting.status_client import open_status_client
@@ -49,10 +51,22 @@ class Extension(Protocol):
         """Add the routes to the application, and serve it."""
 
 
-async def run_monitor(config: ProcessConfig, service: Service, extension: Extension | None = None) -> int:
+def _create_members(
+    monitor: Monitor, source: MarketDataSource, venue: Venue, service: Service
+) -> tuple[Members, Valuer]:
+    return Members(monitor, venue, service.connect), Valuer(monitor, source)
+
+
+CreateMembers = Callable[[Monitor, MarketDataSource, Venue, Service], tuple[Members, Valuer]]
+"""Returns what the member API relies on. A sandbox has its own."""
+
+
+async def run_monitor(
+    config: ProcessConfig, service: Service, extension: Extension | None = None, create: CreateMembers = _create_members
+) -> int:
     """Monitor the venue and serve HTTP until stopped. Return the exit code: 1 if a port cannot be bound."""
     async with open_status_client(config) as client:
-        return await _serve_http(config, service, Monitor(config, client, service.connect), extension)
+        return await _serve_http(config, service, Monitor(config, client, service.connect), extension, create)
 
 
 def build_applications(
@@ -73,8 +87,7 @@ def build_applications(
     operator_api.add_to_socket(local)
     member_api = MemberApi(monitor, members, valuer, timeout_ms)
     member_api.add_to(public)
-    if extension is None:  # a sandbox takes orders only through its proxy, and its config does not have its ports
-        member_api.add_to(main)
+    member_api.add_to(main)
     add_open_routes(public, [LEADERBOARD_ROUTE], serve_with_context(valuer, timeout_ms))
     join_api = JoinApi(monitor, operator, valuer.ledger, timeout_ms)
     join_api.add_to(main)
@@ -82,19 +95,21 @@ def build_applications(
     return main, public, local
 
 
-async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor, extension: Extension | None) -> int:
+async def _serve_http(
+    config: ProcessConfig, service: Service, monitor: Monitor, extension: Extension | None, create: CreateMembers
+) -> int:
     assert config.monitor is not None
     source = MarketDataSource(config, service.connect, lambda: monitor.entities)
     await monitor.poll_once()
     http = config.limits.select(HttpLimits)
     limits = ListenerLimits(http.http_connections, http.http_client_timeout_ms, _HEADER_BYTES)
-    entry, api = config.monitor, PublicApi(source, http, monitor.disconnects)
     deployment = load_deployment(Path(config.data_dir))
     if deployment is None:
         log.error("cannot read the deployment", path=str(deployment_path(Path(config.data_dir))))
         return 1
-    operator, members = OperatorService(deployment, config.path), Members(monitor, deployment.venue, service.connect)
-    valuer = Valuer(monitor, source)
+    operator = OperatorService(deployment, config.path)
+    members, valuer = create(monitor, source, deployment.venue, service)
+    entry, api = config.monitor, PublicApi(source, http, monitor.disconnects)
     main, public, local = build_applications(monitor, api, operator, members, valuer, extension)
     ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
     if entry.public_port is not None:
@@ -117,10 +132,8 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
         path = admin_socket(Path(config.data_dir), config.name)
         stack.push_async_callback(HttpListener(bind_unix(path), local, limits, None, monitor.disconnects).close)
         stack.callback(path.unlink, missing_ok=True)
-        work = [monitor.watch(), source.run(), members.run()]
-        if extension is None:
-            monitor.describe_member_outage = members.gateways.describe_outage
-            work.append(members.gateways.run())
+        monitor.describe_member_outage = members.gateways.describe_outage
+        work = [monitor.watch(), source.run(), members.run(), members.gateways.run()]
         work += (operator.complete_plans(monitor.plan_committed), operator.adopt_rules(monitor))
         work.append(operator.pay_results(monitor))
         if deployment.venue.nodes:

@@ -5,7 +5,7 @@ It has no queue. Its backlog is a position in each user stream, so a slow reader
 
 import asyncio
 import socket
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any, TypeVar
@@ -57,6 +57,8 @@ class _Envelope(msgspec.Struct):
 class MemberConnection:
     """Serves one client. `authenticate` returns the access of a secret, or raises ApiError."""
 
+    admit: Callable[[str], Awaitable[None]] | None = None
+    """See Members."""
     _access: TokenAccess
     _positions: Positions
     """The positions after the last event that was sent."""
@@ -148,6 +150,8 @@ class MemberConnection:
         hello = _decode(first.data, Authenticate) if first.type is WSMsgType.TEXT else None
         if hello is None:
             raise ApiError("invalid_request", "the first message must be `authenticate`, with a token and any cursor")
+        if self.admit is not None:
+            await self.admit(hello.token.strip())
         async with attempt_secret(self._request, hello.token.strip()):
             access = self._access = self._authenticate(hello.token)
         if len(access.sockets) >= MEMBER_SOCKETS:

@@ -100,6 +100,9 @@ class Members:
             self._accesses[token_hash] = TokenAccess(token, reports, session, self._attempts.setdefault(reports, {}))
         return self._accesses[token_hash]
 
+    async def admit(self, secret: str) -> None:
+        """Do nothing. A sandbox creates a token here, before a WebSocket's secret is checked."""
+
     async def run(self) -> None:
         """Close idle tokens until cancelled, and then all."""
         try:
@@ -118,8 +121,11 @@ class Members:
             reader.client.start()
         members = self._readers[partition].members
         if participant not in members:
-            members[participant] = MemberReports(participant, self._venue.symbol_partitions, self._readers[partition])
+            members[participant] = self._create_reports(participant, self._readers[partition])
         return members[participant]
+
+    def _create_reports(self, participant: str, reader: UserPartitionReader) -> MemberReports:
+        return MemberReports(participant, self._venue.symbol_partitions, reader)
 
     def _on_failure(self, reader: UserPartitionReader) -> None:
         failed = reader.client.failed

@@ -13,6 +13,7 @@ from ordinal.exchange.records.trading import user_feed
 from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType, OrdStatus, Side, TimeInForce
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
 from ordinal.times import MICROSECOND_NS, UtcNs
@@ -174,6 +175,8 @@ def present_fill(partition: str, record: user_feed.Fill | user_feed.FillAmended)
 def explain_reject(record: tape.OrderRejected | tape.RequestRejected | tape.MassResponse) -> tuple[str, str]:
     """Return the code and the sentence of a reject."""
     assert record.reject_reason is not None
+    if record.reject_reason is RejectReason.SCRIPTED:
+        return _explain_scripted_reject(record.detail)
     code, _, message = format_request_reject(record.reject_reason, record.detail).partition(": ")
     return code, message
 
@@ -181,6 +184,14 @@ def explain_reject(record: tape.OrderRejected | tape.RequestRejected | tape.Mass
 def present_news(record: NewsDelivered) -> News:
     """Describe a news item."""
     return News(record.id, _present_time(record.time), record.headline, record.text, record.is_private)
+
+
+def _explain_scripted_reject(fix_fields: str) -> tuple[str, str]:
+    """Return the code and the sentence in the Text(58) of a sandbox's step. The text need not start with a code."""
+    fields = dict(field.partition("=")[::2] for field in fix_fields.split("\x01"))
+    text = fields.get("58") or format_request_reject(RejectReason.SCRIPTED, "")
+    code, _, message = text.partition(": ")
+    return (code, message) if code in RejectReason.__members__ else (RejectReason.SCRIPTED.name, text)
 
 
 def present_settlement(record: tape.PositionSettled) -> Settlement:

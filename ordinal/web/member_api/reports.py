@@ -6,7 +6,7 @@ Everything here is a cache of the log, and is loaded again after a restart.
 import asyncio
 import contextlib
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple, TypeVar, cast
@@ -65,8 +65,9 @@ def format_cursor(positions: Mapping[str, int]) -> str:
 class ReportStream:
     """What one user stream says up to `end`. Old records are kept encoded, which takes a third of the memory."""
 
-    def __init__(self, partition: str, participant: str) -> None:
-        self.partition = partition
+    def __init__(self, partition: str, participant: str, run_suffix: str = "") -> None:
+        self.partition = partition + run_suffix
+        """The symbol partition, as it appears in IDs and cursors."""
         self.name = user_stream(partition, participant)
         self.end = 0
         self.open: dict[int, tape.OrderReport] = {}
@@ -178,13 +179,19 @@ def _remember(records: OrderedDict[_Key, _Value], key: _Key, value: _Value) -> N
 
 
 class MemberReports:
-    """A participant's user streams and its news stream. They are current once `load` has returned."""
+    """A participant's user streams and its news stream. They are current once `load` has returned.
 
-    def __init__(self, participant: str, symbol_partitions: Iterable[str], reader: "UserPartitionReader") -> None:
-        self.streams = {name: ReportStream(name, participant) for name in symbol_partitions}
-        self.news = ReportStream(select_news_partition(self.streams), name_mailbox(participant))
+    Only a sandbox has a `run_suffix`, which it adds to the partition in each ID and cursor (decision 197).
+    """
+
+    def __init__(
+        self, participant: str, symbol_partitions: Collection[str], reader: "UserPartitionReader", run_suffix: str = ""
+    ) -> None:
+        self.streams = {name + run_suffix: ReportStream(name, participant, run_suffix) for name in symbol_partitions}
+        self.news = ReportStream(select_news_partition(symbol_partitions), name_mailbox(participant), run_suffix)
         self.event_streams = self.streams | {NEWS: self.news}
         """The streams that a cursor covers."""
+        self.by_name = {stream.name: stream for stream in self.event_streams.values()}
         self.reader = reader
         self.sessions: dict[str, Callable[[str, tape.Report], None]] = {}
         """By CompID: what receives the responses to a session's requests, with their symbol partitions."""
@@ -315,11 +322,9 @@ class UserPartitionReader:
         if run.first > end:
             raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {end}")
         self.ends[run.stream] = max(end, run.first + len(run.payloads))
-        partition, _, recipient = run.stream.partition("/")
-        if (member := self.members.get(recipient)) is not None and partition in member.streams:
-            member.extend(member.streams[partition], run.first, run.payloads)
-        elif (member := self.members.get(recipient.partition("/")[0])) is not None and run.stream == member.news.name:
-            member.extend(member.news, run.first, run.payloads)
+        member = self.members.get(run.stream.partition("/")[2].partition("/")[0])
+        if member is not None and run.stream in member.by_name:
+            member.extend(member.by_name[run.stream], run.first, run.payloads)
 
     def on_level(self, end: End) -> None:
         """Do nothing: this reader tracks stream positions only."""

@@ -89,7 +89,9 @@ class MemberApi:
         return await send_result(request, result, self._timeout_ms)
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
-        return await MemberConnection(request, self._authenticate, self._turns, self._timeout_ms).serve()
+        connection = MemberConnection(request, self._authenticate, self._turns, self._timeout_ms)
+        connection.admit = self._members.admit
+        return await connection.serve()
 
 
 async def _run_charged(

@@ -1,0 +1,54 @@
+"""The balances and positions of a sandbox's member API: a participant's deposits, and what its fills add up to."""
+
+from decimal import Context, Decimal
+from pathlib import Path
+
+import msgspec
+
+from ordinal.api.errors import ApiError
+from ordinal.exchange.records.amounts import EXACT_DECIMALS
+from ordinal.files import write_private_file
+from ordinal.gateway.ledger_api.responses import Balance, Balances
+from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.monitor.monitor import Monitor
+from ordinal.sandbox.proxy import Proxy
+from ordinal.web.valuation import Valuer
+
+MAX_DEPOSITS = 10_000
+"""Maximum pairs of a participant and an asset that have had a deposit."""
+_EXACT = Context(prec=200)
+
+_Deposits = dict[str, dict[str, Decimal]]
+
+
+class SandboxValuer(Valuer):
+    """Values members without a ledger. `file` keeps the deposits across restarts."""
+
+    proxy: Proxy
+
+    def __init__(self, monitor: Monitor, source: MarketDataSource, file: Path) -> None:
+        super().__init__(monitor, source)
+        self._file = file
+        self._deposits = msgspec.json.decode(file.read_bytes(), type=_Deposits) if file.exists() else {}
+
+    def deposit(self, participant: str, asset: str, amount: Decimal) -> None:
+        """Add to a balance. The participant need not exist yet. Raises ApiError."""
+        own = self._deposits.get(participant, {})
+        if asset not in own and sum(map(len, self._deposits.values())) >= MAX_DEPOSITS:
+            raise ApiError("too_large", f"the sandbox has deposits for {MAX_DEPOSITS} balances; reset it")
+        self._deposits[participant] = own | {asset: _EXACT.add(own.get(asset, 0), amount)}
+        write_private_file(self._file, msgspec.json.encode(self._deposits).decode())
+
+    async def read_balances(self, participant: str) -> Balances:
+        """See Valuer. Nothing is reserved, because no order is checked against a balance."""
+        traded = self.proxy.driver.orders.holdings.sum_assets(participant, self._monitor.entities.last_settings)
+        deposits, balances = self._deposits.get(participant, {}), {}
+        for asset in sorted({*traded, *deposits}):
+            deposited = deposits.get(asset, Decimal(0))
+            total = _format(_EXACT.add(deposited, _EXACT.scaleb(traded[asset], -EXACT_DECIMALS)))
+            balances[asset] = Balance(total, "0", "0", total, "0", _format(deposited))
+        return Balances(participant, balances)
+
+
+def _format(amount: Decimal) -> str:
+    return f"{_EXACT.normalize(amount):f}"
