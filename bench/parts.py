@@ -26,6 +26,7 @@ PARTS = {
     "market_data": "bench.market_data:measure",
     "quiet_market": "bench.quiet_market:measure",
     "member_api": "bench.member_api:measure",
+    "game": "bench.game:measure",
     "cluster": "bench.cluster.comparison:measure",
     "failover": "bench.cluster.failover:measure",
     "ledger": "bench.ledger.throughput:measure",

@@ -6,6 +6,7 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict, replace
 
+from ordinal.admin.cleared_trades import list_cleared_trades
 from ordinal.admin.context import (
     ByCompId,
     ByName,
@@ -139,6 +140,7 @@ LIST_ROUTES = (
     Route("GET", f"{PREFIX}/participants/{{name}}", get_participant, "viewer"),
     Route("GET", f"{PREFIX}/sessions/{{comp_id}}", get_session, "viewer"),
     Route("GET", f"{PREFIX}/orders", list_open_orders, "viewer"),
+    Route("GET", f"{PREFIX}/trades", list_cleared_trades, "viewer"),
     Route("GET", f"{PREFIX}/commands", list_commands, "viewer"),
     Route("GET", f"{PREFIX}/tokens", list_tokens, "administrator"),
 )

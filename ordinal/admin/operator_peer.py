@@ -28,6 +28,7 @@ from ordinal.exchange.streams.api import (
     ForeignRecordsError,
     Publication,
     ReadRun,
+    StreamBatch,
     StreamClient,
     StreamClientError,
     retry_until_connected,
@@ -245,15 +246,18 @@ class OperatorPeer:
 
     async def read_from(self, partition: str, stream: str, first: int) -> tuple[Epoch | None, list[bytes]]:
         """Return a partition's epoch, and a stream's payloads from `first`. Raises as `read` does."""
-        client = self._clients[partition]
         collected: list[bytes] = []
         last = False
         while not last:
-            read = partial(client.read_stream, partition, stream, StreamPosition(first + len(collected)))
-            async with self._limit_time(partition):
-                payloads, last = await retry_until_connected(read)
+            payloads, last = await self.read_batch(partition, stream, first + len(collected))
             collected += payloads
-        return client.epoch(partition), collected
+        return self._clients[partition].epoch(partition), collected
+
+    async def read_batch(self, partition: str, stream: str, first: int, max_records: int | None = None) -> StreamBatch:
+        """Return some payloads of a stream from `first`. `max_records` is a soft limit. Raises as `read` does."""
+        read = partial(self._clients[partition].read_stream, partition, stream, StreamPosition(first), max_records)
+        async with self._limit_time(partition):
+            return await retry_until_connected(read)
 
     async def read_commands(self, partition: str) -> list[bytes]:
         """Return the payloads of the `operator` and emergency streams, in the order in which the matcher reads them."""

@@ -25,6 +25,7 @@ from ordinal.cli.cluster_commands import nats_config, run_cluster
 from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.dropcopy_commands import dropcopy_app
 from ordinal.cli.fix_commands import certify, client, dictionary, replay
+from ordinal.cli.game_command import game
 from ordinal.cli.health_command import health
 from ordinal.cli.init_command import demo, init
 from ordinal.cli.invocation import RootGroup, invoke
@@ -279,7 +280,7 @@ def hash_password() -> None:
 
 
 _COMMANDS_BY_READER: dict[str, tuple[Callable[..., None], ...]] = {
-    "For newcomers": (demo, init),
+    "For newcomers": (demo, game, init),
     "For members": (client, certify, dictionary, replay),
     "For operators": (run, apply, run_cluster, process, nats_config, hash_password, status, health, backup, restore),
     "For support and compliance": (book, trace, messages, tail, audit, export, surveillance),

@@ -29,6 +29,7 @@ from ordinal.client.admin_messages import (
     AddMemberTokens,
     AdminCall,
     Apply,
+    ClearedTrades,
     Command,
     CorrectTrade,
     InstrumentEntry,
@@ -64,7 +65,14 @@ from ordinal.client.admin_messages import (
 from ordinal.client.http import NotSentError, convert_client_errors, format_target
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.records.tables import Table
-from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
+from ordinal.exchange.records.trading.entities import (
+    DEFAULT_SYMBOL_PARTITION,
+    Account,
+    Instrument,
+    Participant,
+    Session,
+    Token,
+)
 from ordinal.exchange.telemetry.reasons import reason_of
 
 _ORDERS_PER_PAGE = 10_000
@@ -355,6 +363,10 @@ class AdminClient:
             orders += page.orders
             if len(page.orders) < _ORDERS_PER_PAGE:
                 return OpenOrders(orders, len(orders))
+
+    async def list_trades(self, cursor: int = 0, partition: str = DEFAULT_SYMBOL_PARTITION) -> ClearedTrades:
+        """Return a page of a symbol partition's trades with both participants, oldest first. It needs a ledger."""
+        return await self._get(ClearedTrades, "/trades", partition=partition, cursor=str(cursor))
 
     async def list_commands(self, limit: int = 100) -> PastCommands:
         """Return the latest commands."""

@@ -1,5 +1,7 @@
 """The JSON of the operator API (docs/operators/operator-api.md). Docstrings appear in the OpenAPI document."""
 
+from datetime import datetime
+from decimal import Decimal
 from typing import Annotated, Any, Literal, NamedTuple
 
 from msgspec import Meta, Struct, field
@@ -280,6 +282,34 @@ class OpenOrder(Struct, frozen=True):
     price: str | None
     quantity: str
     open_quantity: str
+
+
+class ClearedTrade(Struct, frozen=True):
+    """A trade with the participants of both sides. A later entry with the same `trade_id` corrects or busts it.
+
+    A correction has the new terms, and a bust has the last ones. `time` is that of the trade.
+    """
+
+    kind: Literal["trade", "correction", "bust"]
+    trade_id: str
+    time: datetime
+    symbol: str
+    price: Decimal
+    quantity: Decimal
+    buyer: str
+    seller: str
+
+
+class ClearedTrades(Struct, frozen=True):
+    """Trades, oldest first. Pass `next` as `cursor` for later ones, which exist already unless the page `is_last`.
+
+    `settled` has the final price of each contract whose settlement is in this page. That follows all of its trades.
+    """
+
+    trades: list[ClearedTrade]
+    settled: dict[str, Decimal]
+    next: int
+    is_last: bool
 
 
 class PastCommand(Struct, frozen=True):

@@ -2,8 +2,8 @@
 
 import asyncio
 import re
-from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -211,10 +211,14 @@ class SandboxVenue:
         self.valuer = SandboxValuer(monitor, source, self._data_dir / "deposits.json")
         return self.members, self.valuer
 
-    def serve(self, application: web.Application, operator: OperatorService, limits: ListenerLimits) -> None:
+    @asynccontextmanager
+    async def serve(
+        self, application: web.Application, monitor: Monitor, operator: OperatorService, limits: ListenerLimits
+    ) -> AsyncIterator[tuple[()]]:
         """See Extension."""
         self.operator = operator
         self._serve(application, limits)
+        yield ()
 
 
 def _plan_process(venue: Venue, data_dir: Path) -> ProcessConfig:

@@ -201,8 +201,11 @@ def import_bodies(config: ProcessConfig) -> dict[str, Body]:
     return {name: getattr(importlib.import_module(_BODIES[name]), f"run_{name}") for name in config.services}
 
 
-def main() -> None:
-    """Run a process and exit. The only command-line argument is the path of the config that `ordinal` has written."""
+def main(replacements: Mapping[str, Body] | None = None) -> None:
+    """Run a process and exit. The only command-line argument is the path of the config that `ordinal` has written.
+
+    `replacements` has other code for some of its services.
+    """
     exit_with_supervisor()
     if len(sys.argv) != 2:
         sys.exit("usage: python -m ordinal.supervisor.host PROCESS_CONFIG.json")
@@ -216,6 +219,7 @@ def main() -> None:
     # Keep the committer thread's wait for the GIL shorter than a group commit.
     sys.setswitchinterval(0.0005)
     bodies = import_bodies(config)
+    bodies.update(replacements or {})
     if not any(name in _CYCLE_MAKERS for name in bodies):
         disable_collection()
     gc.freeze()  # a collection in a forked child, or after a failure, would otherwise copy and scan the modules

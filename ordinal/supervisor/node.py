@@ -54,10 +54,11 @@ async def run_venue(
     announce: Callable[[bool], None],
     bots: BotPlan | None = None,
     node: str | None = None,
+    host_module: str = HOST_MODULE,
 ) -> None:
     """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
 
-    `announce` receives whether this start has created the venue.
+    `announce` receives whether this start has created the venue. Each process runs `host_module`.
 
     On JetStream, run only the processes of `node`. Raises UsageError if `data_dir`, a port or `node` is in use or the
     config does not fit the published entities,
@@ -72,7 +73,7 @@ async def run_venue(
         write_deployment(venue, data_dir)
         for config in plan.values():
             write_process_config(config)
-        supervisor = _Node(venue, data_dir, plan, bots)
+        supervisor = _Node(venue, data_dir, plan, bots, host_module)
         async with relay_statuses(peer_config(venue, data_dir, OPERATOR, node), node, plan):
             await supervisor.run(announce)
 
@@ -145,12 +146,14 @@ def write_process_config(config: ProcessConfig) -> Path:
 class _Node:
     """Starts and stops the venue's processes in dependency order."""
 
-    def __init__(self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig], bots: BotPlan | None) -> None:
+    def __init__(
+        self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig], bots: BotPlan | None, host_module: str
+    ) -> None:
         self._venue = venue
         self._data_dir = data_dir
         self._log = logger(venue=venue.name)
         self._configs = plan
-        self._processes = {name: self._supervise(config) for name, config in plan.items()}
+        self._processes = {name: self._supervise(config, host_module) for name, config in plan.items()}
         # The bots are clients: they are not in the node's status, so their failure does not affect health.
         self._bots = None if bots is None else self._supervise_bots(bots)
         self._tasks: list[asyncio.Task[None]] = []
@@ -158,8 +161,8 @@ class _Node:
         self._force_stop = asyncio.Event()
         self._is_open = False
 
-    def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
-        command = command_line(HOST_MODULE, config.path)
+    def _supervise(self, config: ProcessConfig, host_module: str) -> SupervisedProcess:
+        command = command_line(host_module, config.path)
         limits = self._venue.limits.select(SupervisionLimits)
         policy = RestartPolicy(limits.crashes_per_minute)
         return SupervisedProcess(

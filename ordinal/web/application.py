@@ -32,8 +32,8 @@ def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route,
             web.get("/metrics", partial(_serve_metrics, monitor)),
             web.get("/health/live", _serve_liveness),
             web.get("/health/ready", partial(_serve_readiness, monitor)),
-            web.get("/", partial(_serve_file, _STATIC / "index.html")),
-            *_list_static_routes(),
+            web.get("/", partial(serve_file, _STATIC / "index.html")),
+            *list_static_routes(_STATIC, "/static"),
         ]
     )
     api.add_to(application)
@@ -58,13 +58,13 @@ def _create_application(monitor: Monitor, build_openapi: Callable[[], object]) -
     return application
 
 
-def _list_static_routes() -> list[web.RouteDef]:
+def list_static_routes(directory: Path, prefix: str) -> list[web.RouteDef]:
     """Return one route per file, so that no path from a client reaches the file system."""
-    files = (file for file in _STATIC.rglob("*") if file.is_file())
-    return [web.get(f"/static/{file.relative_to(_STATIC)}", partial(_serve_file, file)) for file in files]
+    files = (file for file in directory.rglob("*") if file.is_file())
+    return [web.get(f"{prefix}/{file.relative_to(directory)}", partial(serve_file, file)) for file in files]
 
 
-async def _serve_file(file: Path, request: web.Request) -> web.Response:
+async def serve_file(file: Path, request: web.Request) -> web.Response:
     """Send a small file. aiohttp's FileResponse would read it in threads, whose time no peer pays for."""
     status = file.stat()
     headers = {"ETag": f'"{status.st_mtime_ns:x}-{status.st_size:x}"'}

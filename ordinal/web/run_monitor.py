@@ -1,8 +1,8 @@
 """The monitor service, which also serves the operator API."""
 
 import asyncio
-from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Callable, Iterable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -47,8 +47,10 @@ class Extension(Protocol):
 
     routes: tuple[Route, ...]
 
-    def serve(self, application: web.Application, operator: OperatorService, limits: ListenerLimits) -> None:
-        """Add the routes to the application, and serve it."""
+    def serve(
+        self, application: web.Application, monitor: Monitor, operator: OperatorService, limits: ListenerLimits
+    ) -> AbstractAsyncContextManager[Iterable[asyncio.Task[None]]]:
+        """Add the routes to the application, and serve it. Yield the tasks whose failure must end the monitor."""
 
 
 def _create_members(
@@ -144,10 +146,13 @@ async def _serve_http(
             stack.callback(task.cancel)
         with suppress(TimeoutError):  # a venue that is announced as open must accept its tokens
             await asyncio.wait_for(monitor.plan_committed.wait(), _FIRST_READ_S)
-        if extension is not None:
-            extension.serve(main, operator, limits)
+        extended = (
+            ()
+            if extension is None
+            else await stack.enter_async_context(extension.serve(main, monitor, operator, limits))
+        )
         service.report(monitor.status)
-        await service.wait(tasks)
+        await service.wait([*tasks, *extended])
     return 0
 
 

@@ -63,11 +63,13 @@ class RunningVenue:
         program: Sequence[str] = (ORDINAL,),
         detached: bool = False,
         log: Path | None = None,
+        subcommand: str = "run",
+        port_base: int | None = None,
     ) -> None:
         self.data = data
         self.config = config
         is_cluster = 'engine = "jetstream"' in config.read_text()
-        self.port_base = free_port_base(CLUSTER_PORT_OFFSETS if is_cluster else PORT_OFFSETS)
+        self.port_base = port_base or free_port_base(CLUSTER_PORT_OFFSETS if is_cluster else PORT_OFFSETS)
         self.order_entry_port = self.port_base + ORDER_ENTRY_OFFSET
         self.drop_copy_port = self.port_base + DROP_COPY_OFFSET
         self.market_data_port = self.port_base + MARKET_DATA_OFFSET
@@ -75,7 +77,7 @@ class RunningVenue:
         self.ledger_url = f"http://{HOST}:{self.port_base + LEDGER_OFFSET}"
         self.log = log or data.with_name(f"{data.name}.log")
         self._output = self.log.with_suffix(".out")
-        command = [*program, "run-cluster" if is_cluster else "run", str(config), *options]
+        command = [*program, "run-cluster" if is_cluster else subcommand, str(config), *options]
         command += ["--data", str(data), "--port-base", str(self.port_base)]
         with self._output.open("wb") as stdout, self.log.open("ab") as stderr:
             self.process = subprocess.Popen(

@@ -1,0 +1,83 @@
+"""The operator's list of trades with both participants. Docstrings appear in the OpenAPI document.
+
+It reads the stream that the clearing partitioner writes for the ledger. That has only settled trades, and the same
+positions after any crash, so a position serves as the cursor.
+"""
+
+from datetime import timedelta
+from decimal import Decimal
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from ordinal.admin.context import Context
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
+from ordinal.client.admin_messages import ClearedTrade, ClearedTrades
+from ordinal.exchange.record_text import UNIX_EPOCH
+from ordinal.exchange.records.codec import decimal_text
+from ordinal.exchange.records.ledger.names import TRADES_PREFIX
+from ordinal.exchange.records.ledger.trades import (
+    SettleContract,
+    TradeBusted,
+    TradeCorrected,
+    TradeExecuted,
+    decode_market_record,
+)
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
+from ordinal.exchange.records.trading.ids import format_trade_id
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.times import MICROSECOND_NS
+
+_PAGE_RECORDS = 1_000
+_KINDS: dict[type, Literal["trade", "correction", "bust"]] = {
+    TradeExecuted: "trade",
+    TradeCorrected: "correction",
+    TradeBusted: "bust",
+}
+
+
+class _TradesQuery(Request, frozen=True):
+    partition: Annotated[str, Meta(max_length=32, description="A symbol partition.")] = DEFAULT_SYMBOL_PARTITION
+    cursor: Annotated[int, Meta(ge=0, le=2**62, description="The `next` of the previous page.")] = 0
+
+
+async def list_cleared_trades(context: Context, parameters: _TradesQuery) -> ClearedTrades:
+    """List a partition's trades, corrections and busts with both participants, oldest first. It needs a ledger."""
+    partition, venue = parameters.partition, context.venue
+    if partition not in venue.symbol_partitions:
+        raise ApiError("not_found", f"partition: no {partition!a}; allowed: {', '.join(venue.symbol_partitions)}")
+    if not venue.has_ledger:
+        raise ApiError("not_found", "the venue has no ledger, which this list needs; use `ordinal export`")
+    try:
+        async with context.connect(CLEARING) as peer:
+            batch = await peer.read_batch(CLEARING, TRADES_PREFIX + partition, parameters.cursor, _PAGE_RECORDS)
+    except HistoryRemovedError as error:
+        raise ApiError("history_removed", f"cursor: {error}; use `ordinal export` for the days that remain") from error
+    records = [decode_market_record(payload) for payload in batch.payloads[:_PAGE_RECORDS]]
+    return ClearedTrades(
+        trades=[_present_trade(partition, it) for it in records if isinstance(it, TradeExecuted)],
+        settled={
+            it.asset: _to_decimal(it.price, it.price_decimals) for it in records if isinstance(it, SettleContract)
+        },
+        next=parameters.cursor + len(records),
+        is_last=batch.is_last and len(records) == len(batch.payloads),
+    )
+
+
+def _present_trade(partition: str, trade: TradeExecuted) -> ClearedTrade:
+    return ClearedTrade(
+        kind=_KINDS[type(trade)],
+        trade_id=format_trade_id(partition, trade.cause, trade.number),
+        time=UNIX_EPOCH + timedelta(microseconds=trade.transact_time // MICROSECOND_NS),
+        symbol=trade.symbol,
+        price=_to_decimal(trade.price, trade.price_decimals),
+        quantity=_to_decimal(trade.quantity, trade.quantity_decimals),
+        buyer=trade.buyer,
+        seller=trade.seller,
+    )
+
+
+def _to_decimal(mantissa: int | str, decimals: int) -> Decimal:
+    return Decimal(decimal_text(int(mantissa), decimals).decode())

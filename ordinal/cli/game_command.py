@@ -1,0 +1,112 @@
+"""`ordinal game`."""
+
+import socket
+import sys
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+import uvloop
+
+from ordinal.cli.parameters import PortBase
+from ordinal.cli.venue_command import print_banner
+from ordinal.config.deployment import deployment_path
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import default_data_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import UsageError
+from ordinal.exchange.hosting.status_client import NODE
+from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.files import make_output_private
+from ordinal.supervisor.data_directory import check_outside_backups
+from ordinal.supervisor.node import lock_data_dir, run_venue
+
+if TYPE_CHECKING:  # the functions import the game themselves, so that the other commands do not load it
+    from ordinal.game.case import Case
+    from ordinal.game.directory import GameDirectory
+
+_SERVER_MODULE = "ordinal.game.server"
+
+
+def game(
+    case: Annotated[str, typer.Argument(metavar="CASE", help="A TOML file, `estimate` or `yes-or-no`.")] = "estimate",
+    port_base: PortBase = None,
+    data: Annotated[Path | None, typer.Option(help="Keep the game in this directory. Default: data/CASE.")] = None,
+    host: Annotated[str, typer.Option(help="Listen on this address. The default is every network.")] = "0.0.0.0",
+    new: Annotated[bool, typer.Option("--new", help="Start without players. The old directory is renamed.")] = False,
+) -> None:
+    """Run a trading game for a class. It prints the teacher's link and the players' address.
+
+    The same command continues the game, with its players and its clock.
+
+    Example: ordinal game yes-or-no
+    """
+    from ordinal.game.case import list_shipped_cases, load_case
+
+    loaded = load_case(case)
+    data_dir = data or (Path("data", case) if case in list_shipped_cases() else default_data_dir(Path(case)))
+    directory = _prepare_directory(data_dir, loaded, new)
+    venue = load_venue(directory.config, port_base, host, plain_tcp=True)
+    name = socket.gethostname().lower()
+    venue = replace(venue, refuses_demo_credentials=True, http_hosts=(name, f"{name}.local"))
+
+    def announce(is_new: bool) -> None:
+        make_output_private()
+        print_banner("the game", [*_list_links(venue, directory), *_describe_game(loaded, directory, data_dir, is_new)])
+
+    hide_routine_events(True)
+    set_up_logging(NODE)
+    uvloop.run(run_venue(venue, data_dir, announce, host_module=_SERVER_MODULE))
+
+
+def _prepare_directory(data_dir: Path, case: "Case", is_new: bool) -> "GameDirectory":
+    from ordinal.game.directory import GameDirectory
+
+    directory = GameDirectory(data_dir)
+    check_outside_backups(data_dir)
+    try:
+        with lock_data_dir(data_dir):
+            if deployment_path(data_dir).exists() and not directory.has_game:
+                raise UsageError(f"--data {data_dir}: has a venue that is no game; choose another directory")
+            if is_new and directory.has_game:
+                _set_aside(data_dir.resolve())
+            directory.prepare(case)
+    except OSError as error:
+        raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
+    return directory
+
+
+def _set_aside(data_dir: Path) -> None:
+    if Path.cwd().is_relative_to(data_dir):
+        raise UsageError(f"--new: {data_dir} has the working directory; choose another with --data")
+    renamed = data_dir.rename(data_dir.with_name(f"{data_dir.name}-{datetime.now():%Y%m%d-%H%M%S}"))
+    print(f"the earlier game is now in {renamed}", file=sys.stderr)
+    data_dir.mkdir(mode=0o700)
+
+
+def _list_links(venue: Venue, directory: "GameDirectory") -> list[str]:
+    from ordinal.game import addresses
+
+    (process,) = venue.processes.values()
+    port, access = process.ports["http"], directory.read_access()
+    own_origin = addresses.format_own_origin(venue.host, port)
+    first, *others = (it + addresses.PLAYER_PAGE for it in addresses.list_network_origins(venue.host, port))
+    is_local = first.startswith("http://127.")
+    return [
+        f"teacher:   {own_origin}{addresses.TEACHER_PAGE}#token={access.teacher_token}",
+        f"projector: {own_origin}{addresses.PROJECTOR_PAGE}#code={access.join_code}",
+        f"players:   {first}" + ("  (only on this machine; no other can reach this address)" if is_local else ""),
+        *(f"       or  {address}" for address in others),
+        f"join code: {access.join_code}",
+    ]
+
+
+def _describe_game(case: "Case", directory: "GameDirectory", data_dir: Path, is_new: bool) -> list[str]:
+    lines = [f"data:      {data_dir.resolve()}"]
+    if not is_new:
+        lines.append("The game continues with its players. For another class, add --new")
+    if (record := directory.read_record()) is not None and record.case != case.source:
+        lines.append('This game keeps the case with which it started. The new one applies from "Play again"')
+    return lines

@@ -1,0 +1,367 @@
+"""Runs the rounds of a game: the teacher's commands, the clock, the news and the house bots.
+
+The game's record says what should be, and the venue follows. Each change is first stored in the record, and then
+`_align` does to the venue whatever the round's stage requires. It can be repeated. After a crash or an error, the
+conductor therefore only aligns again, and needs no other recovery.
+
+The record's clock advances only while this process runs, so a restart takes no time from the players.
+"""
+
+import asyncio
+import secrets
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+
+from ordinal.api.errors import ApiError
+from ordinal.client.member import AsyncClient
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.game.case import Case, parse_case
+from ordinal.game.directory import GameDirectory
+from ordinal.game.draws import Draws, expect_result
+from ordinal.game.floor import Floor
+from ordinal.game.house import HouseBot, Market, name_bot
+from ordinal.game.messages import Phase
+from ordinal.game.observer import Observer
+from ordinal.game.results import compute_results
+from ordinal.game.state import GameRecord, Round, Stage
+from ordinal.times import MonotonicSeconds
+
+log = logger()
+
+_TICK_S = 0.2
+_SAVE_INTERVAL_MS = 1_000
+_MAX_DRIFT = timedelta(seconds=2)
+"""How far the system clock may move against the round's clock, as when a laptop sleeps, before the close is moved."""
+_SETTLEMENT_POLLS = 50
+_NEWS_AT_ONCE = 16
+"""Below the operator API's limit of unfinished requests."""
+_HOUSE_CASH = 10**12
+
+
+def create_record(case: Case, previous: GameRecord | None = None, first_trade: int = 0) -> GameRecord:
+    """Return a game that is about to list its first round."""
+    number, serial = (1, 1) if previous is None else (previous.number + 1, previous.rounds[-1].serial + 1)
+    first_round = Round(number=1, serial=serial, listed_at=datetime.now(UTC))
+    secret = secrets.token_hex(32)
+    return GameRecord(number=number, case=case.source, secret=secret, rounds=[first_round], first_trade=first_trade)
+
+
+class Conductor:
+    """Owns the game's `record`. Its commands run one at a time, and raise ApiError.
+
+    `problem` says why the venue does not follow the record, or is empty.
+    """
+
+    def __init__(
+        self,
+        directory: GameDirectory,
+        record: GameRecord,
+        floor: Floor,
+        observer: Observer,
+        create_client: Callable[[str], AsyncClient],
+    ) -> None:
+        self.record = record
+        self.case = parse_case(record.case)
+        self.problem = ""
+        self.join_code = directory.read_access().join_code
+        self._directory = directory
+        self._floor = floor
+        self._observer = observer
+        self._create_client = create_client
+        self._busy = asyncio.Lock()
+        self._is_aligned = False
+        self._running_since: MonotonicSeconds | None = None
+        """When the round's `elapsed_ms` was current, while the clock runs."""
+        self._closes_at = datetime.now(UTC)
+        self._bots: list[HouseBot] = []
+        self._bot_clients = AsyncExitStack()
+        self._next_turns: dict[HouseBot, MonotonicSeconds] = {}
+
+    # --- what the screens show
+
+    @property
+    def round(self) -> Round:
+        """The current round."""
+        return self.record.rounds[-1]
+
+    @property
+    def phase(self) -> Phase:
+        """The phase of the game. A round counts as settled only once the venue has paid its results."""
+        match self.round.stage:
+            case "listing":
+                return "waiting"
+            case "closing":
+                return "running" if self.round.starts else "waiting"
+            case "settled" if self.record.is_stopped or self.round.number == self.case.settings.rounds:
+                return "ended"
+            case stage:
+                return stage
+
+    @property
+    def remaining_ms(self) -> int:
+        """The time on the round's clock."""
+        if self.round.stage in ("closing", "settled"):
+            return 0
+        return 1000 * self.case.settings.round_s - self._read_clock()
+
+    def _read_clock(self) -> int:
+        unsaved_ms = 0 if self._running_since is None else int(1000 * (time.monotonic() - self._running_since))
+        return min(self.round.elapsed_ms + unsaved_ms, 1000 * self.case.settings.round_s)
+
+    # --- life cycle
+
+    async def open(self) -> None:
+        """Continue the game. One that has not started takes the case that `ordinal game` was last given."""
+        async with self._busy:
+            await self._add_bots()
+            if self.round.serial == 1 and self.round.stage == "listing":
+                await self._floor.open_joining(self.join_code, self.case.settings.cash)
+            await self._align()
+            if not self.record.has_started and self._directory.read_next_case().source != self.record.case:
+                await self._settle_round()
+                await self._begin_game()
+            await self._observer.update_players()
+
+    async def run(self) -> None:
+        """Keep the clock until cancelled."""
+        while True:
+            await asyncio.sleep(_TICK_S)
+            try:
+                async with self._busy:
+                    await self._tick()
+            except (ApiError, OSError) as error:
+                if self.problem != reason_of(error):
+                    self.problem = reason_of(error)
+                    log.warning("game delayed", reason=self.problem)
+            else:
+                self.problem = ""
+
+    async def close(self) -> None:
+        """Store the clock, and disconnect the bots."""
+        await self._bot_clients.aclose()
+        await self._save()
+
+    # --- the teacher's commands. Each names the round that the teacher sees, so that a second click does no more.
+
+    async def start(self, round_number: int) -> None:
+        """Start the round's clock, or continue after a pause."""
+        async with self._take_command("start", round_number, ("waiting", "paused", "running")):
+            if self.round.stage == "waiting":
+                # Otherwise a player could join again and again, for more signals and more cash to give itself.
+                await self._floor.close_joining()
+                await self._observer.update_players()
+            if self.round.stage != "running":
+                await self._enter("running")
+
+    async def pause(self, round_number: int) -> None:
+        """Stop the clock, and halt trading."""
+        async with self._take_command("pause", round_number, ("running", "paused")):
+            await self._enter("paused")
+
+    async def end_round(self, round_number: int) -> None:
+        """Settle the round before its time is up."""
+        async with self._take_command("end-round", round_number, ("running", "paused", "settled", "ended")):
+            await self._settle_round()
+
+    async def next_round(self, round_number: int) -> None:
+        """Settle the round if that is still due, and list the next one's contracts. After the last, the game ends."""
+        async with self._take_command("next-round", round_number, ("running", "paused", "settled")):
+            await self._settle_round()
+            if self.phase != "ended":
+                following = Round(number=round_number + 1, serial=self.round.serial + 1, listed_at=datetime.now(UTC))
+                self.record.rounds.append(following)
+                await self._enter("listing")
+
+    async def end(self, round_number: int) -> None:
+        """End the game. A round that has started is settled and counts."""
+        async with self._take_command("end", round_number, ("waiting", "running", "paused", "settled", "ended")):
+            self.record.is_stopped = True
+            await self._settle_round()
+            await self._save()
+
+    async def play_again(self, round_number: int) -> None:
+        """Begin a new game with the same players, and with new results unless the case fixes them."""
+        async with self._take_command("again", round_number, ("ended",)):
+            await self._begin_game()
+
+    @asynccontextmanager
+    async def _take_command(self, name: str, round_number: int, phases: tuple[Phase, ...]) -> AsyncIterator[None]:
+        async with self._busy:
+            if not self._is_aligned:
+                await self._align()
+            if round_number != self.round.number:
+                problem = f"round: {round_number} is not the current round, which is {self.round.number}"
+                raise ApiError("conflict", f"{problem}; look at the screen again")
+            if self.phase not in phases:
+                raise ApiError("conflict", f"{name}: the game is {self.phase}; allowed while: {', '.join(phases)}")
+            yield
+
+    async def set_joining(self, is_open: bool) -> None:
+        """Open or close joining. A late player gets the same cash, and the signals that each player has got."""
+        async with self._busy:
+            if is_open:
+                await self._floor.open_joining(self.join_code, self.case.settings.cash)
+            else:
+                await self._floor.close_joining()
+
+    async def remove_player(self, participant: str, name: str) -> None:
+        """Remove a player. Its name stays in the list of trades and in the flags of others."""
+        async with self._busy:
+            self.record.former_players[participant] = name
+            await self._save()
+            await self._floor.remove_player(participant)
+
+    # --- stages
+
+    async def _begin_game(self) -> None:
+        await self._store_results()
+        self.case = self._directory.read_next_case()
+        self.record = create_record(self.case, self.record, self._observer.cursor)
+        self._observer.forget_trades()
+        await self._enter("listing")
+
+    async def _settle_round(self) -> None:
+        if self.round.stage != "settled":
+            await self._enter("closing")
+
+    async def _enter(self, stage: Stage) -> None:
+        self.round.elapsed_ms, self._running_since = self._read_clock(), None
+        self.round.stage, self._is_aligned = stage, False
+        await self._align()
+
+    async def _align(self) -> None:
+        await self._save()
+        symbols = [self.round.name_symbol(contract) for contract in self.case.contracts]
+        match self.round.stage:
+            case "listing":
+                await self._list_round()
+            case "running":
+                await self._send_due_news()  # first, so that nobody can trade before everybody has a signal
+                self._closes_at = datetime.now(UTC) + timedelta(milliseconds=self.remaining_ms)
+                self._running_since = time.monotonic()
+                self.round.starts.append((datetime.now(UTC), self.round.elapsed_ms))
+                await self._save()
+                await self._floor.start_trading(symbols, self._closes_at)
+            case "paused":
+                await self._floor.stop_trading(symbols, "Paused by the teacher")
+            case "closing":
+                await self._close_round(symbols)
+        self._is_aligned = True
+
+    async def _list_round(self) -> None:
+        cash = self.case.settings.cash
+        await self._add_bots()
+        if self._observer.is_joining_open:  # the case may be a new one
+            await self._floor.open_joining(self.join_code, cash)
+        await self._observer.update_players()
+        house = {name_bot(index): _HOUSE_CASH for index in range(len(self.case.bots))}
+        await self._floor.reset_cash(dict.fromkeys(self._observer.players, cash) | house)
+        for contract in self.case.contracts:
+            await self._floor.list_contract(self.round.name_symbol(contract), contract, "The round has not started")
+        self.round.stage = "waiting"
+        await self._save()
+
+    async def _close_round(self, symbols: list[str]) -> None:
+        """Pay the results. A round that has not run has no trades, and keeps its results secret."""
+        results = dict.fromkeys(symbols, Decimal(0))
+        if self.round.starts:
+            results = {self.round.name_symbol(it): self._draws.draw_result(it) for it in self.case.contracts}
+        await self._floor.settle(results)
+        for _ in range(_SETTLEMENT_POLLS):
+            await self._observer.update_trades()
+            if all(symbol in self._observer.results for symbol in symbols):
+                self.round.stage = "settled"
+                await self._store_results()
+                await self._save()
+                return
+            await asyncio.sleep(_TICK_S / 4)
+        raise ApiError("not_ready", "the venue has not yet cleared the round's trades")
+
+    async def _store_results(self) -> None:
+        if self.record.has_started:
+            results = compute_results(self._observer, self.case, self.record)
+            await asyncio.to_thread(self._directory.write_results, results)
+
+    async def _save(self) -> None:
+        if self._running_since is not None:
+            self.round.elapsed_ms, self._running_since = self._read_clock(), time.monotonic()
+        await asyncio.to_thread(self._directory.write_record, self.record)
+
+    # --- a running round
+
+    @property
+    def _draws(self) -> Draws:
+        return Draws(self.case, self.record.secret, self.record.number, self.round.number)
+
+    async def _tick(self) -> None:
+        if not self._is_aligned:
+            await self._enter(self.round.stage)
+        if self.round.stage != "running":
+            return
+        if self.remaining_ms == 0:
+            await self._enter("closing")
+            return
+        if abs(datetime.now(UTC) + timedelta(milliseconds=self.remaining_ms) - self._closes_at) > _MAX_DRIFT:
+            await self._enter("running")
+        if self._read_clock() - self.round.elapsed_ms >= _SAVE_INTERVAL_MS:
+            await self._save()
+        await self._send_due_news()
+        await self._run_bots()
+
+    async def _send_due_news(self) -> None:
+        for index, item in enumerate(self.case.news):
+            if item.round not in (None, self.round.number) or 1000 * item.at_s > self._read_clock():
+                continue
+            is_sent = index in self.round.sent
+            if item.to == "each" or (item.is_private and not is_sent):
+                await self._send_private_news(index)
+            elif not is_sent:
+                await self._send_public_news(index)
+
+    async def _send_public_news(self, index: int) -> None:
+        if self.case.news[index].has_signal and self.round.starts:
+            for bot in self._bots:  # or the fastest program would take their outdated quotes
+                await bot.cancel_orders()
+        await self._floor.send_news(f"game/{self.round.serial}/{index}", *self._draws.write_news(index))
+        self.round.sent[index] = []
+        await self._save()
+
+    async def _send_private_news(self, index: int) -> None:
+        draws, players = self._draws, self._observer.players
+        if index in self.round.sent and players.keys() <= set(self.round.sent[index]):
+            return
+        served = self.round.sent.get(index, [])
+        missing = [player for player in draws.draw_recipients(index, players) if player not in served]
+        slots = asyncio.Semaphore(_NEWS_AT_ONCE)
+
+        async def send(player: str) -> None:
+            async with slots:
+                key = f"game/{self.round.serial}/{index}/{player}"
+                await self._floor.send_news(key, *draws.write_news(index, player), player)
+
+        await asyncio.gather(*map(send, missing))
+        self.round.sent[index] = served + missing
+        await self._save()
+
+    async def _add_bots(self) -> None:
+        if [bot.settings for bot in self._bots] == list(self.case.bots):
+            return
+        await self._bot_clients.aclose()
+        self._bots, self._next_turns = [], {}
+        for index, settings in enumerate(self.case.bots):
+            client = self._create_client(await self._floor.add_house_bot(name_bot(index)))
+            self._bots.append(HouseBot(settings, await self._bot_clients.enter_async_context(client)))
+
+    async def _run_bots(self) -> None:
+        for bot in self._bots:
+            if time.monotonic() < self._next_turns.get(bot, 0):
+                continue
+            self._next_turns[bot] = time.monotonic() + bot.settings.interval_s
+            for contract in self.case.contracts:
+                if bot.settings.contract in (None, contract.symbol):
+                    expected = expect_result(contract, self._draws.list_public_signals(contract, self.round.sent))
+                    await bot.act(Market(self.round.name_symbol(contract), contract, expected))

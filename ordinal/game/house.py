@@ -1,0 +1,106 @@
+"""The house bots, which trade through the member API like any player.
+
+A bot knows only what every player knows, so nothing can be learned from its orders.
+
+A **maker** quotes a bid and an ask, `spread` apart, around the mean result that the public news implies. Each `size`
+contracts that it sells raise both by one spread, and each that it buys lower them. The price thus follows the players'
+trades. Yet nobody gains by pushing it up and selling back, because the bid then is at most what the push has cost.
+
+A **taker** buys or sells at random at the best price, if the bid and the ask are at most `spread` apart. It pays the
+players who quote a tight market, and never takes a lone absurd price.
+"""
+
+import math
+import secrets
+from collections.abc import Mapping
+from decimal import Decimal
+from fractions import Fraction
+from typing import NamedTuple
+
+from ordinal.client.member import AsyncClient, RejectError
+from ordinal.game.case import Bot, Contract
+
+_PREFIX = "house-"
+
+
+def name_bot(index: int) -> str:
+    """Return the participant of the bot with this index in the case."""
+    return f"{_PREFIX}{index + 1}"
+
+
+def is_house(participant: str) -> bool:
+    """Return whether a participant is a house bot."""
+    return participant.startswith(_PREFIX)
+
+
+class Market(NamedTuple):
+    """A contract in the current round, and its mean result given the public news."""
+
+    symbol: str
+    contract: Contract
+    expected: Fraction
+
+
+class Quote(NamedTuple):
+    """The price and the quantity of one side."""
+
+    price: Decimal
+    quantity: int
+
+
+def compute_quotes(bot: Bot, market: Market, position: int) -> Mapping[str, Quote]:
+    """Return a maker's quotes by side. A side is missing at the position limit, or if it has no valid price."""
+    contract, spread = market.contract, Fraction(bot.spread)
+    middle = market.expected - spread * position / bot.size
+    bid = math.floor((middle - spread / 2) / Fraction(contract.tick)) * contract.tick
+    ask = math.ceil((middle + spread / 2) / Fraction(contract.tick)) * contract.tick
+    quotes = {
+        "buy": Quote(min(bid, contract.max_price - contract.tick), min(bot.size, contract.max_position - position)),
+        "sell": Quote(max(ask, contract.tick), min(bot.size, contract.max_position + position)),
+    }
+    return {side: it for side, it in quotes.items() if it.quantity > 0 and 0 < it.price <= contract.max_price}
+
+
+class HouseBot:
+    """One bot. Its methods raise ApiError if the venue does not answer."""
+
+    def __init__(self, bot: Bot, client: AsyncClient) -> None:
+        self.settings = bot
+        self._client = client
+
+    async def act(self, market: Market) -> None:
+        """Take the bot's turn in one contract. After a reject, as for lack of cash, it tries again at its next turn."""
+        try:
+            if self.settings.kind == "maker":
+                await self._quote(market)
+            else:
+                await self._take(market)
+        except RejectError:
+            return
+
+    async def cancel_orders(self) -> None:
+        """Cancel all of the bot's orders."""
+        await self._client.cancel_all()
+
+    async def _quote(self, market: Market) -> None:
+        """Change only the quotes that have a new price, so that the others keep their place and stay on the screens."""
+        orders = await self._client.list_orders(market.symbol)
+        balance = (await self._client.get_balances()).get(market.symbol)  # read last, so that it has the orders' fills
+        missing = dict(compute_quotes(self.settings, market, 0 if balance is None else int(balance.total)))
+        for order in orders:
+            if order.side in missing and missing[order.side].price == order.price:
+                del missing[order.side]
+            elif (await self._client.cancel(order.order_id)).filled_quantity != order.filled_quantity:
+                return  # the position has changed meanwhile, and so have the right prices
+        for side, quote in missing.items():
+            enter = self._client.buy if side == "buy" else self._client.sell
+            await enter(market.symbol, quote.quantity, quote.price)
+
+    async def _take(self, market: Market) -> None:
+        book = await self._client.get_book(market.symbol)
+        if book.stale or not book.bids or not book.asks:
+            return
+        bid, ask = book.bids[0].price, book.asks[0].price
+        if ask - bid <= self.settings.spread:
+            enter, price = secrets.choice([(self._client.buy, ask), (self._client.sell, bid)])
+            await enter(market.symbol, self.settings.size, price, time_in_force="ioc")

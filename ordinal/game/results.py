@@ -1,0 +1,151 @@
+"""A game's results: each player's PnL, volume and rank by round, the flags, and the data of the charts. Sans-I/O.
+
+They depend only on the trades that stand and on the prices that the venue has paid, never on a mark.
+"""
+
+import csv
+import io
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+
+from ordinal.game.blotter import Blotter
+from ordinal.game.case import CENT, CURRENCY, SIGNAL, Case, Contract
+from ordinal.game.draws import Draws
+from ordinal.game.gifts import Gains
+from ordinal.game.messages import (
+    ContractHistory,
+    Flag,
+    NewsMark,
+    PlayerResult,
+    PricePoint,
+    Results,
+    RoundHistory,
+    RoundScore,
+)
+from ordinal.game.observer import Observer
+from ordinal.game.state import GameRecord, Round
+
+_FORMULA_SIGNS = ("=", "+", "-", "@")
+
+
+def assign_ranks(pnls: Mapping[str, Decimal]) -> dict[str, int]:
+    """Return the rank of each participant. Equal PnL shares a rank: 1, 1, 3."""
+    first_places: dict[Decimal, int] = {}
+    for place, pnl in enumerate(sorted(pnls.values(), reverse=True), 1):
+        first_places.setdefault(pnl, place)
+    return {participant: first_places[pnl] for participant, pnl in pnls.items()}
+
+
+def sum_amounts(amounts: Iterable[Decimal]) -> Decimal:
+    """Return a sum of money with two decimals. Every price is a multiple of a cent, so nothing is rounded."""
+    return sum(amounts, Decimal(0)).quantize(CENT)
+
+
+def compute_pnl(observer: Observer, symbol: str, participant: str) -> Decimal:
+    """Return a participant's PnL in one contract: at its result or, until there is one, at its mark."""
+    blotter = observer.blotters[symbol]
+    if not (totals := blotter.get_totals(participant)).position:
+        return sum_amounts([totals.cash])
+    price = observer.results.get(symbol, blotter.mark)
+    assert price is not None  # a position comes from a trade
+    return sum_amounts([totals.compute_pnl(price)])
+
+
+def compute_round_pnls(observer: Observer, case: Case, played: Round) -> dict[str, Decimal]:
+    """Return each player's PnL in one round."""
+    symbols = [played.name_symbol(contract) for contract in case.contracts]
+    return {it: sum_amounts(compute_pnl(observer, symbol, it) for symbol in symbols) for it in observer.players}
+
+
+def compute_results(observer: Observer, case: Case, record: GameRecord) -> Results:
+    """Return the results of the rounds that were played and settled."""
+    rounds = [it for it in record.rounds if it.was_played]
+    scores = [_score_round(observer, case, it) for it in rounds]
+    pnls = {player: sum_amounts(it[player].pnl for it in scores) for player in observer.players}
+    ranks, flags = assign_ranks(pnls), _list_flags(observer, case, record, rounds)
+    players = []
+    for player, name in observer.players.items():
+        own = [it[player] for it in scores]
+        volume = sum(it.volume for it in own)
+        players.append(PlayerResult(ranks[player], player, name, pnls[player], volume, own, flags[player]))
+    players.sort(key=lambda it: (it.rank, it.name))
+    histories = [_describe_round(observer, case, record, it) for it in rounds]
+    return Results(case.settings.title, CURRENCY, record.number, players, histories)
+
+
+def _score_round(observer: Observer, case: Case, played: Round) -> dict[str, RoundScore]:
+    pnls = compute_round_pnls(observer, case, played)
+    ranks = assign_ranks(pnls)
+    blotters = [observer.blotters[played.name_symbol(contract)] for contract in case.contracts]
+    return {
+        player: RoundScore(played.number, ranks[player], pnl, sum(it.get_totals(player).volume for it in blotters))
+        for player, pnl in pnls.items()
+    }
+
+
+def _list_flags(observer: Observer, case: Case, record: GameRecord, rounds: list[Round]) -> dict[str, list[Flag]]:
+    """Check each round, in which a gift decides a rank, and the whole game, over which one can be spread."""
+    periods: dict[int | None, Gains] = {}
+    whole_game = Gains()
+    for played in rounds:
+        gains = periods[played.number] = Gains()
+        for symbol in map(played.name_symbol, case.contracts):
+            gains.add_contract(observer.blotters[symbol].trades.values(), observer.results[symbol])
+        whole_game.add(gains)
+    if len(rounds) > 1:
+        periods[None] = whole_game
+    names = record.former_players | observer.players
+    flags: dict[str, list[Flag]] = {player: [] for player in observer.players}
+    for player in observer.players:
+        for number, gains in periods.items():
+            if givers := gains.find_givers(player):
+                counterparties = sorted(names.get(giver, giver) for giver in givers)
+                flags[player].append(Flag(number, counterparties, sum_amounts(givers.values())))
+    return flags
+
+
+def _describe_round(observer: Observer, case: Case, record: GameRecord, played: Round) -> RoundHistory:
+    def describe_contract(contract: Contract) -> ContractHistory:
+        symbol = played.name_symbol(contract)
+        prices = _list_prices(observer.blotters[symbol], played)
+        return ContractHistory(symbol, contract.name, contract.max_price, observer.results[symbol], prices)
+
+    draws, marks = Draws(case, record.secret, record.number, played.number), []
+    for index in played.sent:
+        item = case.news[index]
+        headline = item.headline.replace(SIGNAL, "…") if item.is_private else draws.write_news(index)[0]
+        marks.append(NewsMark(1000 * item.at_s, headline, item.is_private))
+    return RoundHistory(played.number, played.elapsed_ms, [*map(describe_contract, case.contracts)], marks)
+
+
+def _list_prices(blotter: Blotter, played: Round) -> list[PricePoint]:
+    points = (PricePoint(played.read_clock(trade.time), trade.price) for trade in blotter.trades.values())
+    last_by_second = {point.elapsed_ms // 1000: point for point in points}
+    return list(last_by_second.values())
+
+
+def format_csv(results: Results) -> str:
+    """Return one row for each player, with its totals, three columns for each round, and its flags.
+
+    The text starts with a byte order mark, without which Excel misreads every name that is not in ASCII.
+    """
+    text = io.StringIO()
+    writer = csv.writer(text)
+    by_round = [f"round_{it.round}_{column}" for it in results.rounds for column in ("pnl", "volume", "rank")]
+    writer.writerow(["rank", "name", "participant", "pnl", "volume", *by_round, "flag"])
+    for player in results.players:
+        totals = [player.rank, _escape_formula(player.name), player.participant, player.pnl, player.volume]
+        rounds = [value for it in player.rounds for value in (it.pnl, it.volume, it.rank)]
+        writer.writerow([*totals, *rounds, "; ".join(map(_describe_flag, player.flags))])
+    return "\N{BYTE ORDER MARK}" + text.getvalue()
+
+
+def _escape_formula(name: str) -> str:
+    """Keep a spreadsheet from running a name that a player has chosen. Some also start a cell at each semicolon."""
+    cells = name.split(";")
+    return ";".join(f"'{cell}" if cell.lstrip(' "').startswith(_FORMULA_SIGNS) else cell for cell in cells)
+
+
+def _describe_flag(flag: Flag) -> str:
+    period = "whole game" if flag.round is None else f"round {flag.round}"
+    return f"{period}: gained {flag.amount} from {' and '.join(map(_escape_formula, flag.counterparties))}"

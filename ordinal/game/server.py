@@ -1,0 +1,158 @@
+"""The process of a game: `python -m ordinal.game.server CONFIG.json`. It is a venue's, with more routes and pages.
+
+The game shares the monitor's port, so that a phone needs only one address. It uses the venue like any other client:
+through the operator's Unix sockets, and as the house bots through the member API.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from ordinal.admin.service import OperatorService
+from ordinal.api.errors import ApiError
+from ordinal.client.admin import connect_admin
+from ordinal.client.ledger_operator import LedgerConnections
+from ordinal.client.member import AsyncClient
+from ordinal.config.checks import is_loopback
+from ordinal.config.deployment import admin_socket
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.service import Service
+from ordinal.exchange.records.trading.entities import Token
+from ordinal.exchange.telemetry.log import logger
+from ordinal.game import addresses
+from ordinal.game.conductor import Conductor, create_record
+from ordinal.game.directory import GameDirectory
+from ordinal.game.floor import Floor
+from ordinal.game.observer import Observer
+from ordinal.game.presenter import GamePresenter
+from ordinal.game.routes import GUARDED_ROUTES, OPEN_ROUTES, Context
+from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
+from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
+from ordinal.gateway.http.listener import HttpListener, bind_tcp
+from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.sites import parse_host
+from ordinal.gateway.http.tokens import authenticate
+from ordinal.monitor.monitor import Monitor
+from ordinal.supervisor import host
+from ordinal.web.application import list_static_routes, serve_file
+from ordinal.web.console.operator_routes import PIPELINE_ROUTE
+from ordinal.web.run_monitor import run_monitor
+
+log = logger()
+
+_STATIC = Path(__file__).with_name("static")
+_PAGES = (addresses.PLAYER_PAGE, addresses.TEACHER_PAGE, addresses.PROJECTOR_PAGE)
+_TEACHERS_PATHS = ("/metrics", PIPELINE_ROUTE.path)
+_BODY_BYTES = 4_096
+_TOKEN_BYTES = 16 * 1024 * 1024
+_TIMEOUT_S = 10
+_BOT_TIMEOUT_S = 2
+_TRADES_INTERVAL_S = 0.25
+_TRADE_UPDATES_PER_PLAYER_UPDATE = 4
+
+
+class GameServer:
+    """The monitor's Extension."""
+
+    routes: tuple[Route, ...] = (*OPEN_ROUTES, *GUARDED_ROUTES)
+
+    def __init__(self, config: ProcessConfig) -> None:
+        assert config.monitor is not None
+        self._config = config
+        self._host, self._port = config.monitor.host, config.monitor.port
+        self._problem = ""
+
+    @asynccontextmanager
+    async def serve(
+        self, application: web.Application, monitor: Monitor, operator: OperatorService, limits: ListenerLimits
+    ) -> AsyncIterator[Iterable[asyncio.Task[None]]]:
+        """See Extension. The game is ready when this has been entered."""
+        data_dir = Path(self._config.data_dir)
+        directory = GameDirectory(data_dir)
+        record = directory.read_record() or create_record(directory.read_next_case())
+        async with AsyncExitStack() as stack:
+            socket_path = admin_socket(data_dir, self._config.name)
+            admin = await stack.enter_async_context(connect_admin(socket_path, timeout_s=_TIMEOUT_S))
+            ledger = LedgerConnections(self._config, [self._config.name], _TIMEOUT_S)
+            stack.push_async_callback(ledger.close)
+            floor, observer = Floor(admin, ledger), Observer(admin, record.first_trade)
+            own_origin = addresses.format_own_origin(self._host, self._port)
+            conductor = Conductor(
+                directory, record, floor, observer, partial(AsyncClient, own_origin, timeout_s=_BOT_TIMEOUT_S)
+            )
+            presenter = GamePresenter(conductor, observer)
+            context = Context(
+                conductor, observer, presenter, floor, directory, lambda: conductor.problem or self._problem
+            )
+            self._add_routes(application, context, monitor, limits.timeout_ms)
+            await observer.update_players()
+            await observer.update_trades()
+            listening = bind_tcp(self._host, self._port, limits)
+            listener = HttpListener(listening, application, limits, None, monitor.disconnects, lambda: monitor.tokens)
+            stack.push_async_callback(listener.close)
+            stack.push_async_callback(conductor.close)
+            await conductor.open()  # only now, because the house bots need the port
+            tasks = [asyncio.create_task(conductor.run()), asyncio.create_task(self._follow(observer))]
+            stack.push_async_callback(asyncio.wait, tasks)
+            for task in tasks:
+                stack.callback(task.cancel)
+            yield tasks
+
+    async def _follow(self, observer: Observer) -> None:
+        while True:
+            try:
+                await observer.update_players()
+                for _ in range(_TRADE_UPDATES_PER_PLAYER_UPDATE):
+                    await observer.update_trades()
+                    self._problem = ""
+                    await asyncio.sleep(_TRADES_INTERVAL_S)
+            except ApiError as error:
+                if self._problem != str(error):
+                    self._problem = str(error)
+                    log.warning("game not updated", reason=self._problem)
+                await asyncio.sleep(_TRADES_INTERVAL_S)
+
+    def _add_routes(self, application: web.Application, context: Context, monitor: Monitor, timeout_ms: int) -> None:
+        def identify(request: web.Request) -> Token:
+            return authenticate(monitor.tokens, request.headers.get("Authorization", ""))
+
+        async def serve_open(route: Route, request: web.Request) -> web.StreamResponse:
+            located = context._replace(find_origin=partial(self._find_origin, request))
+            return await send_result(request, await route.call(located, list_parameters(request)), timeout_ms)
+
+        limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
+        guard = TokenGuard(lambda token, _: context._replace(participant=token.participant), limits)
+        guard.add_routes(application, GUARDED_ROUTES, identify)
+        add_open_routes(application, OPEN_ROUTES, serve_open)
+        application.add_routes(web.get(page, partial(serve_file, _STATIC / f"{page[1:]}.html")) for page in _PAGES)
+        application.add_routes(list_static_routes(_STATIC, "/static/game"))
+        application.middlewares.append(_hide_counters)
+
+    def _find_origin(self, request: web.Request) -> str:
+        """Return the players' origin. One that has reached the game from the network is known to work."""
+        if not is_loopback(parse_host(request.headers)):
+            return f"http://{request.host}"
+        return addresses.list_network_origins(self._host, self._port)[0]
+
+
+@web.middleware
+async def _hide_counters(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Keep the venue's counters from the players. The bytes of the log could tell how many signals say YES."""
+    resource = request.match_info.route.resource
+    if resource is not None and resource.canonical in _TEACHERS_PATHS and not is_loopback(request.remote or ""):
+        raise ApiError("forbidden", "a game serves this only to its own machine; use 127.0.0.1 there")
+    return await handler(request)
+
+
+async def run_game(config: ProcessConfig, service: Service) -> int:
+    """Run the monitor service with a game."""
+    return await run_monitor(config, service, GameServer(config))
+
+
+if __name__ == "__main__":
+    host.main({"monitor": run_game})

@@ -1,0 +1,64 @@
+"""What a game remembers across a restart. Its players, orders, trades and news are in the venue's log. Sans-I/O."""
+
+from datetime import datetime, timedelta
+from typing import Literal
+
+import msgspec
+
+from ordinal.game.case import Contract
+
+Stage = Literal["listing", "waiting", "running", "paused", "closing", "settled"]
+"""What a round is at. `listing` and `closing` last until the venue has carried them out."""
+
+
+class Round(msgspec.Struct, kw_only=True):
+    """One round. `serial` counts the rounds of all games, and makes the symbols unique.
+
+    `starts` has the time of each start of the clock, with `elapsed_ms` at that time. `sent` has the news items that
+    were sent, by their index in the case, each with the recipients if it is private.
+    """
+
+    number: int
+    serial: int
+    listed_at: datetime
+    stage: Stage = "listing"
+    elapsed_ms: int = 0
+    starts: list[tuple[datetime, int]] = []
+    sent: dict[int, list[str]] = {}
+
+    def name_symbol(self, contract: Contract) -> str:
+        """Return the symbol that a contract of the case has in this round."""
+        return f"{contract.symbol}-{self.serial}"
+
+    def read_clock(self, time: datetime) -> int:
+        """Return what the round's clock showed at a time at which it ran."""
+        earlier = [start for start in self.starts if start[0] <= time] or self.starts[:1]
+        started, elapsed_ms = earlier[-1]
+        return min(max(elapsed_ms + (time - started) // timedelta(milliseconds=1), 0), self.elapsed_ms)
+
+    @property
+    def was_played(self) -> bool:
+        """Whether the round has run, and is settled."""
+        return self.stage == "settled" and bool(self.starts)
+
+
+class GameRecord(msgspec.Struct, kw_only=True):
+    """The current game. `case` is the text of its case, and the last of `rounds` is the current one.
+
+    `secret` is the seed, unless the case has one. The game's trades are listed from the cursor `first_trade`.
+    `former_players` has the names of the removed players, by participant.
+    """
+
+    number: int
+    case: str
+    secret: str
+    rounds: list[Round]
+    first_trade: int = 0
+    is_stopped: bool = False
+    """Whether the teacher has ended the game before its last round."""
+    former_players: dict[str, str] = {}
+
+    @property
+    def has_started(self) -> bool:
+        """Whether the clock of any round has run."""
+        return bool(self.rounds[0].starts)

@@ -1,0 +1,240 @@
+"""`ordinal game`, through its HTTP routes and the member API."""
+
+import csv
+import re
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ordinal import ApiError
+from tests.kit.program import assert_audit_passes, ordinal
+from tests.kit.running_game import CASES, Player, RunningGame
+from tests.kit.waiting import wait_for, wait_until
+from tests.tidy.sources import ROOT
+
+CASE = """
+title = "Jar"
+rounds = 2
+round_s = 3600
+cash = 1000
+
+[[contract]]
+symbol = "JAR"
+name = "Jar"
+description = "Pays the beans."
+tick = 0.5
+max_price = 100
+max_position = 10
+results = [73.5, 31]
+
+[[news]]
+to = "each"
+headline = "Only you know {signal}"
+error = 0
+
+[[news]]
+at_s = 3000
+headline = "Late news"
+"""
+
+
+def write_case(directory: Path, source: str = CASE) -> Path:
+    (file := directory / "jar.toml").write_text(source)
+    return file
+
+
+def trade(buyer: Player, seller: Player, symbol: str, quantity: int, price: str) -> None:
+    assert seller.client.sell(symbol, quantity, price).status == "new"
+    assert buyer.client.buy(symbol, quantity, price).status == "filled"
+
+
+def list_headlines(game: RunningGame, token: str) -> list[str]:
+    return [item["headline"] for item in game.call("news", token=token)["news"]]
+
+
+def read_csv(game: RunningGame, query: str = "") -> list[list[str]]:
+    """Return the rows without the column `participant`, which the venue chooses."""
+    rows = csv.reader(game.request(f"game/results.csv{query}").decode("utf-8-sig").splitlines())
+    return [row[:2] + row[3:] for row in rows]
+
+
+def describe(state: dict[str, Any]) -> tuple[object, ...]:
+    (contract,) = state["contracts"]
+    return state["game"], state["round"], state["phase"], contract["symbol"], contract["result"]
+
+
+def assert_fails(code: str, call: Any, *arguments: object, **keywords: object) -> None:
+    with pytest.raises(ApiError) as raised:
+        call(*arguments, **keywords)
+    assert raised.value.code == code, raised.value
+
+
+def play_first_round(game: RunningGame, ada: Player, li: Player) -> None:
+    assert describe(game.call("game", token="")) == (1, 1, "waiting", "JAR-1", None)
+    assert_fails("INSTRUMENT_HALTED", ada.client.buy, "JAR-1", 1, "50")
+    for path in ("game/teacher", "game/results", "game/results.csv", "admin/trades"):
+        assert_fails("forbidden", game.request, path, token=ada.token)
+    assert_fails("forbidden", game.request, "game/start", {"round": 1}, token=ada.token)
+    assert list_headlines(game, ada.token) == []
+
+    assert game.command("start", 1)["is_joining_open"] is False
+    assert game.command("start", 1)["phase"] == "running"
+    assert [list_headlines(game, token) for token in (ada.token, "")] == [["Only you know 73.5"], []]
+    trade(ada, li, "JAR-1", 4, "60")
+    trade(ada, li, "JAR-1", 1, "10")
+    trades = wait_until(lambda: game.call("game/teacher")["trades"], lambda found: len(found) == 2)
+    assert [(it["buyer"], it["seller"], it["price"]) for it in trades] == [
+        ("Ada", "李雷", "10.0"),
+        ("Ada", "李雷", "60.0"),
+    ]
+    game.call(f"admin/trades/{trades[0]['trade_id']}/bust", {})
+    holding = {"symbol": "JAR-1", "position": 4, "pnl": "0.00"}
+    wait_for(lambda: game.call("game/player", token=ada.token)["holdings"], [holding])
+
+    remaining_ms = game.command("pause", 1)["remaining_ms"]
+    assert_fails("INSTRUMENT_HALTED", ada.client.buy, "JAR-1", 1, "50")
+    assert game.call("game")["remaining_ms"] == remaining_ms < 3_600_000
+    for path in ("game", "game/teacher", "game/results", "instruments"):
+        assert b"73.5" not in game.request(path)
+    game.command("start", 1)
+    assert describe(game.command("end-round", 1)) == (1, 1, "settled", "JAR-1", "73.5")
+
+
+def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
+    with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
+        ada, li = game.join("Ada"), game.join("李雷")
+        play_first_round(game, ada, li)
+        assert describe(game.command("next-round", 1)) == (1, 2, "waiting", "JAR-2", None)
+        assert_fails("conflict", game.command, "next-round", 1)
+        assert [it.client.get_balances()["USD"].total for it in (ada, li)] == [1000, 1000]
+
+        game.command("start", 2)
+        game.call("game/joining", {"open": True})
+        late, troll = game.join("=1+1"), game.join("Troll")
+        wait_for(lambda: list_headlines(game, late.token), ["Only you know 31"])
+        trade(late, troll, "JAR-2", 10, "1")
+        troll.client.buy("JAR-2", 1, "5")
+        game.call(f"game/players/{troll.participant}/remove", b"")
+        assert_fails("unauthorized", troll.client.list_orders)
+        assert game.call("admin/orders")["orders"] == []
+        game.call(f"game/players/{ada.participant}/rename", {"name": "Ada L."})
+        token = game.call(f"game/players/{li.participant}/token", b"")["token"]
+        assert_fails("unauthorized", li.client.list_orders)
+        assert game.call("game/player", token=token)["score"]["name"] == "李雷"
+        assert describe(game.command("next-round", 2)) == (1, 2, "ended", "JAR-2", "31")
+
+        by_round = [f"round_{number}_{column}" for number in (1, 2) for column in ("pnl", "volume", "rank")]
+        flags = [
+            f"round {it}: gained {gain}; whole game: gained {gain}"
+            for it, gain in ((2, "300.00 from Troll"), (1, "54.00 from 李雷"))
+        ]
+        first_game = [
+            ["rank", "name", "pnl", "volume", *by_round, "flag"],
+            ["1", "'=1+1", "300.00", "10", "0.00", "0", "2", "300.00", "10", "1", flags[0]],
+            ["2", "Ada L.", "54.00", "4", "54.00", "4", "1", "0.00", "0", "2", flags[1]],
+            ["3", "李雷", "-54.00", "4", "-54.00", "4", "3", "0.00", "0", "2", ""],
+        ]
+        assert read_csv(game) == first_game
+        history = game.call("game/results")["rounds"][0]
+        assert history["news"] == [{"elapsed_ms": 0, "headline": "Only you know …", "private": True}]
+        assert [point["price"] for point in history["contracts"][0]["prices"]] == ["60.0"]
+
+        state = game.command("again", 2)
+        assert describe(state) == (2, 1, "waiting", "JAR-3", None)
+        assert [(it["name"], it["pnl"]) for it in state["leaderboard"]] == [
+            (it, "0.00") for it in ("=1+1", "Ada L.", "李雷")
+        ]
+        assert late.client.get_balances()["USD"].total == 1000
+        assert describe(game.command("end", 1)) == (2, 1, "ended", "JAR-3", None)
+        assert b"73.5" not in game.request("instruments?search=JAR-3")
+        assert read_csv(game, "?game=1") == first_game
+        assert [it for it in game.venue.events() if it["level"] in ("warning", "error")] == []
+
+
+@pytest.mark.long
+def test_game_continues_after_a_kill_and_ends_by_its_clock(tmp_path: Path) -> None:
+    case = write_case(tmp_path)
+    with RunningGame(tmp_path / "data", case) as game:
+        ada, li = game.join("Ada"), game.join("Li")
+        links = game.teacher_token, game.join_code
+        game.command("start", 1)
+        trade(ada, li, "JAR-1", 4, "60")
+        before = wait_until(lambda: game.call("game")["remaining_ms"], lambda it: it < 3_597_000)
+        game.kill()
+        case.write_text(
+            CASE.replace("3600", "2").replace("3000", "1").replace("rounds = 2", "rounds = 1").replace(", 31", "")
+        )
+        game.restart()
+        assert "This game keeps the case with which it started" in game.venue.printed
+        assert (game.teacher_token, game.join_code) == links
+        state = game.call("game")
+        assert state["phase"] == "running" and state["remaining_ms"] < before + 3_000
+        assert list_headlines(game, ada.token) == ["Only you know 73.5"]
+        trade(ada, li, "JAR-1", 1, "70")
+        remaining_ms = game.command("pause", 1)["remaining_ms"]
+        game.kill()
+        game.restart()
+        assert [game.call("game")[key] for key in ("phase", "remaining_ms")] == ["paused", remaining_ms]
+        assert game.command("end", 1)["leaderboard"][0]["pnl"] == "57.50"
+
+        game.command("again", 1)
+        game.command("start", 1)
+        wait_for(lambda: describe(game.call("game")), (2, 1, "ended", "JAR-2", "73.5"))
+        assert list_headlines(game, "") == ["Late news"]
+        game.venue.stop()
+        assert_audit_passes(tmp_path / "data" / "game.toml", tmp_path / "data")
+        assert (tmp_path / "data" / "game" / "results-1.csv").exists()
+
+        game.restart("--new")
+        assert game.call("game")["players"] == 0 and game.teacher_token != links[0]
+        case.write_text(CASE)  # before the first round, a changed case applies at once
+        game.venue.stop()
+        game.restart()
+        assert [game.call("game")[key] for key in ("phase", "round_ms", "is_joining_open")] == [
+            "waiting",
+            3_600_000,
+            True,
+        ]
+
+
+@pytest.mark.long
+def test_house_quotes_and_moves_its_price_with_the_trades(tmp_path: Path) -> None:
+    with RunningGame(tmp_path / "data", CASES / "yes-or-no.toml") as game:
+        ada = game.join("Ada")
+        game.command("start", 1)
+        for _ in range(2):
+            ask = wait_until(lambda: ada.client.get_book("MERGER-1").asks)[0].price
+            ada.client.buy("MERGER-1", 5, ask, time_in_force="ioc")
+            wait_until(lambda: ada.client.get_book("MERGER-1").asks, lambda asks, ask=ask: asks and asks[0].price > ask)
+        result = Decimal(game.command("end", 1)["contracts"][0]["result"])
+        pnl = sum(fill.quantity * (result - fill.price) for fill in ada.client.list_fills())
+        assert read_csv(game)[1][:3] == ["1", "Ada", f"{pnl:.2f}"]
+        assert read_csv(game)[1][-1] == ""
+
+
+@pytest.mark.long
+def test_guide_is_true(tmp_path: Path) -> None:
+    guide = (ROOT / "docs" / "operators" / "trading-game.md").read_text()
+    (case,), (program,) = (
+        re.findall(rf"^```{it}\n(.*?)^```", guide, re.DOTALL | re.MULTILINE) for it in ("toml", "python")
+    )
+    with RunningGame(tmp_path / "data", write_case(tmp_path, case)) as game:
+        player = game.join("Bot")
+        game.command("start", 1)
+        wait_until(lambda: player.client.get_book("JAR-1").asks)
+        exec(program.replace("http://192.168.1.20:9080", game.url).replace("TOKEN", player.token), {})
+        assert [fill.side for fill in player.client.list_fills()] == ["buy"]
+
+
+def test_game_refuses_the_directory_of_another_venue_and_an_unknown_case(tmp_path: Path) -> None:
+    (tmp_path / "run").mkdir()
+    (tmp_path / "run" / "deployment").touch()
+    done = ordinal("game", "--data", str(tmp_path))
+    assert (done.returncode, done.stderr) == (
+        2,
+        f"--data {tmp_path}: has a venue that is no game; choose another directory\n",
+    )
+    done = ordinal("game", "guess", cwd=tmp_path)
+    assert done.returncode == 2 and done.stderr.endswith("or one of estimate, yes-or-no\n")
