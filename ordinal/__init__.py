@@ -2,9 +2,14 @@
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from ordinal.client.member import ApiError, AsyncClient, Client, RejectError
+    from ordinal.client.member import *  # noqa: F403
 
-__all__ = ["ApiError", "AsyncClient", "Client", "RejectError"]
+# ruff: noqa: F405
+__all__ = [
+    "ApiError", "AsyncClient", "Balance", "Book", "Candle", "Client", "Fill", "Instrument", "Level", "MemberIdentity",
+    "News", "NewsEvent", "Order", "OrderEvent", "Position", "Positions", "RejectError", "Settlement", "Trade",
+    "to_frame",
+]  # fmt: skip
 
 
 def __getattr__(name: str) -> object:
@@ -13,3 +18,7 @@ def __getattr__(name: str) -> object:
     from ordinal.client import member
 
     return getattr(member, name)
+
+
+def __dir__() -> list[str]:
+    return [*globals(), *__all__]

@@ -48,15 +48,17 @@ def convert_client_errors() -> Iterator[None]:
 
 
 def create_session(token: str, tls: ssl.SSLContext | None, socket_path: str | None = None) -> "aiohttp.ClientSession":
-    """Return a session that sends the token, over TCP or over the Unix socket at `socket_path`."""
+    """Return a session that sends the token, if any, over TCP or over the Unix socket at `socket_path`."""
     import aiohttp
 
     connector: aiohttp.BaseConnector
     if socket_path is None:
-        connector = aiohttp.TCPConnector(ssl=tls or True, keepalive_timeout=_KEEPALIVE_S)
+        # If aiodns is installed, aiohttp would use that, which does not know local names such as `laptop.local`.
+        resolver = aiohttp.ThreadedResolver()
+        connector = aiohttp.TCPConnector(ssl=tls or True, keepalive_timeout=_KEEPALIVE_S, resolver=resolver)
     else:
         connector = aiohttp.UnixConnector(socket_path, keepalive_timeout=_KEEPALIVE_S)
-    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
     return aiohttp.ClientSession(connector=connector, headers=headers, timeout=aiohttp.ClientTimeout())
 
 

@@ -1,7 +1,7 @@
 """Keeps order books up to date from the public WebSocket."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
@@ -30,8 +30,8 @@ class Level(NamedTuple):
 class Book(NamedTuple):
     """An order book, best prices first. `last` is the price of the day's last trade, and `status` the trading phase.
 
-    A `stale` book may be out of date. The later fields are those of a contract: `announced_price` will be paid at
-    `settles_at` unless the operator replaces it, and `settlement_price` has been paid.
+    A `stale` book may be out of date. `time` is that of the latest change. The other fields are those of a contract:
+    `announced_price` will be paid at `settles_at` unless the operator replaces it; `settlement_price` has been paid.
     """
 
     symbol: str
@@ -45,6 +45,7 @@ class Book(NamedTuple):
     announced_price: Decimal | None = None
     settles_at: datetime | None = None
     settlement_price: Decimal | None = None
+    time: datetime | None = None
 
 
 class _LocalBook:
@@ -79,6 +80,7 @@ class _LocalBook:
             announced_price=_read_number(latest.announced_price),
             settles_at=_read_time(latest.settles_at),
             settlement_price=_read_number(latest.settlement_price),
+            time=_read_time(latest.time),
         )
 
 
@@ -99,6 +101,8 @@ class BookFeed:
         self._connect = connect
         self._books: dict[str, asyncio.Future[_LocalBook | ApiError]] = {}
         """A future is pending until the symbol's snapshot has arrived on the current connection."""
+        self._changes: dict[str, asyncio.Event] = {}
+        """An event is set, and removed, at the next change of the symbol's book."""
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -116,11 +120,36 @@ class BookFeed:
             raise book
         return book.present()
 
+    async def follow(self, symbol: str, timeout_s: float | None) -> AsyncGenerator[Book, None]:
+        """Yield the book of a subscribed symbol, and then its changes until the timeout. Raises as `get_book` does."""
+        clock = asyncio.get_running_loop().time
+        deadline = None if timeout_s is None else clock() + timeout_s
+        book = None
+        while self._task is not None and not self._task.done():
+            changed = self._changes.setdefault(symbol, asyncio.Event())
+            if symbol not in self._books or self._books[symbol].done():
+                yield (book := await self.get_book(symbol))
+            elif book is not None and not book.stale:
+                yield (book := book._replace(stale=True))
+            if deadline is not None and clock() >= deadline:
+                return
+            try:
+                async with asyncio.timeout_at(deadline):
+                    await changed.wait()
+            except TimeoutError:
+                return
+
+    def _announce_change(self, symbol: str) -> None:
+        if (changed := self._changes.pop(symbol, None)) is not None:
+            changed.set()
+
     async def close(self) -> None:
         """Disconnect."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
+        for symbol in list(self._changes):
+            self._announce_change(symbol)
 
     async def _subscribe(self, symbols: list[str]) -> None:
         with suppress(OSError):  # the next connection subscribes again
@@ -151,6 +180,7 @@ class BookFeed:
             self._socket = None
             for symbol in [symbol for symbol, future in self._books.items() if future.done()]:
                 self._books[symbol] = asyncio.get_running_loop().create_future()
+                self._announce_change(symbol)
             await asyncio.sleep(RECONNECT_S)
 
     def _apply(self, message: messages.ServerMessage) -> None:
@@ -158,13 +188,18 @@ class BookFeed:
             if self._books[message.symbol].done():  # the instrument has moved to another partition
                 self._books[message.symbol] = asyncio.get_running_loop().create_future()
             self._books[message.symbol].set_result(_LocalBook(message))
+            self._announce_change(message.symbol)
         elif isinstance(message, messages.Update):
             self._get_local_book(message.symbol).apply(message)
+            self._announce_change(message.symbol)
         elif isinstance(message, messages.Heartbeat):
             for symbol in (symbol for symbol, future in self._books.items() if future.done()):
-                self._get_local_book(symbol).is_stale = symbol in message.stale_symbols
+                if (book := self._get_local_book(symbol)).is_stale != (symbol in message.stale_symbols):
+                    book.is_stale = not book.is_stale
+                    self._announce_change(symbol)
         elif isinstance(message, messages.Reject) and message.symbol is not None:
             self._books.pop(message.symbol).set_result(ApiError(message.code, message.message))
+            self._announce_change(message.symbol)
 
     def _get_local_book(self, symbol: str) -> _LocalBook:
         book = self._books[symbol].result()

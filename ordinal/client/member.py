@@ -14,9 +14,9 @@ import threading
 import uuid
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
-from contextlib import AsyncExitStack, suppress
-from decimal import Decimal, InvalidOperation
-from functools import wraps
+from contextlib import AsyncExitStack, aclosing, suppress
+from decimal import Decimal
+from functools import partial, wraps
 from types import EllipsisType
 from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar, Unpack
 
@@ -24,10 +24,13 @@ import aiohttp
 import msgspec
 
 from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error, reason_of
-from ordinal.api.public_messages import Side
+from ordinal.api.public_messages import PAGE_ROWS, Interval, Side
+from ordinal.api.schemas import Response
 from ordinal.client import member_messages as messages
+from ordinal.client.frames import to_frame
 from ordinal.client.http import NotSentError, convert_client_errors, create_session, format_target
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
+from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
 from ordinal.client.member_messages import (
     Fill,
     MemberIdentity,
@@ -39,14 +42,13 @@ from ordinal.client.member_messages import (
     Settlement,
     TimeInForce,
 )
+from ordinal.client.timed_streams import TimedStream
 
 __all__ = [
-    "ApiError", "AsyncClient", "Balance", "Book", "Client", "Fill", "Instrument", "Level", "MemberIdentity", "News",
-    "NewsEvent", "Order", "OrderEvent", "Position", "Positions", "RejectError", "Settlement",
+    "ApiError", "AsyncClient", "Balance", "Book", "Candle", "Client", "Fill", "Instrument", "Level", "MemberIdentity",
+    "News", "NewsEvent", "Order", "OrderEvent", "Position", "Positions", "RejectError", "Settlement", "Trade",
+    "to_frame",
 ]  # fmt: skip
-
-Number = Decimal | int | str | float
-"""A price or a quantity. A float stands for the digits that `print` shows."""
 
 _Result = TypeVar("_Result")
 _Arguments = ParamSpec("_Arguments")
@@ -54,6 +56,10 @@ _SILENCE_S = 15
 """Time without a message after which a WebSocket counts as lost. The venue's heartbeats come more often."""
 _DEFAULT_FILLS = 100
 _FILLS_PER_PAGE = 1_000
+_DEFAULT_ROWS = 100
+"""The number of trades or candles of a call without a start or a limit."""
+_INTERRUPT_S = 0.1
+"""How often a blocked call lets Python handle Ctrl-C. On Windows, a wait cannot be interrupted."""
 _INCONCLUSIVE_CODES = ("unauthorized", "forbidden", "internal_error", "NOT_ENTITLED")
 """The errors of a retry that say nothing about the earlier attempt."""
 _MOMENTARY_REJECTS = ("THROTTLED", "GATE_CLOSED")
@@ -77,7 +83,7 @@ class OrderOptions(TypedDict, total=False):
     account: str
 
 
-class Balance(msgspec.Struct, frozen=True):
+class Balance(Response, frozen=True):
     """The balance in one asset.
 
     `available` is `total` minus what is `held`, `reserved` for open orders, and the `collateral` of short positions.
@@ -91,7 +97,7 @@ class Balance(msgspec.Struct, frozen=True):
     collateral: Decimal = Decimal(0)
 
 
-class Position(msgspec.Struct, frozen=True):
+class Position(Response, frozen=True):
     """The holding of one asset. `price` and `value` are None if no trade has given the asset a price.
 
     `collateral` is the part of `quantity` that is locked for short positions.
@@ -106,7 +112,7 @@ class Position(msgspec.Struct, frozen=True):
     available: Decimal | None = None
 
 
-class Positions(msgspec.Struct, frozen=True):
+class Positions(Response, frozen=True):
     """All holdings, cash included, valued in `currency`. `pnl` is `equity` minus `net_deposits`."""
 
     currency: str
@@ -116,23 +122,17 @@ class Positions(msgspec.Struct, frozen=True):
     positions: list[Position]
 
 
-class Instrument(msgspec.Struct, frozen=True):
-    """An instrument's terms. `max_price` is the most that one unit of a collateralized contract can pay."""
-
-    symbol: str
-    base: str
-    quote: str
-    tick: Decimal
-    lot: Decimal
-    min_notional: Decimal | None
-    cash_settled: bool = False
-    description: str | None = None
-    max_price: Decimal | None = None
-    max_position: Decimal | None = None
-
-
 class _Instruments(msgspec.Struct):
     instruments: list[Instrument]
+
+
+class _Page(msgspec.Struct):
+    """A page of trades or of candles."""
+
+    trades: list[Trade] = []
+    candles: list[Candle] = []
+    next: str | None = None
+    history_removed: bool = False
 
 
 class _Balances(msgspec.Struct):
@@ -142,11 +142,13 @@ class _Balances(msgspec.Struct):
 class AsyncClient:
     """Trades as the participant of a member token. Tasks may share one client. Use `async with`, or call `close`.
 
+    Public data needs no token.
+
     Each call retries, without repeating its effect, for `timeout_s`. It then raises ApiError with the code
     `outcome_unknown` if its request may have been executed.
     """
 
-    def __init__(self, url: str, token: str, *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> None:
+    def __init__(self, url: str, token: str = "", *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> None:
         self._url = url.rstrip("/")
         self._token = token
         self._tls = tls
@@ -154,8 +156,11 @@ class AsyncClient:
         self._stack = AsyncExitStack()
         self._http: aiohttp.ClientSession | None = None
         self._has_connected = False
+        self._identity: MemberIdentity | None = None
         self._warnings: set[str] = set()
         self._books = BookFeed(lambda: self._open_socket("/api/v1/stream"))
+        self._timed_events = TimedStream(partial(self._follow, OrderEvent), self.get_cursor)
+        self._timed_news = TimedStream(partial(self._follow, NewsEvent), self.get_cursor)
 
     async def __aenter__(self) -> Self:
         return self
@@ -166,6 +171,8 @@ class AsyncClient:
     async def close(self) -> None:
         """Close the connections. Orders stay in the book."""
         await self._books.close()
+        await self._timed_events.close()
+        await self._timed_news.close()
         await self._stack.aclose()
 
     async def buy(
@@ -257,12 +264,70 @@ class AsyncClient:
         """Return the token's participant, and whether the token may trade."""
         return await self._call("GET", "member", MemberIdentity)
 
+    async def list_instruments(self) -> list[Instrument]:
+        """List all instruments, including those whose `status` is delisted."""
+        return (await self._call("GET", "instruments", _Instruments)).instruments
+
     async def get_instrument(self, symbol: str) -> Instrument:
         """Return an instrument's terms."""
         found = (await self._call("GET", "instruments", _Instruments, search=symbol, limit="1")).instruments
         if not found or found[0].symbol != symbol:
             raise ApiError("unknown_symbol", f"no instrument has the symbol {symbol!r}")
         return found[0]
+
+    async def list_trades(
+        self,
+        symbol: str,
+        *,
+        start: Moment | None = None,
+        end: Moment | None = None,
+        limit: int | EllipsisType | None = ...,
+    ) -> list[Trade]:
+        """List everyone's trades from `start` up to `end`, oldest first, as they stand after busts and corrections.
+
+        `limit` keeps only the latest ones. By default that is all with a `start`, and otherwise 100. If the venue has
+        removed a part of the range after `start`, this raises ApiError `history_removed`, with the rest as `outcome`.
+        """
+        return await self._list_range("trades", start, end, limit, symbol=symbol)
+
+    async def list_candles(
+        self,
+        symbol: str,
+        interval: Interval = "1m",
+        *,
+        start: Moment | None = None,
+        end: Moment | None = None,
+        limit: int | EllipsisType | None = ...,
+    ) -> list[Candle]:
+        """List the candles that overlap a range, like `list_trades`. An interval without trades has no candle."""
+        return await self._list_range("candles", start, end, limit, symbol=symbol, interval=interval)
+
+    async def _list_range(
+        self, name: str, start: Moment | None, end: Moment | None, limit: int | EllipsisType | None, **query: str
+    ) -> list[Any]:
+        if limit is not ... and limit is not None and limit < 1:
+            raise ApiError("invalid_request", f"limit: {limit} is not allowed; allowed: 1 or more, or None for all")
+        is_default_limit = limit is ... and start is None
+        wanted = _DEFAULT_ROWS + 1 if is_default_limit else sys.maxsize if limit is ... or limit is None else limit
+        query["start"] = format_bound("start", "1970-01-01" if start is None else start)
+        if end is not None:
+            query["end"] = format_bound("end", end)
+        rows: list[Any] = []
+        while True:
+            page = await self._call("GET", name, _Page, **query, limit=str(min(wanted - len(rows), PAGE_ROWS)))
+            rows[:0] = getattr(page, name)
+            if page.next is None or len(rows) == wanted:
+                break
+            query["cursor"] = page.next
+        if page.history_removed and len(rows) < wanted:
+            problem = f"list_{name}: the venue no longer has the older {name} of this range"
+            if start is not None:
+                raise ApiError("history_removed", f"{problem}; give a later start, or use this error's outcome", rows)
+            self._warn_once(problem)
+        if is_default_limit and len(rows) > _DEFAULT_ROWS:
+            self._warn_once(f"list_{name}: only the latest {_DEFAULT_ROWS} are returned; pass a start or a limit")
+            del rows[0]
+        return rows
 
     async def get_book(self, symbol: str) -> Book:
         """Return an order book. The first call subscribes to the public feed, and later ones make no request."""
@@ -278,6 +343,17 @@ class AsyncClient:
                 raise ApiError("overloaded", f"{problem}: {remedy}") from None
             raise ApiError("unreachable", problem) from None
 
+    async def follow_book(self, symbol: str, timeout_s: float | None = None) -> AsyncGenerator[Book, None]:
+        """Yield an order book now, and again whenever it has changed. With a timeout, end after that many seconds.
+
+        A slow loop skips to the latest book. This reconnects for as long as it takes, and first yields a `stale` book.
+        """
+        if symbol not in self._books:
+            await self.get_book(symbol)
+        async with aclosing(self._books.follow(symbol, timeout_s)) as books:
+            async for book in books:
+                yield book
+
     async def get_cursor(self) -> str:
         """Return the cursor after the participant's latest event."""
         return (await self._call("GET", "member", messages.MemberState)).cursor
@@ -286,23 +362,28 @@ class AsyncClient:
         """List the latest news items for all and for this participant, newest first."""
         return (await self._call("GET", "news", messages.NewsList, limit=str(limit))).news
 
-    def follow_news(self, cursor: str | None = None) -> AsyncGenerator[NewsEvent, None]:
+    def follow_news(self, cursor: str | None = None, timeout_s: float | None = None) -> AsyncGenerator[NewsEvent, None]:
         """Yield the news items after `cursor`, or from the first iteration on, each exactly once.
 
-        It takes the same cursors as `follow_events`, and reconnects in the same way.
+        It takes the same cursors as `follow_events`, and reconnects and ends in the same way.
         """
-        return self._follow(NewsEvent, cursor)
+        return self._follow(NewsEvent, cursor) if timeout_s is None else self._timed_news.follow(cursor, timeout_s)
 
-    def follow_events(self, cursor: str | None = None) -> AsyncGenerator[OrderEvent, None]:
+    def follow_events(
+        self, cursor: str | None = None, timeout_s: float | None = None
+    ) -> AsyncGenerator[OrderEvent, None]:
         """Yield the participant's events after `cursor`, or from the first iteration on, each exactly once.
+
+        With a timeout, the loop ends after that many seconds. The next call with a timeout and without a cursor
+        continues where it ended, so that no event is lost.
 
         This reconnects for as long as it takes. It raises ApiError if the token or the cursor is not valid, and with
         the code `withheld`, whose `outcome` is the cursor to continue from, if the operator has withheld a report.
         """
-        return self._follow(OrderEvent, cursor)
+        return self._follow(OrderEvent, cursor) if timeout_s is None else self._timed_events.follow(cursor, timeout_s)
 
     async def _follow(self, kind: type[_Event], cursor: str | None) -> AsyncGenerator[_Event, None]:
-        await self.get_identity()  # fails at once for a wrong URL
+        self._identity = self._identity or await self.get_identity()  # fails at once for a wrong URL
         while True:
             with suppress(OSError, aiohttp.ClientError):  # includes TimeoutError
                 async with await self._open_socket(messages.STREAM_PATH) as socket:
@@ -406,10 +487,7 @@ async def _receive(socket: aiohttp.ClientWebSocketResponse) -> _CursorMessage | 
 
 
 def _format_number(number: Number | None) -> str | None:
-    try:
-        return None if number is None else f"{Decimal(str(number)):f}"
-    except InvalidOperation:
-        raise ApiError("invalid_request", f"{number!r} is not a number") from None
+    return None if number is None else f"{read_number(number):f}"
 
 
 def _block(
@@ -425,9 +503,10 @@ def _block(
 class Client:
     """Has the methods of AsyncClient, which it runs in a thread of its own. Threads may share one client."""
 
-    def __init__(self, url: str, token: str, *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> None:
+    def __init__(self, url: str, token: str = "", *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> None:
         self._client = AsyncClient(url, token, tls=tls, timeout_s=timeout_s)
-        self._loop = asyncio.new_event_loop()
+        # Windows' default loop would take over the main thread's signal wake-ups, which a notebook needs for Ctrl-C.
+        self._loop = asyncio.SelectorEventLoop()
         stopped = self._loop.create_future()
         self._thread = threading.Thread(target=_serve, args=(self._client, stopped), name="ordinal-client", daemon=True)
         self._thread.start()
@@ -455,25 +534,36 @@ class Client:
     get_balances = _block(AsyncClient.get_balances)
     get_positions = _block(AsyncClient.get_positions)
     get_identity = _block(AsyncClient.get_identity)
+    list_instruments = _block(AsyncClient.list_instruments)
     get_instrument = _block(AsyncClient.get_instrument)
+    list_trades = _block(AsyncClient.list_trades)
+    list_candles = _block(AsyncClient.list_candles)
     get_book = _block(AsyncClient.get_book)
     get_cursor = _block(AsyncClient.get_cursor)
     list_news = _block(AsyncClient.list_news)
 
-    def follow_events(self, cursor: str | None = None) -> Generator[OrderEvent, None, None]:
+    def follow_events(
+        self, cursor: str | None = None, timeout_s: float | None = None
+    ) -> Generator[OrderEvent, None, None]:
         """See AsyncClient.follow_events."""
-        return self._iterate(self._client.follow_events(cursor))
+        return self._iterate(self._client.follow_events(cursor, timeout_s))
 
-    def follow_news(self, cursor: str | None = None) -> Generator[NewsEvent, None, None]:
+    def follow_news(
+        self, cursor: str | None = None, timeout_s: float | None = None
+    ) -> Generator[NewsEvent, None, None]:
         """See AsyncClient.follow_news."""
-        return self._iterate(self._client.follow_news(cursor))
+        return self._iterate(self._client.follow_news(cursor, timeout_s))
 
-    def _iterate(self, events: AsyncGenerator[_Result, None]) -> Generator[_Result, None, None]:
-        async def receive() -> _Result:
-            return await anext(events)
+    def follow_book(self, symbol: str, timeout_s: float | None = None) -> Generator[Book, None, None]:
+        """See AsyncClient.follow_book."""
+        return self._iterate(self._client.follow_book(symbol, timeout_s))
 
-        while True:  # once `events` is dropped, the event loop closes it
-            yield self._run(receive())
+    def _iterate(self, stream: AsyncGenerator[_Result, None]) -> Generator[_Result, None, None]:
+        async def receive() -> _Result | None:
+            return await anext(stream, None)
+
+        while (item := self._run(receive())) is not None:  # once `stream` is dropped, the event loop closes it
+            yield item
 
     def _run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
         if not self._finalizer.alive:
@@ -481,6 +571,9 @@ class Client:
             raise RuntimeError("the client is closed")
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
+            while not future.done():
+                with suppress(TimeoutError):
+                    future.exception(_INTERRUPT_S)
             return future.result()
         finally:
             future.cancel()  # after Ctrl-C, so that no retry follows

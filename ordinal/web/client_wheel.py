@@ -15,7 +15,9 @@ from aiohttp import web
 from ordinal.gateway.http.application import send_response
 
 _PACKAGE = "ordinal_client"
-_SOURCES = ("__init__.py", "py.typed", "api/*.py", "client/http.py", "client/local_book.py", "client/member*.py")
+_SOURCES = ("__init__.py", "py.typed", "api/*.py", "client/*.py")
+_OPERATOR_MODULES = ("admin", "ledger", "operator_", "sandbox")
+"""How the names of the modules of `client/` begin that need the server's packages."""
 _DEPENDENCIES = ("aiohttp", "msgspec")
 _ROOT = Path(__file__).parents[1]
 _IMPORT = re.compile(r"^( *from )ordinal\.", re.MULTILINE)
@@ -55,14 +57,13 @@ def build_wheel() -> Wheel:
 
 def _read_sources() -> dict[str, str]:
     """Return the text of each file, by its path in the wheel."""
-    files = {
-        "ordinal.py": Path(__file__).with_name("client_loader.py").read_text("utf-8"),
-        f"{_PACKAGE}/client/__init__.py": "",  # the original exports the operator's clients
-    }
-    for file in (file for pattern in _SOURCES for file in sorted(_ROOT.glob(pattern))):
+    files = {"ordinal.py": Path(__file__).with_name("client_loader.py").read_text("utf-8")}
+    found = (file for pattern in _SOURCES for file in sorted(_ROOT.glob(pattern)))
+    for file in (file for file in found if not file.name.startswith(_OPERATOR_MODULES)):
         path = file.relative_to(_ROOT)
         # Relative imports hold under both names: Python loads the package as `ordinal`, and editors read it in place.
         files[f"{_PACKAGE}/{path}"] = _IMPORT.sub(r"\1" + "." * len(path.parts), file.read_text("utf-8"))
+    files[f"{_PACKAGE}/client/__init__.py"] = ""  # the original exports the operator's clients
     return files
 
 

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import aclosing
+from datetime import timedelta
 from decimal import Decimal
 from itertools import count, islice
 from typing import Any
@@ -14,7 +15,8 @@ from typing import Any
 import aiohttp
 import pytest
 
-from ordinal import ApiError, AsyncClient, Client, RejectError
+from ordinal import ApiError, AsyncClient, Client, RejectError, to_frame
+from ordinal.client import Instrument, connect_admin
 from tests.kit.configs import CONFIGS
 from tests.kit.operations import admin
 from tests.kit.running_venue import RunningVenue
@@ -36,7 +38,8 @@ def bolt_client(url: str) -> Iterator[Client]:
 
 
 def run_python(code: str) -> tuple[str, str]:
-    done = subprocess.run([sys.executable, "-X", "dev", "-c", code], capture_output=True, text=True, check=False)
+    command = [sys.executable, "-X", "dev", "-c", code]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     return done.stdout, done.stderr
 
 
@@ -72,6 +75,147 @@ def test_a_trade_appears_in_events_fills_book_and_positions(url: str, bolt_clien
     assert bolt_client.get_balances()["GAMA"].held == 0
     assert bolt_client.cancel_all("GAMA") == 2
     wait_for(lambda: bolt_client.get_book("GAMA").asks, [])
+
+
+async def list_instrument(url: str, symbol: str) -> None:
+    async with connect_admin(url, "demo") as operator:
+        await operator.set_instrument(Instrument(symbol=symbol, tick="0.05", lot="1", largest_order="1000"))
+    with Client(url) as anyone:
+        wait_until(anyone.list_instruments, lambda found: symbol in [each.symbol for each in found])
+
+
+async def test_anyone_lists_more_trades_than_the_feed_keeps(
+    venue: RunningVenue, url: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    await list_instrument(url, "BUSY")
+    seller = await venue.logged_on("ACME-1")
+    prices = [10, 9, *[11] * 508]
+    await seller.send(b"".join(seller.order_frame(f"s{at}", f"sell 1 BUSY {it}") for at, it in enumerate(prices)))
+    await seller.until("|11=s509|")
+    async with AsyncClient(url, "bolt") as bolt, AsyncClient(url) as anyone, connect_admin(url, "demo") as operator:
+        await bolt.buy("BUSY", 510, 11)
+        first, *_ = fills = (await bolt.list_fills("BUSY", None))[::-1]
+        await operator.bust(first.trade_id, "error")
+        async for _ in anyone.follow_book("BUSY"):
+            if [each.volume for each in await anyone.list_candles("BUSY", "1d")] == [509]:
+                break
+        trades = await anyone.list_trades("BUSY", start=first.time.date())
+        assert [(it.id, it.time, it.price) for it in trades] == [(it.trade_id, it.time, it.price) for it in fills[1:]]
+        assert await anyone.list_trades("BUSY", start=first.time + timedelta(microseconds=1)) == []
+        assert (await anyone.list_trades("BUSY", limit=3), caplog.messages) == (trades[-3:], [])
+        assert await anyone.list_trades("BUSY") == trades[-100:]
+        assert caplog.messages == ["list_trades: only the latest 100 are returned; pass a start or a limit"]
+        (candle,) = await anyone.list_candles("BUSY", "15m", start=first.time)
+        assert (candle.open, candle.low, candle.close, candle.trades) == (10, 10, 11, 509)
+        with pytest.raises(ApiError, match=r"^unauthorized: "):
+            await anyone.list_orders()
+    await seller.log_off()
+
+
+async def test_removed_trades_are_an_error_only_after_a_start(caplog: pytest.LogCaptureFixture) -> None:
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        trade = b'{"id": "a", "time": "2030-01-31T12:00:00Z", "price": "1", "quantity": "2", "aggressor": null}'
+        writer.write(b'HTTP/1.0 200 OK\r\n\r\n{"trades": [%b], "history_removed": true}' % trade)
+        writer.close()
+
+    async with await asyncio.start_server(answer, "127.0.0.1") as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with AsyncClient(url) as client:
+            with pytest.raises(ApiError, match=r"^history_removed: .* give a later start") as removed:
+                await client.list_trades("ALFA", start="2030-01-01")
+            assert await client.list_trades("ALFA") == removed.value.outcome
+    assert caplog.messages == ["list_trades: the venue no longer has the older trades of this range"]
+
+
+async def test_a_book_is_followed_until_the_timeout_or_the_close(url: str) -> None:
+    await list_instrument(url, "SEEN")
+    async with AsyncClient(url) as anyone, AsyncClient(url, "bolt") as bolt:
+        assert [book.bids async for book in anyone.follow_book("SEEN", timeout_s=0.01)] == [[]]
+        books = anyone.follow_book("SEEN")
+        assert (await anext(books)).bids == []
+        await bolt.buy("SEEN", 2, "9.95")
+        assert (await anext(books)).bids == [(Decimal("9.95"), 2)]
+        await bolt.cancel_all("SEEN")
+        assert (await anext(books)).bids == []
+        assert anyone._books._socket is not None
+        await anyone._books._socket.close()
+        assert [(await anext(books)).stale for _ in range(2)] == [True, False]
+        with pytest.raises(ApiError, match=r"^unknown_symbol: "):
+            await anext(anyone.follow_book("NONE", timeout_s=1))
+    assert [book async for book in books] == []
+
+
+def test_loops_with_a_timeout_lose_and_repeat_no_event(bolt_client: Client) -> None:
+    def read(count: int, cursor: str | None = None, timeout_s: float = 0) -> list[str]:
+        found: list[str] = []
+
+        def read_once() -> int:
+            nonlocal cursor
+            for event in bolt_client.follow_events(cursor, timeout_s):
+                found.append(event.client_order_id)
+                cursor = cursor and event.cursor
+            return len(found)
+
+        wait_until(read_once, lambda it: it >= count)
+        return found
+
+    start = bolt_client.get_cursor()
+    assert list(bolt_client.follow_events(timeout_s=0.01)) == list(bolt_client.follow_news(timeout_s=0)) == []
+    for name in ("t1", "t2", "t3"):
+        bolt_client.buy("ALFA", 1, 9, client_order_id=name)
+    assert next(bolt_client.follow_events(timeout_s=DEADLINE_S)).client_order_id == "t1"  # as after a `break`
+    assert read(2) == ["t2", "t3"]
+    assert read(3, start, timeout_s=0.001) == ["t1", "t2", "t3"]
+    loops = [bolt_client.follow_events(start, DEADLINE_S) for _ in range(3)]
+    assert [next(loop).client_order_id for loop in loops * 2] == ["t1"] * 3 + ["t2"] * 3
+    with pytest.raises(ApiError, match=r"^invalid_request: cursor"):
+        next(bolt_client.follow_events("sym-9:1", DEADLINE_S))
+    assert read(0) == []
+
+
+async def test_every_list_makes_a_data_frame(url: str) -> None:
+    pandas = pytest.importorskip("pandas")
+    await list_instrument(url, "ROWS")
+    async with AsyncClient(url, "acme") as acme, AsyncClient(url, "bolt") as bolt:
+        cursor = await acme.get_cursor()
+        await acme.sell("ROWS", 5, "10.05")
+        await bolt.buy("ROWS", 2)
+        async with aclosing(acme.follow_events(cursor)) as stream:
+            events = [await anext(stream) for _ in range(2)]
+        async for book in acme.follow_book("ROWS"):
+            if book.last:
+                break
+        fills = await acme.list_fills("ROWS")
+        lists = {
+            "price": (fills, await acme.list_orders("ROWS"), await acme.list_trades("ROWS"), book.asks),
+            "close": (await acme.list_candles("ROWS"),),
+            "tick": (await acme.list_instruments(),),
+            "quantity": ((await acme.get_positions()).positions,),
+        }
+        await acme.cancel_all("ROWS")
+    for column, results in lists.items():
+        for rows in results:
+            assert list(pandas.DataFrame(rows)[column]) == [getattr(row, column) for row in rows] != []
+            assert str(to_frame(rows)[column].dtype) == "float64"
+    exact = pandas.DataFrame(fills)
+    assert ((exact.price * exact.quantity).sum(), str(exact.time.dt.tz)) == (Decimal("20.10"), "UTC")
+    frame = to_frame(events)
+    assert (list(frame["order.open_quantity"]), list(frame["fill.price"].fillna(0))) == ([5, 3], [0, 10.05])
+
+
+def test_ctrl_c_interrupts_a_wait_that_no_signal_wakes(url: str) -> None:
+    """`interrupt_main` only sets a flag, which is what Ctrl-C does on Windows."""
+    code = f"""
+import _thread, threading, ordinal
+with ordinal.Client("{url}", "bolt") as client:
+    threading.Timer(0.2, _thread.interrupt_main).start()
+    try:
+        next(client.follow_news())
+    except KeyboardInterrupt:
+        print(client.get_identity().participant)
+"""
+    assert run_python(code) == ("BOLT\n", "")
 
 
 async def test_failures_have_codes(url: str) -> None:

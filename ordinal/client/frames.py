@@ -1,0 +1,46 @@
+"""Converts the client's results to a pandas DataFrame for analysis (decision 203)."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from msgspec import inspect
+
+if TYPE_CHECKING:
+    import pandas
+
+_Row = inspect.StructType | inspect.NamedTupleType
+
+
+def to_frame(rows: Iterable[object] | Mapping[str, object]) -> "pandas.DataFrame":
+    """Return a list of results, or the balances by asset, as a DataFrame that is ready for arithmetic and plots.
+
+    Numbers are floats, times are UTC, and a nested value has columns such as `order.price`. For exact Decimals, use
+    `pandas.DataFrame(rows)`. You must install pandas yourself.
+    """
+    import pandas
+
+    if hasattr(rows, "__struct_fields__") or hasattr(rows, "_fields"):
+        remedy = "pass a list such as book.bids or positions.positions, or put one result in a list"
+        raise TypeError(f"rows: a {type(rows).__name__} is not a list; {remedy}")
+    values = list(rows.values() if isinstance(rows, Mapping) else rows)
+    columns = _convert_columns(inspect.type_info(type(values[0])), values) if values else ()
+    frame = pandas.DataFrame(dict(columns))
+    return frame.set_axis(list(rows)) if isinstance(rows, Mapping) else frame
+
+
+def _convert_columns(kind: inspect.Type, values: list[Any], name: str = "") -> Iterator[tuple[str, object]]:
+    """Yield the columns of some values. Their declared type decides, because all of them may be None."""
+    import pandas
+
+    if isinstance(kind, inspect.UnionType):
+        kind = next(each for each in kind.types if not isinstance(each, inspect.NoneType))
+    if isinstance(kind, _Row):
+        for field in kind.fields:
+            parts = [None if value is None else getattr(value, field.name) for value in values]
+            yield from _convert_columns(field.type, parts, f"{name}.{field.name}" if name else field.name)
+    elif isinstance(kind, inspect.DecimalType):
+        yield name, pandas.Series(values, dtype=float)
+    elif isinstance(kind, inspect.DateTimeType):
+        yield name, pandas.to_datetime(values, utc=True)
+    else:
+        yield name, values
