@@ -5,6 +5,7 @@ through the operator's Unix sockets, and as the house bots through the member AP
 """
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -155,4 +156,5 @@ async def run_game(config: ProcessConfig, service: Service) -> int:
 
 
 if __name__ == "__main__":
-    host.main({"monitor": run_game})
+    # On a terminal, a line for each player's logon would push the links off the screen.
+    host.main({"monitor": run_game}, "warning" if sys.stderr.isatty() else "info")

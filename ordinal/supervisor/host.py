@@ -201,7 +201,7 @@ def import_bodies(config: ProcessConfig) -> dict[str, Body]:
     return {name: getattr(importlib.import_module(_BODIES[name]), f"run_{name}") for name in config.services}
 
 
-def main(replacements: Mapping[str, Body] | None = None) -> None:
+def main(replacements: Mapping[str, Body] | None = None, log_level: str = "info") -> None:
     """Run a process and exit. The only command-line argument is the path of the config that `ordinal` has written.
 
     `replacements` has other code for some of its services.
@@ -213,7 +213,7 @@ def main(replacements: Mapping[str, Body] | None = None) -> None:
         config = load_process_config(Path(sys.argv[1]))
     except (OSError, ValueError) as error:
         sys.exit(f"{sys.argv[1]}: not a process config: {reason_of(error)}")
-    set_up_logging(config.name)
+    set_up_logging(config.name, log_level)
     keep_freed_memory()
     raise_descriptor_limit()
     # Keep the committer thread's wait for the GIL shorter than a group commit.

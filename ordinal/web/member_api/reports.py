@@ -304,7 +304,8 @@ class UserPartitionReader:
         """By user stream."""
         self.members: dict[str, MemberReports] = {}
         self.subscribed = asyncio.Event()
-        client.subscribe(partition, self, SEQUENCED, None, streams)
+        # Without `wants`, the local engine would also deliver the records that bind new streams, but not their end.
+        client.subscribe(partition, self, SEQUENCED, None, streams, None if streams is None else streams.__contains__)
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Start at the current ends on the first subscription. Later ones keep the existing positions."""
