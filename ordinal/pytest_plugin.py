@@ -27,12 +27,16 @@ def ordinal_sandbox(tmp_path_factory: pytest.TempPathFactory) -> Iterator["Tempo
 
 
 @pytest.fixture
-def ordinal_venue(request: pytest.FixtureRequest, ordinal_sandbox: "TemporaryVenue") -> "TemporaryVenue":
-    """Return an Ordinal venue that has just been reset, with its sessions kept.
+def ordinal_venue(request: pytest.FixtureRequest, ordinal_sandbox: "TemporaryVenue") -> Iterator["TemporaryVenue"]:
+    """Yield an Ordinal venue that has just been reset, with its sessions kept. Then close the test's own clients.
 
     The `ordinal` marker takes the arguments of its `reset`.
     """
     marker = request.node.get_closest_marker("ordinal")
     arguments, keywords = (marker.args, marker.kwargs) if marker else ((), {})
     ordinal_sandbox.reset(*arguments, **{"keep_sessions": True, **keywords})
-    return ordinal_sandbox
+    earlier = ordinal_sandbox.list_clients()
+    yield ordinal_sandbox
+    for client in ordinal_sandbox.list_clients():
+        if client not in earlier:  # a bot that is still running must not trade in the next test
+            client.close()

@@ -56,7 +56,7 @@ def sandbox(
         bool, typer.Option("--tls", help="Require TLS on the FIX ports, with a generated certificate.")
     ] = False,
 ) -> None:
-    """Run a FIX counterparty for tests. It accepts any client and symbol, and answers as its rules dictate.
+    """Run a counterparty for tests of FIX clients and bots. It accepts any client and symbol, and answers as its rules dictate.
 
     The subcommands control a running sandbox.
 
@@ -113,6 +113,7 @@ def _describe(
         f"  FIX order entry  {at['order_entry']}  (FIX 4.2, 4.4 or 5.0 SP2; any CompIDs, password and symbol)",
         f"  FIX drop copy    {at['drop_copy']}  (the reports of all clients)",
         f"  FIX market data  {at['market_data']}  (also served on the order-entry port)",
+        f"  member API       http://{at['http']}  (any token)",
         f"  console          http://{at['http']}/#/sandbox",
         f"  health           http://{at['http']}/health/ready",
         f"  rules            {rules_file or rules}",
@@ -368,6 +369,15 @@ def reset(
     Example: ordinal sandbox reset --keep-sessions
     """
     print(_call(url, port_base, "POST", "/reset", {"keep_sessions": True} if keep_sessions else None)["message"])
+
+
+@sandbox_app.command()
+def restart(port_base: _PortBase = None, url: _Url = None) -> None:
+    """Stop the venue, and start it again with its orders, fills and rules. All clients must connect again.
+
+    Example: ordinal sandbox restart
+    """
+    print(_call(url, port_base, "POST", "/restart")["message"])
 
 
 def run_command(arguments: list[str]) -> int:

@@ -265,6 +265,11 @@ class RuleDriver:
         await self._wait_until(lambda: all(it.waits_for_client or not it.is_running for it in lanes))
         await self._wait_for_outcomes()
 
+    def list_waiting_sessions(self) -> set[str]:
+        """Return the sessions that have a request which its rule has not answered, or answers only after a delay."""
+        sessions = {request.session for request in self.orders.unanswered.values() if not request.is_answered}
+        return {session for session in sessions if not self._lanes[session].is_running}
+
     async def wait_for_room(self, session: str) -> None:
         """Wait until a session has fewer than MAX_QUEUED_REQUESTS, or the driver has stopped."""
         await self._wait_until(lambda: len(self._lanes[session].received) < MAX_QUEUED_REQUESTS or not self._tasks)

@@ -1,11 +1,11 @@
-"""Creates a session or an instrument when a client first uses it, through the operator service."""
+"""Creates a session, a token or an instrument when a client first uses it, through the operator service."""
 
 import asyncio
 import itertools
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -57,6 +57,7 @@ class FirstUse:
         self._operator = operator
         self._file = file
         self._turn = asyncio.Lock()
+        self._is_closed = False
         self._listed: set[str] = set()
         """The symbols that the venue is known to have."""
         stored = msgspec.json.decode(file.read_bytes(), type=dict[str, Identity]) if file.exists() else {}
@@ -64,9 +65,21 @@ class FirstUse:
         self.versions = {name.encode(): identity.begin_string.encode() for name, identity in stored.items()}
         """The BeginString(8) of each session."""
 
+    async def close(self) -> None:
+        """Wait for the change under way, and refuse later ones, which could reach the next venue in this directory."""
+        async with self._turn:
+            self._is_closed = True
+
+    @asynccontextmanager
+    async def _take_turn(self) -> AsyncIterator[None]:
+        async with self._turn:
+            if self._is_closed:
+                raise ApiError("not_ready", "the sandbox is stopping or starting again; retry")
+            yield
+
     async def open_sessions(self, clients: Mapping[Identity, str]) -> None:
         """Create the sessions of clients, with the given names if they are free. Raises ApiError or CommandError."""
-        async with self._turn:
+        async with self._take_turn():
             state = await self._operator.read_state()
             for record in state.instruments.values():  # release 1.0 kept its aliases only here
                 instrument = record.instrument
@@ -91,7 +104,7 @@ class FirstUse:
 
         The token and its participant are named after the secret, or else after its hash: a long secret may be real.
         """
-        async with self._turn:
+        async with self._take_turn():
             state, token_hash = await self._operator.read_state(), hash_token(secret)
             if token_hash in state.index_tokens() or state.is_withdrawn(token_hash):
                 return
@@ -133,7 +146,7 @@ class FirstUse:
         """Return the venue's symbol for each instrument, which then exists. Raises like `open_sessions`."""
         listings = [self.instruments.resolve(*each) for each in named]
         if new := {listing.symbol: listing for listing in listings if listing.symbol not in self._listed}:
-            async with self._turn:
+            async with self._take_turn():
                 state = await self._operator.read_state()
                 if missing := [it for it in new.values() if it.symbol not in state.last_settings]:
                     await self._apply(instrument=[self._describe_instrument(state, listing) for listing in missing])

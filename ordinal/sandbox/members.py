@@ -11,6 +11,7 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NamedTuple
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
@@ -24,10 +25,10 @@ from ordinal.exchange.records.tables import read_table
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name, name_token_session
 from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, decode_user_feed
-from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.api import StreamClient, StreamClientError
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.http.sites import check_fetch_site
-from ordinal.gateway.http.tokens import hash_token, read_secret
+from ordinal.gateway.http.tokens import DEMO_MEMBERS, hash_token, read_secret
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.sandbox.envelope import is_carrier_reject
@@ -39,6 +40,7 @@ from ordinal.sandbox.token_relay import TokenRelay, open_symbols
 from ordinal.web.member_api.gateways import Gateways, Link
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.reports import MemberReports, Positions, ReportStream, UserPartitionReader
+from ordinal.web.member_api.routes import DEMO_TOKENS_ROUTE
 
 MAX_DELAYED_EVENTS = 100_000
 """Maximum reports of a participant that a fault delays. With a further one, the oldest is no longer delayed."""
@@ -47,6 +49,12 @@ _WAIT_S = 2.0
 _POLL_S = 0.002
 _NOT_FOR_MEMBERS = re.compile(r"(?!/api/v1/)|/api/v1/(admin|operator|sandbox|sign-in)\b")
 _NO_EVENT = encode(FeedHeartbeat(0, 0))
+
+
+class _Request(NamedTuple):
+    token: str
+    is_change: bool
+    deadline: asyncio.Timeout
 
 
 class SandboxMembers(Members):
@@ -60,8 +68,8 @@ class SandboxMembers(Members):
         super().__init__(monitor, venue, connect)
         self.gateways = _ProxyGateway(venue.comp_id, monitor.config.name, self)
         self._source = source
-        self._requests: dict[asyncio.BaseTransport, str] = {}
-        """The connections on which a token's request is being served, with the token's name."""
+        self._requests: dict[asyncio.BaseTransport, _Request] = {}
+        """The requests of tokens that have no reply yet, by their connections."""
         source.open_symbol = self._open_symbol
 
     def is_token(self, name: str) -> bool:
@@ -80,6 +88,9 @@ class SandboxMembers(Members):
     async def serve(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Serve any request of the sandbox's HTTP port. One with a token is first prepared for."""
         authorization = request.headers.get("Authorization", "")
+        if request.path == DEMO_TOKENS_ROUTE.path:  # the console offers these for its ticket
+            for secret in DEMO_MEMBERS:
+                await self.admit(secret)
         if _NOT_FOR_MEMBERS.match(request.path) or not authorization.lower().startswith("bearer "):
             return await handler(request)
         check_fetch_site(request.headers)
@@ -89,17 +100,27 @@ class SandboxMembers(Members):
             return await handler(request)
         if request.method == "GET":
             await self._catch_up(self.open(token, secret))
-        self._requests[transport] = token.name
         try:
-            return await handler(request)
+            async with asyncio.timeout(None) as deadline:
+                self._requests[transport] = _Request(token.name, request.method != "GET", deadline)
+                return await handler(request)
+        except TimeoutError:
+            raise ApiError("conflict", "the sandbox was reset before it answered, and has forgotten the request") from None
         finally:
             del self._requests[transport]
+
+    def fail_unanswered(self) -> None:
+        """Fail the requests that a rule has left unanswered. Their clients would repeat them after the reset."""
+        tokens = {*map(find_token_name, self.proxy.driver.list_waiting_sessions())}
+        for request in self._requests.values():
+            if request.is_change and request.token in tokens:
+                request.deadline.reschedule(0)
 
     async def _catch_up(self, access: TokenAccess) -> None:
         """Wait until a read would show the steps that have run, and those of the token's requests without a delay."""
         driver, reports = self.proxy.driver, access.reports
         assert isinstance(reports, _FaultyReports)
-        with suppress(TimeoutError):
+        with suppress(TimeoutError, StreamClientError, ConnectionError):  # a reset can stop the venue meanwhile
             async with asyncio.timeout(_WAIT_S):
                 await reports.load()
                 await driver.wait_until_idle(name_token_session(access.token.name, self._monitor.config.name))
@@ -107,6 +128,7 @@ class SandboxMembers(Members):
                 await reports.wait_until(lambda: reports.received >= latest)
 
     async def _open_symbol(self, request: object) -> None:
+        """Wait until market data has the instrument that a public request names, with the latest orders of HOUSE."""
         symbol: str = getattr(request, "symbol", None) or ""
         if isinstance(request, Search) and request.limit == 1:  # this is how clients look up one instrument
             symbol = request.search or ""
@@ -114,9 +136,11 @@ class SandboxMembers(Members):
             async with asyncio.timeout(_WAIT_S):
                 while not self._source.is_loaded:  # noqa: ASYNC110 - the first request can follow a reset at once
                     await asyncio.sleep(_POLL_S)
-                if symbol not in self._source.get_market().instruments and await open_symbols(self.proxy, [symbol]):
-                    while symbol not in self._source.get_market().instruments:  # noqa: ASYNC110
-                        await asyncio.sleep(_POLL_S)
+                if symbol in self._monitor.entities.delisted or not await open_symbols(self.proxy, [symbol]):
+                    return
+                since = self.proxy.driver.orders.house.changed_at.get(symbol, 0)
+                while (shown := self._source.get_market().instruments.get(symbol)) is None or shown.time < since:  # noqa: ASYNC110
+                    await asyncio.sleep(_POLL_S)
 
     def _create_reports(self, participant: str, reader: UserPartitionReader) -> MemberReports:
         return _FaultyReports(participant, reader, self)
@@ -139,7 +163,7 @@ class SandboxMembers(Members):
         for access in self._find_accesses(token):
             for close in list(access.sockets):
                 close(ApiError("not_ready", text or "the sandbox has closed the connection; reconnect"))
-        for transport in [it for it, name in self._requests.items() if name == token]:
+        for transport in [it for it, request in self._requests.items() if request.token == token]:
             transport.close()
 
     def _find_accesses(self, token: str) -> list[TokenAccess]:

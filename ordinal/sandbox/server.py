@@ -150,6 +150,7 @@ class Sandbox:
 
     async def _replace_venue(self, entities: Entities, rules: Rules, keeps_sessions: bool) -> SandboxVenue:
         async with self._change_venue():
+            self._venue.members.fail_unanswered()
             handover = await self._venue.detach_clients() if keeps_sessions else None
             await self._venue.close()
             shutil.rmtree(default_data_dir(self._config.file))

@@ -52,7 +52,7 @@ class TokenRelay(Relay):
 
 
 async def open_symbols(proxy: Proxy, symbols: Iterable[str]) -> bool:
-    """Create the new ones of the symbols that a venue can have. Return False if there is none, or if that fails.
+    """Create the new ones of the symbols that a venue can have. Return False if none of them will exist.
 
     A FIX client's other symbols get an alias. The member API reports the venue's symbols, so it must not get one.
     """
@@ -61,5 +61,7 @@ async def open_symbols(proxy: Proxy, symbols: Iterable[str]) -> bool:
         named = [(Description(symbol.encode()), Use.REFER) for symbol in allowed]
         return bool(named and await asyncio.shield(proxy.first_use.open_instruments(named)))
     except (ApiError, CommandError) as error:
+        if isinstance(error, ApiError) and error.code == "not_ready":
+            return True  # the venue is stopping, and the client will ask the next one
         log.warning("instrument not created", symbol=allowed[0], reason=str(error))
         return False

@@ -160,6 +160,7 @@ class SandboxVenue:
         await self.driver.catch_up()
         self._driving = self._watch(asyncio.create_task(self.driver.run()))
         self._stack.callback(self._driving.cancel)
+        self._stack.push_async_callback(first_use.close)
         self._stack.push_async_callback(self.proxy.close)
 
     async def close(self) -> None:

@@ -102,7 +102,7 @@ class TemporaryVenue:
 
     def __exit__(self, *_: object) -> None:
         with self._stack:
-            for client in self._clients:
+            for client in self.list_clients():
                 client.close()
 
     def reset(
@@ -137,7 +137,8 @@ class TemporaryVenue:
     def open_client(self, participant: str) -> "Client":
         """Return a client that trades as a participant, which is created if it is new. Its name is also its token.
 
-        The client outlasts a reset, and is closed with the venue. Raises ValueError for a name that is not allowed.
+        It outlasts a reset. It is closed with the venue, or at the end of the test that has opened it.
+        Raises ValueError for a name that is not allowed.
         """
         from ordinal.client.member import Client  # tests of FIX clients need not load aiohttp
 
@@ -149,6 +150,10 @@ class TemporaryVenue:
             raise ValueError(f"participant {participant!r}: {error.message}") from None
         self._clients.add(client)
         return client
+
+    def list_clients(self) -> list["Client"]:
+        """Return the clients from `open_client` that are still in use."""
+        return [*self._clients]
 
     def deposit(self, participant: str, asset: str, amount: Price) -> None:
         """Add an amount to a participant's balance, or take a negative one off. Raises ValueError."""

@@ -143,6 +143,18 @@ def test_an_unanswered_order_is_entered_once_across_a_restart(venue: TemporaryVe
     assert describe(bot.follow_events("start"), 2) == ["accepted new 2", "fill partially_filled 1"]
 
 
+def test_an_unanswered_order_does_not_reach_the_next_test(venue: TemporaryVenue, bot: Client) -> None:
+    venue.set_rules([{"steps": ["silent"]}])
+    with ThreadPoolExecutor() as pool:
+        reply = pool.submit(bot.buy, "BTC/USD", 2, 1)
+        venue.wait_for_message("NewOrderSingle")
+        assert len(venue.list_open_orders()) == 1
+        venue.reset(keep_sessions=True)
+        with pytest.raises(ApiError, match="the sandbox was reset before it answered"):
+            reply.result()
+    assert bot.list_orders() == []
+
+
 def test_a_client_outlasts_a_restart_and_a_reset(venue: TemporaryVenue, bot: Client) -> None:
     venue.deposit("BOT", "USD", "60010.5")
     events = bot.follow_events(bot.get_cursor())
