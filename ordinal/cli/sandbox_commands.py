@@ -56,7 +56,7 @@ def sandbox(
         bool, typer.Option("--tls", help="Require TLS on the FIX ports, with a generated certificate.")
     ] = False,
 ) -> None:
-    """Run a counterparty for tests of FIX clients and bots. It accepts any client and symbol, and answers as its rules dictate.
+    """Run a counterparty for FIX clients and bots. It accepts any client and symbol, and answers as its rules dictate.
 
     The subcommands control a running sandbox.
 

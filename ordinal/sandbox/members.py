@@ -105,7 +105,9 @@ class SandboxMembers(Members):
                 self._requests[transport] = _Request(token.name, request.method != "GET", deadline)
                 return await handler(request)
         except TimeoutError:
-            raise ApiError("conflict", "the sandbox was reset before it answered, and has forgotten the request") from None
+            raise ApiError(
+                "conflict", "the sandbox was reset before it answered, and has forgotten the request"
+            ) from None
         finally:
             del self._requests[transport]
 
