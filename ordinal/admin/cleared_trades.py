@@ -51,7 +51,7 @@ async def list_cleared_trades(context: Context, parameters: _TradesQuery) -> Cle
     if not venue.has_ledger:
         raise ApiError("not_found", "the venue has no ledger, which this list needs; use `ordinal export`")
     try:
-        async with context.connect(CLEARING) as peer:
+        async with context.share_reader(CLEARING) as peer:
             batch = await peer.read_batch(CLEARING, TRADES_PREFIX + partition, parameters.cursor, _PAGE_RECORDS)
     except HistoryRemovedError as error:
         raise ApiError("history_removed", f"cursor: {error}; use `ordinal export` for the days that remain") from error

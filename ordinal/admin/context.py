@@ -1,7 +1,7 @@
 """What the handlers of the operator API share: their context, parameters and waits."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -18,6 +18,7 @@ from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
 from ordinal.exchange.fair_queue import FairQueue
+from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
@@ -59,8 +60,8 @@ class Context:
     """Held during a change of entities."""
     amending: FairQueue
     """Held from the preview of a bust, a correction or a settlement until it has been published."""
-    read_state: Callable[[], Awaitable[VenueState]]
-    """Returns the venue's entities as the plan log has them now. Raises CommandError."""
+    share_reader: Callable[[str], AbstractAsyncContextManager[OperatorPeer]]
+    """Lends a connection to one partition, only for reading. Other requests may use it at the same time."""
     news: NewsPublisher
     authorize: Callable[[], Token | None] = lambda: None
     """Returns the request's token, if it has one. Raises ApiError if that has been revoked or has lost its role.
@@ -83,6 +84,11 @@ class Context:
     def data_dir(self) -> Path:
         """The data directory."""
         return self.deployment.data_dir
+
+    async def read_state(self) -> VenueState:
+        """Return the venue's entities as the plan log has them now. Raises CommandError."""
+        async with self.share_reader(COMMAND) as peer:
+            return await self.writer.log.update(peer)
 
     async def run_hash(self, function: Callable[..., _Result], *arguments: object) -> _Result:
         """Call a function that hashes passwords in a thread, once it is the author's turn."""

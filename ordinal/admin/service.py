@@ -1,11 +1,10 @@
 """The operator service: runs the operator API's requests, and completes plans whose writer has died (decision 124)."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
@@ -44,7 +43,6 @@ _PATIENCE_S = 0.5
 _RULES_INTERVAL_S = 1.0
 _REQUESTS_INTERVAL_S = 0.5
 
-_Result = TypeVar("_Result")
 _RESULTS_INTERVAL_S = 0.25
 
 
@@ -61,10 +59,10 @@ class OperatorService:
         self._writer = VenueWriter(deployment.venue, self.data_dir, self._checks)
         news = NewsPublisher(deployment, self._writer)
         self._context = Context(
-            "", deployment, self._writer, self._checks, FairQueue(), FairQueue(), FairQueue(), self.read_state, news
+            "", deployment, self._writer, self._checks, FairQueue(), FairQueue(), FairQueue(), self._share_reader, news
         )
         self._keeps_reader = config_path is not None
-        self._reader: OperatorPeer | None = None
+        self._readers: dict[str, OperatorPeer] = {}
         self._journal = RequestJournal()
 
     async def call(self, who: str, call: AdminCall, authorize: Callable[[], Token | None] = lambda: None) -> bytes:
@@ -106,39 +104,38 @@ class OperatorService:
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""
-        if not self._keeps_reader:
-            async with self._context.connect(COMMAND) as peer:
-                return await self._writer.log.update(peer)
-        return await self._read(self._writer.log.update)
+        return await self._context.read_state()
 
     async def follow_requests(self) -> None:
         """Keep up with the idempotency keys that the other nodes of a cluster store. Never returns."""
         while True:
             await asyncio.sleep(_REQUESTS_INTERVAL_S)
             with suppress(CommandError, LogError, ConnectionError):  # health reports it, and the next round tries again
-                await self._read(self._journal.read_ahead)
+                async with self._share_reader(COMMAND) as peer:
+                    await self._journal.read_ahead(peer)
 
-    async def _read(self, read: Callable[[OperatorPeer], Awaitable[_Result]]) -> _Result:
-        """Read the `command` partition through the connection that this service keeps."""
-        if self._reader is not None and self._reader.client(COMMAND).failed.done():
-            await self._close_reader()
-        if self._reader is None:  # consoles poll the lists, so they share one connection
-            self._reader = OperatorPeer(self._context.venue, self.data_dir)
-            self._reader.start([COMMAND])
-        peer = self._reader
+    @asynccontextmanager
+    async def _share_reader(self, partition: str) -> AsyncIterator[OperatorPeer]:
+        """Yield a connection to one partition. Consoles poll the lists, so a service that stays up keeps it open."""
+        if not self._keeps_reader:
+            async with self._context.connect(partition) as peer:
+                yield peer
+            return
+        if partition in self._readers and self._readers[partition].client(partition).failed.done():
+            await self._readers.pop(partition).close()
+        if partition not in self._readers:
+            self._readers[partition] = OperatorPeer(self._context.venue, self.data_dir)
+            self._readers[partition].start([partition])
+        peer = self._readers[partition]
         with peer.convert_errors(name_venue(peer.venue, self.data_dir)):
             await peer.wait_connected()
-            return await read(peer)
+            yield peer
 
     async def close(self) -> None:
-        """Stop publishing news, and close the connection that a service with a `config_path` keeps."""
+        """Stop publishing news, and close the connections that a service with a `config_path` keeps."""
         await self._context.news.close()
-        await self._close_reader()
-
-    async def _close_reader(self) -> None:
-        peer, self._reader = self._reader, None
-        if peer is not None:
-            await peer.close()
+        while self._readers:
+            await self._readers.popitem()[1].close()
 
     async def complete_plans(self, committed: asyncio.Event) -> None:
         """Publish any plan that a partition lacks, until cancelled. Set `committed` whenever the log has a new plan."""

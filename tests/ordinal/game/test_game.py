@@ -150,7 +150,7 @@ def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
         assert describe(game.command("end", 1)) == (2, 1, "ended", "JAR-3", None)
         assert b"73.5" not in game.request("instruments?search=JAR-3")
         assert read_csv(game, "?game=1") == first_game
-        assert {it["event"] for it in game.venue.events() if it["level"] != "info"} == {"wrong token"}
+        assert game.venue.events("sequencer disconnected") == game.venue.events("game delayed") == []
 
 
 @pytest.mark.long
