@@ -6,6 +6,7 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
 from ordinal.gateway.fix.reject_reasons import NO_REASON, NO_REPLY, SessionRejectReason
 from ordinal.gateway.messages.rejects import REJECT_MAPPINGS, GatewayRejectReason
+from ordinal.web.member_api.reject_texts import describe_reject
 
 _INTRODUCTION = """\
 # Reject codes
@@ -34,6 +35,12 @@ OrderMassCancelReport(r), 531=0 and MassCancelRejectReason(532): 0 for `UNSUPPOR
 Codes are listed in order of precedence: if several apply, the first is reported. A symbol partition knows only its own
 orders and IDs, which matters for `DUPLICATE_CL_ORD_ID` and `UNKNOWN_ORDER`: see
 [rules.md](../members/rules.md#ids).
+"""
+
+_MEMBER_API = """\
+## Rejects in the member API
+
+The [member API](../members/member-api.md#errors-and-retries) has the same codes. Its `message` names the JSON fields.
 """
 
 _SESSION = {
@@ -79,6 +86,8 @@ the request ID in 379; 380 is 2 for `MD_UNKNOWN_SYMBOL`, 1 for `MD_UNKNOWN_REQUE
 def render_rejects_page() -> str:
     """Return the page as Markdown."""
     parts = [_INTRODUCTION, _REQUESTS, _table(("code", "text", "103", "102", "remedy"), _request_rows())]
+    messages = ((f"`{RejectReason(it).name}`", describe_reject(RejectReason(it))) for it in REJECT_MAPPINGS)
+    parts += [_MEMBER_API, _table(("code", "message"), messages)]
     for msg_type, text in _SESSION.items():
         reason = {REJECT: ("373",), BUSINESS_MESSAGE_REJECT: ("380",), MARKET_DATA_REQUEST_REJECT: ("281",)}.get(
             msg_type, ()
@@ -88,7 +97,7 @@ def render_rejects_page() -> str:
 
 
 def _request_rows() -> Iterable[tuple[str, ...]]:
-    for number, (ord_rej_reason, cxl_rej_reason, sentence, remedy) in REJECT_MAPPINGS.items():
+    for number, (ord_rej_reason, cxl_rej_reason, sentence, remedy, _) in REJECT_MAPPINGS.items():
         reasons = ("" if reason is None else str(reason) for reason in (ord_rej_reason, cxl_rej_reason))
         yield f"`{RejectReason(number).name}`", sentence, *reasons, remedy
 

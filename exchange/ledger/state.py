@@ -17,7 +17,10 @@ from ordinal.exchange.records.ledger.trades import (
     MaxPriceSet,
     Remainder,
     SettleContract,
+    TradeBusted,
+    TradeCorrected,
     TradeExecuted,
+    TradeNotCleared,
 )
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
@@ -60,6 +63,7 @@ REFERENCE_BUCKETS = 16_384
 
 _TRADING = (TradeExecuted, ConvertPositions)
 """The operations whose entries are profit or loss. All other entries count as deposits or withdrawals."""
+_OTHER_TRADE_RECORDS = (TradeBusted, TradeCorrected, TradeNotCleared)
 
 
 class Account(msgspec.Struct, array_like=True, gc=False):
@@ -145,6 +149,12 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """For each contract with positions to convert, the symbol partition through which their holders hear of that."""
     unconfirmed: dict[str, dict[str, Revocations]] = {}
     """By account and symbol partition, the revocations since which the matcher has responded to no recall."""
+    last_trades: dict[str, tuple[int, int]] = {}
+    """By trades stream, the cause and the number of its latest trade. Members' reads wait for this (decision 204)."""
+    amendments: dict[str, dict[str, int]] = {}
+    """By trades stream and account, the number of busts and corrections since that trade."""
+    trades_noted_since: UtcNs | None = None
+    """The time before which these two tables may have missed a trade. None under the rules of release 1.0."""
 
     @property
     def count(self) -> int:
@@ -253,7 +263,14 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
         operation = transaction.operation
-        if type(operation) is RecordsLost:
+        if type(operation) is TradeExecuted:
+            if self.trades_noted_since is not None:
+                self.last_trades[transaction.source] = operation.cause, operation.number
+                if transaction.source in self.amendments:
+                    del self.amendments[transaction.source]
+        elif operation is None or isinstance(operation, _OTHER_TRADE_RECORDS):
+            self._note_trade_record(transaction)
+        elif type(operation) is RecordsLost:
             self.lost_ids.append((self.last_id + 1, transaction.id))
         elif type(operation) is ClockAccepted:
             self._limit_holds(transaction.time)
@@ -263,7 +280,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         elif type(operation) is BudgetReturned and self.unconfirmed:
             self._confirm(operation.account, transaction.source, operation.recall)
         elif type(operation) is LimitSet:
-            self._apply_limit(operation)
+            self._apply_limit(operation, transaction.time)
         if transaction.previous_use is not None:
             self.last_uses[hash_reference(transaction.reference)] = transaction.id
         details = transaction.details
@@ -300,6 +317,23 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                     if is_beyond_line or entry.account in self.overdrawn:
                         self._review(entry.account)
 
+    def _note_trade_record(self, transaction: Transaction) -> None:
+        """Count a bust or a correction, or move past a record that will never be booked, so that no read awaits it."""
+        source, operation = transaction.source, transaction.operation
+        if self.trades_noted_since is None or not source.startswith(TRADES_PREFIX):
+            return
+        if isinstance(operation, TradeExecuted):
+            counts = self.amendments.setdefault(source, {})
+            for account in dict.fromkeys((operation.buyer, operation.seller)):
+                counts[account] = counts.get(account, 0) + 1
+            return
+        self.amendments.pop(source, None)
+        if isinstance(operation, TradeNotCleared):
+            self.last_trades[source] = operation.position, 0
+        else:  # it was not decoded, so only the time says which trades it can have been
+            self.last_trades.pop(source, None)
+            self.trades_noted_since = transaction.time
+
     def _note_conversion(self, contract: Contract, source: str) -> None:
         if contract.has_positions:  # after a settlement or a later bust, which both come from a symbol partition
             self.converting[contract.asset] = source.removeprefix(TRADES_PREFIX)
@@ -320,11 +354,13 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         else:
             self.overdrawn.pop(account, None)
 
-    def _apply_limit(self, limit: LimitSet) -> None:
+    def _apply_limit(self, limit: LimitSet, now: UtcNs) -> None:
         if limit.name == "remembered_reversals":
             self.reversals.limit = limit.value
         elif limit.name == RULES:
             self.rules = limit.value
+            if self.rules >= Rules.RELEASE_1_1 and self.trades_noted_since is None:
+                self.trades_noted_since = now
 
     def _close_budgets(self, account: str, partition: str) -> None:
         partitions = self.budgets.get(account, {})

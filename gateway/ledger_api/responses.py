@@ -89,6 +89,27 @@ class Balances(Response, frozen=True):
     overdrawn: dict[str, str] = {}
 
 
+class TradeNumber(Response, frozen=True):
+    """The two numbers at the end of a trade's ID. They increase within a symbol partition."""
+
+    cause: int
+    number: int
+
+
+class Booked(Response, frozen=True):
+    """An account's balances, and how far they include the trades of each symbol partition.
+
+    They include every trade up to the one in `last_trades`, and then as many of the account's busts and corrections as
+    `amendments` says. A partition without a last trade has had none booked since `since_ns`, in nanoseconds UTC. That
+    is null until an upgrade from release 1.0 is complete.
+    """
+
+    balances: Balances
+    last_trades: dict[str, TradeNumber]
+    amendments: dict[str, int]
+    since_ns: int | None
+
+
 class OverdrawnAccount(Response, frozen=True):
     """A credit-checked participant that has been beyond a line since the transaction `since`, with the amounts."""
 

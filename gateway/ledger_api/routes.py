@@ -131,6 +131,15 @@ async def get_balances(context: Context, parameters: _Account) -> responses.Bala
     return responses.Balances(account, balances, account in queries.frozen, overdrawn)
 
 
+async def get_booked(context: Context, parameters: _Account) -> responses.Booked:
+    """Return an account's balances with the latest trades that they include. An unknown account has no balances."""
+    account, queries = parameters.account, context.queries
+    is_open = queries.has_account(account)
+    balances = await get_balances(context, parameters) if is_open else responses.Balances(account, {})
+    last_trades = {partition: responses.TradeNumber(*trade) for partition, trade in queries.last_trades().items()}
+    return responses.Booked(balances, last_trades, queries.amendments(account), queries.trades_noted_since)
+
+
 async def list_overdrawn(context: Context, parameters: _Paging) -> Page[responses.OverdrawnAccount]:
     """List the credit-checked participants that are blocked because they are beyond a line."""
     queries, presenter = context.queries, context.presenter
@@ -240,6 +249,7 @@ ROUTES = (
     Route("POST", "/v1/batches", submit_batch, "treasury", remedies=REMEDIES),
     Route("GET", "/v1/accounts", list_accounts, "viewer"),
     Route("GET", "/v1/accounts/{account}/balances", get_balances, "viewer", scoped=True),
+    Route("GET", "/v1/accounts/{account}/booked", get_booked, "viewer"),
     Route("GET", "/v1/accounts/{account}/budgets", list_budgets, "viewer", scoped=True),
     Route("GET", "/v1/accounts/{account}/history", list_history, "viewer", scoped=True),
     Route("GET", "/v1/transactions", find_transactions, "treasury"),

@@ -169,13 +169,15 @@ class RejectMapping(NamedTuple):
     """The FIX representation of a RejectReason.
 
     `ord_rej_reason` is tag 103 for an order, and `cxl_rej_reason` is tag 102 for a cancel or replace. Each is None if
-    the reason does not apply to that request.
+    the reason does not apply to that request. The member API shows `sentence` with its own names for the fields, or
+    `api_sentence` where those are not enough.
     """
 
     ord_rej_reason: int | None
     cxl_rej_reason: int | None
     sentence: str
     remedy: str
+    api_sentence: str = ""
 
 
 REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
@@ -200,6 +202,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None,
         "the instrument's partition was stalled; send the order again after the GATE_OPEN News",
         "The ClOrdID was not used. Cancels are accepted during a stall.",
+        "the instrument's partition was stalled; send the order again shortly",
     ),
     RejectReason.UNKNOWN_PARTICIPANT: RejectMapping(
         OTHER,
@@ -231,6 +234,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER,
         "resent too long after OrigSendingTime(122), or after a cancel on disconnect or a loss of the venue's data",
         "The FIX engine may have resent the order automatically. If it is still wanted, send it with a new ClOrdID.",
+        "resent too long after the first attempt, or after a cancel on disconnect or a loss of the venue's data",
     ),
     RejectReason.KILL_SWITCH: RejectMapping(
         OTHER,
@@ -265,6 +269,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None,
         "MassCancelRequestType(530) or MassStatusReqType(585) is neither 1 nor 7",
         "Ask for one symbol (1) or for all orders (7).",
+        "the request is neither for one symbol nor for all orders",
     ),
     RejectReason.UNSUPPORTED_SIDE: RejectMapping(11, OTHER, "Side(54) is not supported", "Send 54=1, 2, 5 or 6."),
     RejectReason.UNSUPPORTED_ORDER_TYPE: RejectMapping(
@@ -286,6 +291,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "Omit the named tag. The venue does not ignore it, because that would change the meaning of the order. "
         "If no tag is named, the order has post-only or MinQty(110) in an "
         "[invalid combination](../members/rules.md#accepted-orders).",
+        "the request has an unsupported term, or post_only, min_quantity or a price that does not fit the order",
     ),
     RejectReason.PRICE_MISSING: RejectMapping(OTHER, None, "a limit order needs Price(44)", "Send Price(44)."),
     RejectReason.PRICE_MALFORMED: RejectMapping(
@@ -315,6 +321,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER,
         "a GTD order needs one ExpireTime(126) or ExpireDate(432) that has not passed, and other orders take neither",
         "With 59=6, send exactly one of them, not in the past. Otherwise omit both.",
+        "time_in_force gtd needs either an expire_time or an expire_date that has not passed, and others take neither",
     ),
     RejectReason.INVALID_STOP_PRICE: RejectMapping(
         OTHER,

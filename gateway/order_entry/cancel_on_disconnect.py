@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.clock import BASE_TICKS_PER_SECOND
+from ordinal.exchange.records.trading.entities import find_token_name
 from ordinal.exchange.records.trading.order_entry import GatewayAlive, gateway_stream
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
@@ -40,18 +41,25 @@ class CancelOnDisconnect:
     async def begin(
         self, session: SessionContext, orders: OrderStreams, logon: Fields, dispatcher: ReportDispatcher
     ) -> None:
-        """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect."""
-        options = session.entry
+        """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect.
+
+        For a member token, every end of a connection counts, and no later Logon prevents the cancel. That Logon comes
+        from the monitor, and does not show that the member's program is alive (decision 205).
+        """
+        options, is_token = session.entry, find_token_name(session.name) is not None
         settings = DisconnectSettings(
             cancels=options.cancel_on_disconnect,
             grace_ticks=options.disconnect_grace_s * BASE_TICKS_PER_SECOND,
             good_till_cancel=options.cancel_good_till_cancel,
-            always=options.cancel_on_logout,
+            always=options.cancel_on_logout or is_token,
         )
+        is_cancel_due = is_token and orders.had_cancel_on_disconnect
         connection_state = orders.begin_connection(settings.at_logon(logon))
         if connection_state is None:
             return
         self._start_heartbeats(orders.writers)
+        if is_cancel_due:
+            orders.broadcast(connection_state.complete_earlier(*orders.last_received))
         orders.broadcast(connection_state.begin(self._gateway, self._instance_id, *orders.last_received))
         with dispatcher.watch_connection_state(session, orders.on_connection_state):
             await self._wait_for_agreement(session, orders, connection_state, dispatcher)

@@ -64,6 +64,11 @@ class SessionConnectionState:
         )
         return encode(connected)
 
+    def complete_earlier(self, sequence_index: int, last_number: int) -> bytes:
+        """Return the record that cancels for the previous connection, unless that is done. It precedes `begin`."""
+        previous_token, good_till_cancel = self._fencing_token - 1, self._settings.good_till_cancel
+        return encode(DisconnectCompleted(sequence_index, last_number, previous_token, good_till_cancel))
+
     def on_report(self, symbol_partition: str, report: ConnectionStateReported) -> None:
         """Handle a ConnectionStateReported for this session. Reports about earlier connections are ignored."""
         if report.fencing_token >= self._fencing_token or report.canceled_for >= self._fencing_token:

@@ -71,6 +71,11 @@ class OrderStreams:
         """The sequence index and MsgSeqNum of the last inbound message. Gateway-generated records carry these."""
         return self._owned.fix.sequence_index, max((self._owned.fix.next_in - 1, *self.sequenced))
 
+    @property
+    def had_cancel_on_disconnect(self) -> bool:
+        """Whether the last connection had it enabled. `begin_connection` replaces this."""
+        return self._saved.cancel_on_disconnect
+
     async def claim(self, partitions: Sequence[str]) -> None:
         """Claim the stream in each of `partitions`. Raises ClaimRejectedError."""
         claims = (self._clients[name].claim(name, self._stream, self._owned.fencing_token) for name in partitions)

@@ -558,7 +558,10 @@ async def add_member_tokens(context: Context, parameters: Request, body: AddMemb
 
 
 async def revoke_token(context: Context, parameters: ByName, body: Command) -> Result:
-    """Revoke a token. Every API rejects its next request. A member token's WebSockets close, and its orders stay."""
+    """Revoke a token. Every API rejects its next request, and a member token's WebSockets close.
+
+    Its orders stay, unless cancel on disconnect applies.
+    """
     async with context.connect(COMMAND) as peer:  # without `changing`, so that it overtakes the token's own requests
         tokens = (await claim_log(context, peer)).tokens
         if parameters.name not in tokens:

@@ -35,6 +35,7 @@ from ordinal.gateway.ledger_api.operations import (
 from ordinal.gateway.ledger_api.responses import (
     Asset,
     Balances,
+    Booked,
     Budgets,
     Error,
     Function,
@@ -97,6 +98,10 @@ class LedgerClient:
     async def get_balances(self, account: str) -> Balances:
         """Return an account's balances."""
         return await self._get(Balances, "/v1/accounts/{account}/balances", account=account)
+
+    async def get_booked(self, account: str) -> Booked:
+        """Return an account's balances with the latest trades that they include."""
+        return await self._get(Booked, "/v1/accounts/{account}/booked", account=account)
 
     async def get_transaction(self, transaction: int) -> Transaction:
         """Return a committed transaction."""

@@ -15,6 +15,7 @@ import uuid
 import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextlib import AsyncExitStack, aclosing, suppress
+from datetime import date, datetime
 from decimal import Decimal
 from functools import partial, wraps
 from types import EllipsisType
@@ -27,6 +28,7 @@ from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error, reaso
 from ordinal.api.public_messages import PAGE_ROWS, Interval, Side
 from ordinal.api.schemas import Response
 from ordinal.client import member_messages as messages
+from ordinal.client.disconnect_watch import DisconnectWatch
 from ordinal.client.frames import to_frame
 from ordinal.client.http import NotSentError, convert_client_errors, create_session, format_target
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
@@ -73,13 +75,26 @@ class RejectError(ApiError):
     """The venue has rejected a request. `code` is the reason, such as INSTRUMENT_HALTED."""
 
 
-class OrderOptions(TypedDict, total=False):
+class Instructions(TypedDict, total=False):
+    """The optional terms that a replace can also change. An expiry makes `gtd` the default `time_in_force`."""
+
+    time_in_force: TimeInForce
+    post_only: bool
+    display_quantity: Number
+    min_quantity: Number
+    expire_time: datetime
+    expire_date: date
+    self_trade_prevention: messages.SelfTradePrevention
+    self_trade_id: str
+    short_sale: messages.ShortSale
+
+
+class OrderOptions(Instructions, total=False):
     """The optional terms of an order. Pass a `client_order_id` to be able to repeat a call after your own crash."""
 
     client_order_id: str
-    time_in_force: TimeInForce
+    type: OrderType
     stop_price: Number
-    post_only: bool
     account: str
 
 
@@ -146,9 +161,20 @@ class AsyncClient:
 
     Each call retries, without repeating its effect, for `timeout_s`. It then raises ApiError with the code
     `outcome_unknown` if its request may have been executed.
+
+    With `cancel_on_disconnect`, the venue cancels the token's open orders, except `gtc` and `gtd` ones, when this
+    client is closed, killed or cut off.
     """
 
-    def __init__(self, url: str, token: str = "", *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> None:
+    def __init__(
+        self,
+        url: str,
+        token: str = "",
+        *,
+        tls: ssl.SSLContext | None = None,
+        timeout_s: float = 30,
+        cancel_on_disconnect: bool = False,
+    ) -> None:
         self._url = url.rstrip("/")
         self._token = token
         self._tls = tls
@@ -158,6 +184,9 @@ class AsyncClient:
         self._has_connected = False
         self._identity: MemberIdentity | None = None
         self._warnings: set[str] = set()
+        self._watch = (
+            DisconnectWatch(lambda: self._open_socket(messages.STREAM_PATH), token) if cancel_on_disconnect else None
+        )
         self._books = BookFeed(lambda: self._open_socket("/api/v1/stream"))
         self._timed_events = TimedStream(partial(self._follow, OrderEvent), self.get_cursor)
         self._timed_news = TimedStream(partial(self._follow, NewsEvent), self.get_cursor)
@@ -169,7 +198,9 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Close the connections. Orders stay in the book."""
+        """Close the connections. Orders stay in the book, unless the client has `cancel_on_disconnect`."""
+        if self._watch is not None:
+            await self._watch.close()
         await self._books.close()
         await self._timed_events.close()
         await self._timed_news.close()
@@ -198,10 +229,11 @@ class AsyncClient:
         price: Number | None = None,
         stop_price: Number | None = None,
         client_order_id: str | None = None,
+        **instructions: Unpack[Instructions],
     ) -> Order:
         """Change an order. `quantity` is the new total, which includes the filled quantity."""
-        amounts = map(_format_number, (quantity, price, stop_price))
-        amendment = messages.Amendment(client_order_id or uuid.uuid4().hex, *amounts)
+        terms = _format_terms({"quantity": quantity, "price": price, "stop_price": stop_price, **instructions})
+        amendment = messages.Amendment(client_order_id or uuid.uuid4().hex, **terms)
         return await self._call("PATCH", "orders/{order_id}", Order, amendment, order_id=order_id)
 
     async def cancel(self, order_id: str) -> Order:
@@ -253,7 +285,7 @@ class AsyncClient:
             logging.getLogger("ordinal").warning(text)
 
     async def get_balances(self) -> dict[str, Balance]:
-        """Return the participant's balances, by asset. The ledger books a trade shortly after its fill."""
+        """Return the participant's balances, by asset. They include every fill that has been reported."""
         return (await self._call("GET", "balances", _Balances)).balances
 
     async def get_positions(self) -> Positions:
@@ -405,11 +437,12 @@ class AsyncClient:
         for name in terms.keys() & {"price", "stop_price"}:
             if terms[name] is None:
                 raise ApiError("invalid_request", f"{name}: None is not a price; give one, or omit the argument")
-            terms[name] = _format_number(terms[name])
         order_type: OrderType = "limit" if "price" in terms else "market"
         if "stop_price" in terms:
             order_type = "stop_limit" if "price" in terms else "stop"
-        terms |= {"quantity": _format_number(quantity), "type": order_type}
+        terms = _format_terms({"quantity": quantity, "type": order_type, **terms})
+        if self._watch is not None:
+            terms["require_cancel_on_disconnect"] = True
         return await self._call("POST", "orders", Order, messages.NewOrder(symbol=symbol, side=side, **terms))
 
     async def _open_http(self) -> aiohttp.ClientSession:
@@ -434,8 +467,11 @@ class AsyncClient:
             async with asyncio.timeout(self._timeout_s):
                 while True:
                     is_earlier_in_doubt = is_in_doubt
-                    is_in_doubt = method != "GET"
                     try:
+                        if body is not None and self._watch is not None:  # an order or a replace
+                            await self._watch.connect()
+                            self._has_connected = True
+                        is_in_doubt = method != "GET"
                         return msgspec.json.decode(await self._send(method, target, data), type=schema)
                     except NotSentError as error:
                         failure, is_in_doubt = ApiError("unreachable", f"{self._url}: {error}"), is_earlier_in_doubt
@@ -486,6 +522,13 @@ async def _receive(socket: aiohttp.ClientWebSocketResponse) -> _CursorMessage | 
     return None
 
 
+def _format_terms(terms: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of an order or a replace, with numbers as text."""
+    has_expiry = terms.get("expire_time") is not None or terms.get("expire_date") is not None
+    numbers = {name: _format_number(it) for name, it in terms.items() if name.endswith(("quantity", "price"))}
+    return ({"time_in_force": "gtd"} if has_expiry else {}) | terms | numbers
+
+
 def _format_number(number: Number | None) -> str | None:
     return None if number is None else f"{read_number(number):f}"
 
@@ -503,8 +546,16 @@ def _block(
 class Client:
     """Has the methods of AsyncClient, which it runs in a thread of its own. Threads may share one client."""
 
-    def __init__(self, url: str, token: str = "", *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> None:
-        self._client = AsyncClient(url, token, tls=tls, timeout_s=timeout_s)
+    def __init__(
+        self,
+        url: str,
+        token: str = "",
+        *,
+        tls: ssl.SSLContext | None = None,
+        timeout_s: float = 30,
+        cancel_on_disconnect: bool = False,
+    ) -> None:
+        self._client = AsyncClient(url, token, tls=tls, timeout_s=timeout_s, cancel_on_disconnect=cancel_on_disconnect)
         # Windows' default loop would take over the main thread's signal wake-ups, which a notebook needs for Ctrl-C.
         self._loop = asyncio.SelectorEventLoop()
         stopped = self._loop.create_future()
@@ -519,7 +570,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections, as the end of the program also does. Orders stay in the book."""
+        """Close the connections, as the end of the program also does. See AsyncClient.close."""
         self._finalizer()
 
     buy = _block(AsyncClient.buy)

@@ -1,6 +1,6 @@
 """The JSON of the member API, for its server and its client. Docstrings appear in the OpenAPI document."""
 
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
 from typing import Annotated, Literal
 
@@ -22,8 +22,11 @@ Cursor = Annotated[
     Meta(max_length=2_048),
     matching(f"{START}|[a-z0-9.-]+:[0-9]{{1,18}}(,[a-z0-9.-]+:[0-9]{{1,18}})*", "A cursor that the venue has sent."),
 ]
-OrderType = Literal["limit", "market", "stop", "stop_limit"]
-TimeInForce = Literal["day", "gtc", "ioc", "fok", "at_the_opening", "at_the_close"]
+ExpireTime = Annotated[datetime, Meta(tz=True, description='With its offset from UTC, such as "2027-03-01T17:00:00Z".')]
+OrderType = Literal["limit", "market", "stop", "stop_limit", "market_to_limit"]
+TimeInForce = Literal["day", "gtc", "gtd", "ioc", "fok", "at_the_opening", "at_the_close"]
+SelfTradePrevention = Literal["cancel_newest", "cancel_oldest", "cancel_both", "decrement"]
+ShortSale = Literal["no", "yes", "exempt"]
 OrderStatus = Literal[
     "new", "partially_filled", "filled", "canceled", "expired", "rejected",
     "pending_new", "pending_cancel", "pending_replace", "done_for_day",
@@ -37,15 +40,25 @@ REMEDIES = {
     r"regex.*(quantity|price)`": 'allowed: decimal text such as "10.25", without a sign or an exponent',
     r"regex.*symbol`": "GET /api/v1/instruments lists the symbols",
     r"Expected `str.*(quantity|price)`": 'send numbers as decimal text in quotes, such as "10.25"',
-    r"(client_order_id|account)`": "allowed: 1 to 64 ASCII characters, without spaces",
+    r"(client_order_id|account|self_trade_id)`": "allowed: 1 to 64 ASCII characters, without spaces",
     r"Invalid enum.*side`": "allowed: buy, sell",
-    r"Invalid enum.*type`": "allowed: limit, market, stop, stop_limit",
-    r"Invalid enum.*time_in_force`": "allowed: day, gtc, ioc, fok, at_the_opening, at_the_close",
+    r"Invalid enum.*type`": "allowed: limit, market, stop, stop_limit, market_to_limit",
+    r"Invalid enum.*time_in_force`": "allowed: day, gtc, gtd, ioc, fok, at_the_opening, at_the_close",
+    r"self_trade_prevention`": "allowed: cancel_newest, cancel_oldest, cancel_both, decrement",
+    r"short_sale`": 'allowed: "no", "yes", "exempt"',
+    r"expire_time`": 'allowed: a time with its offset from UTC, such as "2027-03-01T17:00:00Z"',
+    r"expire_date`": 'allowed: a date such as "2027-03-01"',
 }
 
 
 class NewOrder(Request, frozen=True):
-    """An order. `client_order_id` must be new for the participant, unless the request is a retry."""
+    """An order. `client_order_id` must be new for the participant, unless the request is a retry.
+
+    An iceberg shows at most `display_quantity`. An order with `min_quantity` is canceled unless that much can trade at
+    once. The `time_in_force` `gtd` needs either `expire_time` or `expire_date`. `self_trade_id` limits self-trade
+    prevention to the orders with the same ID. With `require_cancel_on_disconnect`, the order is entered only while the
+    token has a WebSocket with `cancel_on_disconnect`.
+    """
 
     client_order_id: Identifier
     symbol: SymbolText
@@ -57,10 +70,18 @@ class NewOrder(Request, frozen=True):
     stop_price: DecimalText | None = None
     post_only: bool = False
     account: Identifier | None = None
+    display_quantity: DecimalText | None = None
+    min_quantity: DecimalText | None = None
+    expire_time: ExpireTime | None = None
+    expire_date: date | None = None
+    self_trade_prevention: SelfTradePrevention | None = None
+    self_trade_id: Identifier | None = None
+    short_sale: ShortSale = "no"
+    require_cancel_on_disconnect: bool = False
 
 
 class Amendment(Request, frozen=True):
-    """New values for an order. `quantity` is the new total, which includes the filled quantity.
+    """New values for an order, which keeps all others. `quantity` is the new total, including the filled quantity.
 
     `client_order_id` identifies the request, so that it can be retried, and becomes the order's. By default the venue
     generates one.
@@ -70,6 +91,15 @@ class Amendment(Request, frozen=True):
     quantity: DecimalText | None = None
     price: DecimalText | None = None
     stop_price: DecimalText | None = None
+    time_in_force: TimeInForce | None = None
+    post_only: bool | None = None
+    display_quantity: DecimalText | None = None
+    min_quantity: DecimalText | None = None
+    expire_time: ExpireTime | None = None
+    expire_date: date | None = None
+    self_trade_prevention: SelfTradePrevention | None = None
+    self_trade_id: Identifier | None = None
+    short_sale: ShortSale | None = None
 
 
 class Join(Request, frozen=True):
@@ -123,15 +153,15 @@ class Order(Response, frozen=True):
     """An order's state at `time`. `session` entered it: a FIX session, or `TOKEN@PROCESS` for this API.
 
     `reason` is the code of a reject, or the cause of a cancel. `quantity`, `type` and `time_in_force` are null only if
-    the order was rejected before they were read.
+    the order was rejected before they were read. `self_trade_prevention` omits a mode of the whole participant.
     """
 
     order_id: str
     client_order_id: str
     symbol: str
     side: Side
-    type: Literal[OrderType, "market_to_limit"] | None
-    time_in_force: Literal[TimeInForce, "gtd"] | None
+    type: OrderType | None
+    time_in_force: TimeInForce | None
     quantity: Decimal | None
     price: Decimal | None
     stop_price: Decimal | None
@@ -144,6 +174,13 @@ class Order(Response, frozen=True):
     reason: str | None
     session: str
     time: datetime
+    display_quantity: Decimal | None = None
+    min_quantity: Decimal | None = None
+    expire_time: datetime | None = None
+    expire_date: date | None = None
+    self_trade_prevention: SelfTradePrevention | None = None
+    self_trade_id: str | None = None
+    short_sale: ShortSale = "no"
 
 
 class Orders(Response, frozen=True):
@@ -232,10 +269,15 @@ class NewsList(Response, frozen=True):
 
 
 class Authenticate(Request, frozen=True, tag="authenticate"):
-    """The first message of a connection. The events after `cursor` follow or, without one, those from now on."""
+    """The first message of a connection. The events after `cursor` follow or, without one, those from now on.
+
+    With `cancel_on_disconnect`, the end of this connection cancels every open order that was entered with this token,
+    on any connection to this monitor, except `gtc` and `gtd` orders. The client must answer the venue's pings.
+    """
 
     token: str
     cursor: Cursor | None = None
+    cancel_on_disconnect: bool = False
 
 
 class EnterOrder(Request, frozen=True, tag="enter"):
@@ -272,6 +314,7 @@ class Authenticated(MemberIdentity, frozen=True, tag="authenticated"):
     """The reply to `authenticate`. The events after `cursor` follow."""
 
     cursor: str
+    cancel_on_disconnect: bool = False
 
 
 class OrderEvent(Response, frozen=True, tag="event"):

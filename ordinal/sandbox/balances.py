@@ -1,5 +1,6 @@
 """The balances and positions of a sandbox's member API: a participant's deposits, and what its fills add up to."""
 
+from collections.abc import Callable
 from decimal import Context, Decimal
 from pathlib import Path
 
@@ -8,7 +9,7 @@ import msgspec
 from ordinal.api.errors import ApiError
 from ordinal.exchange.records.amounts import EXACT_DECIMALS
 from ordinal.files import write_private_file
-from ordinal.gateway.ledger_api.responses import Balance, Balances
+from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.sandbox.proxy import Proxy
@@ -39,7 +40,7 @@ class SandboxValuer(Valuer):
         self._deposits[participant] = own | {asset: _EXACT.add(own.get(asset, 0), amount)}
         write_private_file(self._file, msgspec.json.encode(self._deposits).decode())
 
-    async def read_balances(self, participant: str) -> Balances:
+    async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Balances:
         """See Valuer. Nothing is reserved, because no order is checked against a balance."""
         traded = self.proxy.driver.orders.holdings.sum_assets(participant, self._monitor.entities.last_settings)
         deposits, balances = self._deposits.get(participant, {}), {}

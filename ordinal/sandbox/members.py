@@ -207,6 +207,9 @@ class _FaultyReports(MemberReports):
             cursor = START
         return super().parse_cursor(cursor)
 
+    async def wait_until_current(self) -> None:
+        """Do nothing. SandboxMembers has waited for every report that no fault delays."""
+
     async def read(self, stream: ReportStream, first: int, end: int) -> list[bytes]:
         """See MemberReports. What only carries a message to one of the participant's FIX clients is no event."""
         payloads = await super().read(stream, first, end)

@@ -20,7 +20,7 @@ from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAU
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.ledger_api.responses import Balance, Balances
+from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicSeconds
@@ -32,6 +32,9 @@ _CACHE_FACTOR = 4
 _PRICES_CACHE_FACTOR = 20
 """Prices are reused for this many times the processor time that it took to find them, or until a new result."""
 _LEDGER_TIMEOUT_S = 2
+MEMBER_LEDGER_WAIT_S = 4
+"""Time for which a read waits for one ledger service to book a member's trades. It then tries the next one."""
+_SHORTEST_PAUSE_S = 0.01
 
 _EXACT = Context(prec=200)
 """Enough digits for the product of any amount and any price."""
@@ -229,6 +232,28 @@ class MonitorLedger:
 
         return await self.read(ask)
 
+    async def wait_for_balances(self, account: str, is_current: Callable[[Booked], bool]) -> Balances:
+        """Return the first balances of an account that are current. Raises ApiError if every service stays behind."""
+        is_behind = False
+
+        async def poll(service: LedgerClient) -> Balances:
+            nonlocal is_behind
+            started = time.monotonic()
+            while not is_current(booked := await service.get_booked(account)):
+                if (waited_s := time.monotonic() - started) > MEMBER_LEDGER_WAIT_S:
+                    is_behind = True
+                    raise ApiError("unreachable", "this service is behind")  # this code selects the next one
+                await asyncio.sleep(max(_SHORTEST_PAUSE_S, waited_s / 4))
+            return booked.balances
+
+        try:
+            return await self.read(poll)
+        except ApiError as error:
+            if not is_behind:
+                raise
+            problem = f"the ledger has not booked your latest trades within {MEMBER_LEDGER_WAIT_S} s"
+            raise ApiError("not_ready", f"{problem}; retry, or see /health/ready") from error
+
     async def close(self) -> None:
         """Close the connections."""
         await self._connections.close()
@@ -262,12 +287,17 @@ class Valuer:
         """Return a participant's current valuation."""
         if participant not in self._monitor.entities.participants:
             raise ApiError("not_found", f"no participant {participant!a}; `admin participant list` shows them")
-        found = await self.read_balances(participant)
-        return replace(value_balances(participant, found.balances, self._get_prices()), overdrawn=found.overdrawn)
+        return self.value(await self.read_balances(participant))
 
-    async def read_balances(self, participant: str) -> Balances:
-        """Return a participant's balances. This needs no market data."""
-        return await self.ledger.read(lambda ledger: read_member_balances(ledger, participant))
+    def value(self, found: Balances) -> Valuation:
+        """Return the valuation of a participant's balances."""
+        return replace(value_balances(found.account, found.balances, self._get_prices()), overdrawn=found.overdrawn)
+
+    async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Balances:
+        """Return a participant's balances, once they satisfy any `is_current`. This needs no market data."""
+        if is_current is None or self._monitor.entities.rules < Rules.RELEASE_1_1:  # release 1.0 lacks `get_booked`
+            return await self.ledger.read(lambda ledger: read_member_balances(ledger, participant))
+        return await self.ledger.wait_for_balances(participant, is_current)
 
     async def rank_members(self) -> Standings:
         """Return the ranking of all participants. Requests share one result, or one failure, for a short time."""

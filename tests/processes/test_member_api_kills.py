@@ -6,6 +6,7 @@ import random
 import re
 import signal
 import ssl
+import sys
 from collections import Counter
 from contextlib import aclosing, suppress
 from datetime import datetime
@@ -13,6 +14,7 @@ from decimal import Decimal
 from ipaddress import ip_address
 from pathlib import Path
 
+import aiohttp
 import pytest
 import trustme
 from cryptography import x509
@@ -25,6 +27,7 @@ from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import CLUSTER, DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import values
 from tests.kit.member_client import MemberClient, build_order, open_member
+from tests.kit.operations import administer
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, until
 
@@ -161,6 +164,78 @@ async def test_a_timeout_says_how_to_find_the_outcome_and_rejects_no_cursor(tmp_
             assert len((await acme.expect("GET", "orders"))["orders"]) == 2
 
 
+async def read_alfa(member: MemberClient) -> int | str:
+    """Return the balance in ALFA, or the code of the error."""
+    status, reply = await member.call("GET", "balances")
+    return int(reply["balances"].get("ALFA", {"total": 0})["total"]) if status == 200 else reply["code"]
+
+
+async def test_a_ledger_that_is_behind_gives_an_error_and_no_stale_balance(tmp_path: Path) -> None:
+    config = write_demo(tmp_path, DISTANT_DAY_END, append=f"{LIMITS}hang_timeout_s = 600\n", clearing=True)
+    with running_venue(tmp_path / "data", config) as venue:
+        venue.wait_until_healthy()
+        async with open_member(venue, "acme") as acme, open_member(venue, "bolt") as bolt:
+            await acme.enter("buy", "9")
+            await bolt.enter("sell", "2")
+            assert await read_alfa(acme) == 2
+            [fill] = (await acme.expect("GET", "fills"))["fills"]
+            clearers = venue.find_all("clearer:sym-1:a", "clearer:sym-1:b")
+            with venue.paused(*clearers):
+                assert await read_alfa(acme) == 2
+                administer(venue, "bust", fill["trade_id"], "--why", "test")
+                assert await read_alfa(acme) == "not_ready"
+            assert await read_alfa(acme) == 0
+            with venue.paused(*clearers):
+                assert (await bolt.enter("sell", "3"))["status"] == "filled"
+                await asyncio.to_thread(venue.kill, *venue.find_all("ledger", "monitor"))
+                async with asyncio.timeout(DEADLINE_S):
+                    message = ""
+                    while not message.startswith("the ledger has not booked your latest trades"):
+                        with suppress(aiohttp.ClientError):  # until both have restarted
+                            message = (await acme.call("GET", "balances"))[1]["message"]
+                        await asyncio.sleep(0.1)
+            assert await read_alfa(acme) == 3
+
+
+BOT = """
+import sys
+from ordinal import Client
+
+client = Client(sys.argv[1], "acme", cancel_on_disconnect=True)
+for symbol in sys.stdin:
+    print(client.buy(symbol.strip(), 1, 1).order_id, flush=True)
+"""
+
+
+async def test_the_orders_of_a_bot_go_whatever_ends_its_connection(tmp_path: Path) -> None:
+    config = write_demo(tmp_path, DISTANT_DAY_END, append=LIMITS, clearing=True, layout="standard")
+    with running_venue(tmp_path / "data", config) as venue:
+        url, pipe = f"http://{venue.host}:{venue.http_port}", asyncio.subprocess.PIPE
+        bot = await asyncio.create_subprocess_exec(sys.executable, "-c", BOT, url, stdin=pipe, stdout=pipe)
+        failures = (
+            lambda: bot.send_signal(signal.SIGSTOP),
+            lambda: venue.kill(venue.find("monitor")),
+            lambda: venue.kill(venue.find("gateway")),
+            bot.kill,
+        )
+        try:
+            async with AsyncClient(url, "acme", timeout_s=DEADLINE_S) as phone:
+                for fail in failures:
+                    cursor = await phone.get_cursor()
+                    bot.stdin.write(b"ALFA\nGAMA\n")
+                    quotes = {(await bot.stdout.readline()).decode().strip() for _ in range(2)}
+                    await asyncio.to_thread(fail)
+                    async with asyncio.timeout(DEADLINE_S), aclosing(phone.follow_events(cursor)) as events:
+                        canceled = (it async for it in events if it.order.reason == "CANCEL_ON_DISCONNECT")
+                        assert {(await anext(canceled)).order_id for _ in quotes} == quotes
+                    with suppress(ProcessLookupError):
+                        bot.send_signal(signal.SIGCONT)
+        finally:
+            with suppress(ProcessLookupError):
+                bot.kill()
+            await bot.wait()
+
+
 async def test_orders_need_neither_a_client_certificate_nor_that_of_the_gateway(tmp_path: Path) -> None:
     venue_authority, member_authority = trustme.CA(), trustme.CA()
     write_server_certificate(venue_authority, tmp_path / "venue.pem")
@@ -255,4 +330,13 @@ async def test_another_node_serves_a_retry_and_a_cursor_and_changes_its_gateway(
             await other.cancel(order.order_id)
             async with aclosing(other.follow_events(cursor)) as events:
                 assert [(await anext(events)).event for _ in range(2)] == ["accepted", "canceled"]
+            await one.sell("GAMA", 5, 10)
+            async with AsyncClient(second, "bolt", timeout_s=DEADLINE_S, cancel_on_disconnect=True) as bolt:
+                opening = (await other.get_balances())["GAMA"].total
+                for count in range(1, 6):
+                    await bolt.buy("GAMA", 1, 10)
+                    assert (await (one, other)[count % 2].get_balances())["GAMA"].total == opening - count
+                quote = await bolt.buy("GAMA", 1, 9)
+            async with AsyncClient(first, "bolt") as bolt, aclosing(bolt.follow_events("start")) as events:
+                assert (await anext(it async for it in events if it.event == "canceled")).order_id == quote.order_id
         await check_change_of_gateway(venue, second, find_gateway_of(venue, "acme@monitor-3"))

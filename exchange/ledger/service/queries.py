@@ -18,12 +18,12 @@ from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
 from ordinal.exchange.ledger.state import Account, LedgerState, hash_reference
 from ordinal.exchange.records.amounts import round_up, to_exact
-from ordinal.exchange.records.ledger.names import TRANSACTIONS
+from ordinal.exchange.records.ledger.names import TRADES_PREFIX, TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
-from ordinal.times import SECOND_NS, MonotonicNs, MonotonicSeconds
+from ordinal.times import SECOND_NS, MonotonicNs, MonotonicSeconds, UtcNs
 
 _MAX_CHARGE_NS = 20_000_000
 """The most that one read counts against `ledger_read_percent`. Any longer time is mostly spent in a queue."""
@@ -197,6 +197,20 @@ class LedgerQueries:
     def frozen(self) -> Container[str]:
         """The frozen accounts."""
         return self._state.frozen
+
+    @property
+    def trades_noted_since(self) -> UtcNs | None:
+        """The time before which `last_trades` and `amendments` may have missed a trade, or None if they are unused."""
+        return self._state.trades_noted_since
+
+    def last_trades(self) -> dict[str, tuple[int, int]]:
+        """Return the cause and the number of the latest booked trade of each symbol partition."""
+        return {source.removeprefix(TRADES_PREFIX): trade for source, trade in self._state.last_trades.items()}
+
+    def amendments(self, account: str) -> dict[str, int]:
+        """Return the number of an account's busts and corrections since the latest trade, by symbol partition."""
+        by_source = self._state.amendments.items()
+        return {source.removeprefix(TRADES_PREFIX): it[account] for source, it in by_source if account in it}
 
     def has_account(self, account: str) -> bool:
         """Return whether an account is open."""

@@ -6,7 +6,7 @@ It has no queue. Its backlog is a position in each user stream, so a slow reader
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import nullcontext, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -36,6 +36,9 @@ MEMBER_SOCKETS = 16
 MEMBER_SOCKET_REQUESTS = 100
 """Unanswered requests of one WebSocket. Further ones wait in the socket."""
 HEARTBEAT_S = 5
+MEMBER_SILENCE_S = 5
+"""Time without a message or a pong after which a WebSocket with cancel on disconnect counts as lost."""
+_PING_INTERVAL_S = 1
 _CURSOR_WAIT_S = 3
 """How long a cursor may be ahead, as one from another monitor can be, before the matcher is asked."""
 _CONNECT_COST = 20
@@ -55,7 +58,7 @@ class _Envelope(msgspec.Struct):
 
 
 class MemberConnection:
-    """Serves one client. `authenticate` returns the access of a secret, or raises ApiError."""
+    """Serves one client. `authenticate` returns the access that a first message asks for, or raises ApiError."""
 
     admit: Callable[[str], Awaitable[None]] | None = None
     """See Members."""
@@ -64,7 +67,11 @@ class MemberConnection:
     """The positions after the last event that was sent."""
 
     def __init__(
-        self, request: web.Request, authenticate: Callable[[str], TokenAccess], turns: PacedQueue, timeout_ms: int
+        self,
+        request: web.Request,
+        authenticate: Callable[[Authenticate], TokenAccess],
+        turns: PacedQueue,
+        timeout_ms: int,
     ) -> None:
         self._request = request
         self._authenticate = authenticate
@@ -77,6 +84,8 @@ class MemberConnection:
         )  # fmt: skip
         self._tasks: set[asyncio.Task[None]] = set()
         self._slots = asyncio.Semaphore(MEMBER_SOCKET_REQUESTS)
+        self._silent_s = 0
+        self._unanswered_pings = 0
         self._ended: asyncio.Future[ApiError | None] = asyncio.get_running_loop().create_future()
 
     async def serve(self) -> web.StreamResponse:
@@ -153,30 +162,39 @@ class MemberConnection:
         if self.admit is not None:
             await self.admit(hello.token.strip())
         async with attempt_secret(self._request, hello.token.strip()):
-            access = self._access = self._authenticate(hello.token)
+            access = self._access = self._authenticate(hello)
         if len(access.sockets) >= MEMBER_SOCKETS:
             raise ApiError("overloaded", f"token {access.token.name} has {MEMBER_SOCKETS} WebSockets; close one")
         access.sockets.add(self._end)
-        try:
+        with ExitStack() as stack:
+            stack.callback(access.sockets.discard, self._end)
             renew_connection(self._request, is_protected=True, token=access.token)
             desk = access.open_desk(_CONNECT_COST)
             self._positions = await desk.run(partial(_find_start, desk, hello.cursor))
-            member = msgspec.structs.asdict(present_member(access.token))
-            await self._send(messages.Authenticated(**member, cursor=format_cursor(self._positions)))
+            if hello.cancel_on_disconnect:
+                stack.enter_context(access.session.cancel_on_disconnect())
+                await desk.run(access.session.wait_until_ready)
+                self._start(self._send_pings())
+                self._start(self._watch_for_silence())
+            member, cursor = msgspec.structs.asdict(present_member(access.token)), format_cursor(self._positions)
+            await self._send(
+                messages.Authenticated(**member, cursor=cursor, cancel_on_disconnect=hello.cancel_on_disconnect)
+            )
             self._start(self._send_events())
             self._start(self._send_heartbeats())
             await self._read_requests()
             self._end(None)
-        finally:
-            access.sockets.discard(self._end)
 
     async def _read_requests(self) -> None:
         async for message in self._socket:
+            self._silent_s = 0
             if message.type is WSMsgType.TEXT:
                 await self._slots.acquire()
                 self._start(self._answer(message.data))
             elif message.type is WSMsgType.BINARY:
                 raise ApiError("invalid_request", "binary message; send JSON as text")
+            elif message.type is WSMsgType.PONG and self._unanswered_pings:
+                self._unanswered_pings -= 1
             else:
                 self._access.open_desk()  # counts towards the rate limit
                 if message.type is WSMsgType.PING:
@@ -197,6 +215,22 @@ class MemberConnection:
                 await asyncio.sleep(_OVERLOAD_PAUSE_S)
         await self._send(reply)
         self._slots.release()
+
+    # --- cancel on disconnect
+
+    async def _send_pings(self) -> None:
+        while True:
+            await asyncio.sleep(_PING_INTERVAL_S)
+            self._unanswered_pings += 1
+            await self._socket.ping()
+
+    async def _watch_for_silence(self) -> None:
+        """End the connection of a silent client. This counts sleeps, so that a pause of the monitor is no silence."""
+        while self._silent_s < MEMBER_SILENCE_S:
+            await asyncio.sleep(_PING_INTERVAL_S)
+            self._silent_s += _PING_INTERVAL_S
+        problem = f"no message or pong for {MEMBER_SILENCE_S} s, so cancel_on_disconnect applies"
+        raise ApiError("request_timeout", f"{problem}; keep reading the WebSocket, so that its pings are answered")
 
     # --- events
 

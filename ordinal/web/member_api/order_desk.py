@@ -3,7 +3,6 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from decimal import Decimal
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -11,11 +10,20 @@ from ordinal.api.errors import ApiError
 from ordinal.client.member_messages import Amendment, NewOrder, Order
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import format_order_id, split_order_id
-from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, OrderType
+from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, Reject, RejectReason
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.web.member_api import requests
-from ordinal.web.member_api.presenter import ORDER_TYPES, OrderState, derive_status, explain_reject, present_order
+from ordinal.web.member_api.order_terms import (
+    check_amendment,
+    check_change,
+    check_order,
+    has_change,
+    has_terms,
+    list_changes,
+    list_terms,
+)
+from ordinal.web.member_api.presenter import OrderState, derive_status, explain_reject, present_order
 from ordinal.web.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, is_pending
 from ordinal.web.member_api.token_session import Responses, TokenSession
 
@@ -24,7 +32,6 @@ MEMBER_REQUEST_TIMEOUT_S = 10
 _LIST_RETRY_S = 0.25
 _PARKED_S = 7
 """Longer than a request can wait for funds."""
-_TYPES_BEFORE_TRIGGER = {"market": "stop", "limit": "stop_limit"}
 
 _Result = TypeVar("_Result")
 
@@ -46,14 +53,6 @@ class _Outcome(NamedTuple):
     is_own: bool
 
 
-class _Terms(NamedTuple):
-    """An order's terms, in the groups that a reject repeats or omits."""
-
-    identity: tuple[object, ...]
-    amounts: tuple[Decimal | None, ...]
-    handling: tuple[object, ...]
-
-
 class _ChangeInDoubt(NamedTuple):
     """A change that may have been sent. `remedy` says how to learn its outcome."""
 
@@ -72,13 +71,15 @@ class OrderDesk:
         self._attempts = attempts
         self._change_in_doubt: _ChangeInDoubt | None = None
 
-    async def run(self, work: Callable[[], Awaitable[_Result]]) -> _Result:
-        """Load the participant's reports, and return the result of `work`."""
+    async def run(self, work: Callable[[], Awaitable[_Result]], is_read: bool = False) -> _Result:
+        """Load the participant's reports, and return the result of `work`. A read first waits for the latest ones."""
         try:
             async with asyncio.timeout(MEMBER_REQUEST_TIMEOUT_S):
                 await self.reports.load()
                 if not self.reports.reader.client.connected:
                     raise ApiError("not_ready", "the venue's log cannot be reached; retry, or see /health/ready")
+                if is_read:
+                    await self.reports.wait_until_current()
                 return await work()
         except TimeoutError:
             problem = self._session.problem or f"the venue did not respond within {MEMBER_REQUEST_TIMEOUT_S} s"
@@ -92,15 +93,13 @@ class OrderDesk:
 
     async def enter(self, order: NewOrder) -> Order:
         """Enter an order, and return its state after any immediate fills. A retry returns its current state."""
-        _check_prices(order)
-        cl_ord_id, terms = order.client_order_id, _list_terms(order)
-        outcome = await self._execute_once(
-            cl_ord_id, order.symbol, terms, lambda: requests.encode_order(order, time.time_ns())
-        )
+        check_order(order)
+        cl_ord_id, terms = order.client_order_id, list_terms(order)
+        outcome = await self._execute_once(cl_ord_id, order.symbol, terms, partial(self._encode_order, order))
         partition, record, is_own = outcome
         if type(record) is tape.OrderReplaced or not isinstance(record, OrderState):
             raise _build_conflict(cl_ord_id)
-        if not is_own and not self._is_retry(outcome, cl_ord_id, terms, _has_terms(partition, record, order)):
+        if not is_own and not self._is_retry(outcome, cl_ord_id, terms, has_terms(partition, record, order)):
             raise _build_conflict(cl_ord_id)
         if isinstance(record, tape.OrderRejected):
             raise _build_reject(record, format_order_id(partition, record.order_position))
@@ -108,17 +107,10 @@ class OrderDesk:
 
     async def replace(self, order_id: str, new: Amendment) -> Order:
         """Change an order, and return its state after any immediate fills. A retry returns its current state."""
-        amounts = _parse_amounts(new.quantity, new.price, new.stop_price)
-        if amounts == (None, None, None):
-            raise ApiError("invalid_request", "nothing to change; give quantity, price or stop_price")
-        # In FIX, a price of zero can mean that there is none. The venue would then execute the rest of the request.
-        if amounts[2] == 0:
-            raise ApiError("invalid_request", f"stop_price: {new.stop_price} is not a price; omit it, or give one")
-        cl_ord_id, terms = new.client_order_id or requests.generate_id(), (order_id, amounts)
+        check_amendment(new)
+        cl_ord_id, terms = new.client_order_id or requests.generate_id(), (order_id, list_changes(new))
         attributes = _require_attributes(await self.find(order_id))
-        if amounts[1] == 0 and attributes.order_type not in (OrderType.LIMIT, OrderType.STOP_LIMIT):
-            remedy = f"omit it for a {ORDER_TYPES[attributes.order_type]} order"
-            raise ApiError("invalid_request", f"price: {new.price} is not a price; {remedy}")
+        check_change(new, attributes)
         outcome = await self._execute_once(
             cl_ord_id,
             attributes.symbol,
@@ -128,7 +120,7 @@ class OrderDesk:
         partition, record, is_own = outcome
         if type(record) is tape.OrderAccepted or not isinstance(record, tape.ReplaceRejected | tape.OrderReport):
             raise _build_conflict(cl_ord_id)
-        if not is_own and not self._is_retry(outcome, cl_ord_id, terms, _has_change(partition, record, order_id, new)):
+        if not is_own and not self._is_retry(outcome, cl_ord_id, terms, has_change(partition, record, order_id, new)):
             raise _build_conflict(cl_ord_id)
         if isinstance(record, tape.ReplaceRejected):
             raise _build_reject(record, order_id)
@@ -200,6 +192,13 @@ class OrderDesk:
         """Wait until `reports` has all that a symbol partition has reported so far. A new response follows that."""
         while not await self._send(requests.encode_status_request(format_order_id(partition, 0))):
             pass  # the connection was lost
+
+    def _encode_order(self, order: NewOrder) -> Message:
+        """Encode an attempt that is about to be sent. A disconnect may have happened since the request arrived."""
+        if order.require_cancel_on_disconnect and not self._session.cancels_on_disconnect:
+            problem = "require_cancel_on_disconnect: the token has no WebSocket with cancel_on_disconnect"
+            raise ApiError("not_ready", f"{problem} at this monitor; open one, and retry")
+        return requests.encode_order(order, time.time_ns())
 
     async def _send(self, message: Message, remedy: str = "") -> Responses:
         await self._session.wait_until_ready()
@@ -287,55 +286,6 @@ def _uses_id(response: tape.Report) -> bool:
     if isinstance(response, tape.OrderRejected | tape.ReplaceRejected):
         return Reject(response.reject_reason).consumes_cl_ord_id
     return isinstance(response, tape.OrderAccepted | tape.OrderReplaced)
-
-
-def _check_prices(order: NewOrder) -> None:
-    """Raise ApiError unless an order has exactly the prices of its type. A forgotten price is no market order."""
-    for name, price, types in (
-        ("price", order.price, ("limit", "stop_limit")),
-        ("stop_price", order.stop_price, ("stop", "stop_limit")),
-    ):
-        if price is None and order.type in types:
-            raise ApiError("invalid_request", f"{name}: missing; give one, or a `type` other than {order.type}")
-        if price is not None and order.type not in types:
-            raise ApiError("invalid_request", f"{name}: not allowed with type {order.type}; omit it")
-
-
-def _parse_amounts(*amounts: str | Decimal | None) -> tuple[Decimal | None, ...]:
-    return tuple([None if amount is None else Decimal(amount) for amount in amounts])
-
-
-def _list_terms(order: NewOrder | Order) -> _Terms:
-    return _Terms(
-        identity=(order.symbol, order.side, order.account),
-        amounts=_parse_amounts(order.quantity, order.price, order.stop_price),
-        handling=(order.type, order.time_in_force, order.post_only),
-    )
-
-
-def _has_terms(partition: str, record: OrderState, order: NewOrder) -> bool:
-    """Return whether an order's earliest known record fits a request. A reject may repeat only some of the terms."""
-    known = present_order(partition, record)
-    reported, requested = _list_terms(known), _list_terms(order)
-    if known.quantity is None or known.client_order_id != order.client_order_id:  # a replace has changed the others
-        return reported.identity == requested.identity
-    if known.type is None:
-        return reported.identity == requested.identity and reported.amounts == requested.amounts
-    if known.stop_price is not None and known.type in _TYPES_BEFORE_TRIGGER:
-        reported = reported._replace(handling=(_TYPES_BEFORE_TRIGGER[known.type], *reported.handling[1:]))
-    return reported == requested
-
-
-def _has_change(partition: str, record: tape.OrderReport | tape.ReplaceRejected, order_id: str, new: Amendment) -> bool:
-    """Return whether the record of a replace fits an amendment. The venue raises a total to the filled quantity."""
-    if isinstance(record, tape.ReplaceRejected):  # it repeats no amounts
-        return record.order_position is None or format_order_id(partition, record.order_position) == order_id
-    replaced = present_order(partition, record)
-    quantity = new.quantity and max(Decimal(new.quantity), Decimal(replaced.filled_quantity))
-    wanted = _parse_amounts(quantity, new.price, new.stop_price)
-    reported = _parse_amounts(replaced.quantity, replaced.price, replaced.stop_price)
-    is_equal = all(amount in (None, actual) for amount, actual in zip(wanted, reported, strict=True))
-    return is_equal and replaced.order_id == order_id
 
 
 def _require_attributes(found: FoundOrder) -> OrderAttributes:

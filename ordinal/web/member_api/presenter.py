@@ -1,7 +1,7 @@
 """Converts the records of user streams to the JSON of the member API. Sans-I/O."""
 
 from collections.abc import Mapping
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, Literal, cast
 
@@ -12,11 +12,18 @@ from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading import user_feed
 from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from ordinal.exchange.records.trading.news import NewsDelivered
-from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType, OrdStatus, Side, TimeInForce
+from ordinal.exchange.records.trading.order_entry import (
+    OrderOptions,
+    OrderType,
+    OrdStatus,
+    SelfTradeMode,
+    Side,
+    TimeInForce,
+)
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
 from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.web.member_api.reject_texts import describe_reject, explain_scripted_reject
 
 OrderState = tape.OrderReport | tape.OrderRejected
 """The records that have an order's whole state."""
@@ -28,6 +35,9 @@ TIMES_IN_FORCE: Mapping[int, Any] = {each: each.name.lower() for each in TimeInF
     TimeInForce.FILL_OR_KILL: "fok",
     TimeInForce.GOOD_TILL_DATE: "gtd",
 }
+SELF_TRADE_MODES: Mapping[SelfTradeMode, Any] = {each: each.name.lower() for each in SelfTradeMode}
+SELL_SIDES: Mapping[int, Any] = {Side.SELL: "no", Side.SELL_SHORT: "yes", Side.SELL_SHORT_EXEMPT: "exempt"}
+"""The `short_sale` of each."""
 _STATUSES: Mapping[OrdStatus, Any] = {each: each.name.lower() for each in OrdStatus} | {
     OrdStatus.PARTLY_FILLED: "partially_filled"
 }
@@ -61,6 +71,11 @@ def _as_number(text: str) -> Decimal:
 
 def _present_time(time: UtcNs) -> datetime:
     return UNIX_EPOCH + timedelta(0, 0, time // MICROSECOND_NS)
+
+
+def _present_date(number: int) -> date:
+    """Convert the number YYYYMMDD."""
+    return date(number // 10_000, number // 100 % 100, number % 100)
 
 
 def derive_status(record: OrderState) -> OrderStatus:
@@ -114,6 +129,13 @@ def present_order(partition: str, record: OrderState) -> Order:
         reason or None,
         record.session,
         _present_time(record.transact_time),
+        _as_number(texts.quantities[options.max_floor]) if options.max_floor else None,
+        _as_number(texts.quantities[options.min_qty]) if options.min_qty else None,
+        _present_time(options.expire_time) if options.expire_time else None,
+        _present_date(options.expire_date) if options.expire_date else None,
+        None if options.self_trade_mode is None else SELF_TRADE_MODES[options.self_trade_mode],
+        options.self_trade_id,
+        SELL_SIDES.get(attributes.side, "no"),
     )
 
 
@@ -140,6 +162,7 @@ def _present_unread_order(partition: str, record: tape.OrderRejected) -> Order:
         reason=record.reject_reason.name,
         session=record.session,
         time=_present_time(record.transact_time),
+        short_sale=SELL_SIDES.get(record.side, "no"),
     )
 
 
@@ -176,22 +199,13 @@ def explain_reject(record: tape.OrderRejected | tape.RequestRejected | tape.Mass
     """Return the code and the sentence of a reject."""
     assert record.reject_reason is not None
     if record.reject_reason is RejectReason.SCRIPTED:
-        return _explain_scripted_reject(record.detail)
-    code, _, message = format_request_reject(record.reject_reason, record.detail).partition(": ")
-    return code, message
+        return explain_scripted_reject(record.detail)
+    return record.reject_reason.name, describe_reject(record.reject_reason, record.detail)
 
 
 def present_news(record: NewsDelivered) -> News:
     """Describe a news item."""
     return News(record.id, _present_time(record.time), record.headline, record.text, record.is_private)
-
-
-def _explain_scripted_reject(fix_fields: str) -> tuple[str, str]:
-    """Return the code and the sentence in the Text(58) of a sandbox's step. The text need not start with a code."""
-    fields = dict(field.partition("=")[::2] for field in fix_fields.split("\x01"))
-    text = fields.get("58") or format_request_reject(RejectReason.SCRIPTED, "")
-    code, _, message = text.partition(": ")
-    return (code, message) if code in RejectReason.__members__ else (RejectReason.SCRIPTED.name, text)
 
 
 def present_settlement(record: tape.PositionSettled) -> Settlement:

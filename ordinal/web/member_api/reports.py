@@ -19,9 +19,23 @@ from ordinal.exchange.records.trading.ids import split_order_id
 from ordinal.exchange.records.trading.news import name_mailbox, select_news_partition
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reject_reasons import Reject
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed, user_stream
-from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, ReadGapError, ReadRun, StreamClient
+from ordinal.exchange.records.trading.user_feed import (
+    Fill,
+    FillAmended,
+    UserFeedPayload,
+    decode_user_feed,
+    user_stream,
+)
+from ordinal.exchange.streams.api import (
+    SEQUENCED,
+    HistoryRemovedError,
+    ReadGapError,
+    ReadRun,
+    StreamClient,
+    retry_until_connected,
+)
 from ordinal.gateway.sessions.journal_reader import find_first_retained, read_records
+from ordinal.times import UtcNs
 from ordinal.web.member_api.presenter import OrderState
 
 MEMBER_HISTORY = 1_000
@@ -57,6 +71,21 @@ class FoundOrder(NamedTuple):
     record: OrderState
 
 
+class TradeAmendment(NamedTuple):
+    """The cause and the time of a bust or a correction."""
+
+    cause: int
+    time: UtcNs
+
+
+class ReportedTrades(NamedTuple):
+    """A stream's latest fill, the busts and corrections after that, and the contract that was last settled."""
+
+    fill: Fill | None
+    amendments: tuple[TradeAmendment, ...]
+    settled: str | None
+
+
 def format_cursor(positions: Mapping[str, int]) -> str:
     """Return the cursor of these positions. It names the news stream only once that has an item."""
     return ",".join([f"{name}:{position}" for name, position in positions.items() if position or name != NEWS])
@@ -83,6 +112,14 @@ class ReportStream:
         """The requests that were executed in the latest event, by the position of their order."""
         self.mass_cancels: OrderedDict[str, int] = OrderedDict()
         """The number of orders that each recent mass cancel has canceled, by its ClOrdID."""
+        self._fill: Fill | None = None
+        self._amendments: tuple[TradeAmendment, ...] = ()
+        self._settled: str | None = None
+
+    @property
+    def trades(self) -> ReportedTrades:
+        """The latest reports that change the participant's balances."""
+        return ReportedTrades(self._fill, self._amendments, self._settled)
 
     def append(self, payload: bytes) -> UserFeedPayload:
         """Apply and return the record at `end`."""
@@ -98,6 +135,12 @@ class ReportStream:
         elif isinstance(record, tape.OrderReport):
             if record.cause == self._event_cause and record.order_position in self._event_requests:
                 self._event_requests[record.order_position].result = payload
+            if type(record) is Fill:
+                self._fill, self._amendments = record, ()
+            elif type(record) is FillAmended:
+                amendment = TradeAmendment(record.cause, record.transact_time)
+                if amendment not in self._amendments[-1:]:  # a self-trade has two reports
+                    self._amendments = (*self._amendments[-_LOADED_RECORDS:], amendment)
             if not is_pending(record):
                 self._update_order(record, payload)
         elif isinstance(record, tape.OrderRejected | tape.ReplaceRejected):
@@ -107,6 +150,8 @@ class ReportStream:
                 _remember(self._ended, record.order_position, payload)
         elif type(record) is tape.MassCanceled and record.orders:
             _remember(self.mass_cancels, record.request_id, record.orders)
+        elif type(record) is tape.PositionSettled:
+            self._settled = record.symbol
         return record
 
     def skip_to(self, position: int) -> None:
@@ -262,6 +307,13 @@ class MemberReports:
                     except HistoryRemovedError:
                         stream.skip_to(await self.skip_removed(stream, first, end))
             self._is_loaded = True
+
+    async def wait_until_current(self) -> None:
+        """Wait for every report that exists now. Another monitor, or a FIX session, may have delivered it already."""
+        reader, streams = self.reader, self.streams.values()
+        names = tuple(stream.name for stream in streams)
+        ends = (await retry_until_connected(lambda: reader.client.state(reader.partition, names))).stream_ends
+        await self.wait_until(lambda: all(stream.end >= ends.get(stream.name, 0) for stream in streams))
 
     async def read(self, stream: ReportStream, first: int, end: int) -> list[bytes]:
         """Return the records from `first` to `end`, which is at most the stream's. Raises HistoryRemovedError."""

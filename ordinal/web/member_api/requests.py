@@ -1,20 +1,23 @@
 """Encodes the requests of the member API as FIX messages. Sans-I/O: the schemas have kept delimiters out of them."""
 
 import secrets
+from datetime import UTC
 
 from ordinal.client.member_messages import Amendment, NewOrder
-from ordinal.exchange.records.trading.order_entry import OrderAttributes
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary import tags
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
 from ordinal.times import UtcNs
-from ordinal.web.member_api.presenter import ORDER_TYPES, TIMES_IN_FORCE
+from ordinal.web.member_api.presenter import ORDER_TYPES, SELF_TRADE_MODES, SELL_SIDES, TIMES_IN_FORCE
 
 _SIDES = {None: None, "buy": "1", "sell": "2"}
+_SELL_SIDES = {name: str(int(value)) for value, name in SELL_SIDES.items()}
+_SELF_TRADE_MODES = {None: None} | {name: str(int(value)) for value, name in SELF_TRADE_MODES.items()}
 _ORDER_TYPES = {name: ORDER_TYPE_CODES[value] for value, name in ORDER_TYPES.items()}
-_TIMES_IN_FORCE = {name: str(int(value)) for value, name in TIMES_IN_FORCE.items()}
+_TIMES_IN_FORCE = {None: None} | {name: str(int(value)) for value, name in TIMES_IN_FORCE.items()}
 _POST_ONLY = "6"
 _ONE_SYMBOL, _ALL_ORDERS = "1", "7"
 
@@ -29,6 +32,24 @@ def _encode(msg_type: bytes, fields: dict[bytes, str | None], wall: UtcNs | None
     return msg_type, body if wall is None else b"%b%b=%b\x01" % (body, Tag.TRANSACT_TIME, timestamp_text(wall))
 
 
+def _list_changeable_fields(terms: NewOrder | Amendment) -> dict[bytes, str | None]:
+    """Return the fields that an order and a replace share."""
+    time, day = terms.expire_time, terms.expire_date
+    return {
+        Tag.TIME_IN_FORCE: _TIMES_IN_FORCE[terms.time_in_force],
+        Tag.ORDER_QTY: terms.quantity,
+        Tag.PRICE: terms.price,
+        Tag.STOP_PX: terms.stop_price,
+        Tag.EXEC_INST: _POST_ONLY if terms.post_only else None,
+        Tag.MAX_FLOOR: terms.display_quantity,
+        Tag.MIN_QTY: terms.min_quantity,
+        Tag.EXPIRE_TIME: None if time is None else f"{time.astimezone(UTC):%Y%m%d-%H:%M:%S.%f}",
+        Tag.EXPIRE_DATE: None if day is None else day.isoformat().replace("-", ""),
+        Tag.SELF_MATCH_PREVENTION_INSTRUCTION: _SELF_TRADE_MODES[terms.self_trade_prevention],
+        Tag.SELF_MATCH_PREVENTION_ID: terms.self_trade_id,
+    }
+
+
 def encode_order(order: NewOrder, wall: UtcNs) -> Message:
     """Encode a NewOrderSingle(D). With PossResend(97), the matcher answers a repeated one with the order's status."""
     fields = {
@@ -36,15 +57,10 @@ def encode_order(order: NewOrder, wall: UtcNs) -> Message:
         Tag.CL_ORD_ID: order.client_order_id,
         Tag.ACCOUNT: order.account,
         Tag.SYMBOL: order.symbol,
-        Tag.SIDE: _SIDES[order.side],
+        Tag.SIDE: _SIDES[order.side] if order.short_sale == "no" else _SELL_SIDES[order.short_sale],
         Tag.ORD_TYPE: _ORDER_TYPES[order.type],
-        Tag.TIME_IN_FORCE: _TIMES_IN_FORCE[order.time_in_force],
-        Tag.ORDER_QTY: order.quantity,
-        Tag.PRICE: order.price,
-        Tag.STOP_PX: order.stop_price,
-        Tag.EXEC_INST: _POST_ONLY if order.post_only else None,
     }
-    return _encode(tags.NEW_ORDER_SINGLE, fields, wall)
+    return _encode(tags.NEW_ORDER_SINGLE, fields | _list_changeable_fields(order), wall)
 
 
 def _identify_order(cl_ord_id: str, order_id: str, order: OrderAttributes) -> dict[bytes, str | None]:
@@ -53,13 +69,10 @@ def _identify_order(cl_ord_id: str, order_id: str, order: OrderAttributes) -> di
 
 def encode_replace(cl_ord_id: str, order_id: str, order: OrderAttributes, new: Amendment, wall: UtcNs) -> Message:
     """Encode an OrderCancelReplaceRequest(G). The order keeps the values that it omits."""
-    fields = _identify_order(cl_ord_id, order_id, order) | {
-        Tag.ORD_TYPE: ORDER_TYPE_CODES[order.order_type],
-        Tag.ORDER_QTY: new.quantity,
-        Tag.PRICE: new.price,
-        Tag.STOP_PX: new.stop_price,
-    }
-    return _encode(tags.ORDER_CANCEL_REPLACE_REQUEST, fields, wall)
+    fields = _identify_order(cl_ord_id, order_id, order) | {Tag.ORD_TYPE: ORDER_TYPE_CODES[order.order_type]}
+    if new.short_sale is not None and order.side is not Side.BUY:
+        fields[Tag.SIDE] = _SELL_SIDES[new.short_sale]
+    return _encode(tags.ORDER_CANCEL_REPLACE_REQUEST, fields | _list_changeable_fields(new), wall)
 
 
 def encode_cancel(order_id: str, order: OrderAttributes, wall: UtcNs) -> Message:

@@ -31,6 +31,7 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.routes import ANYONE, Route, encode_slice
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
 from ordinal.gateway.ledger_api.responses import Balances
+from ordinal.web.member_api.booking import is_booked
 from ordinal.web.member_api.fills import read_fills
 from ordinal.web.member_api.members import present_member
 from ordinal.web.member_api.order_desk import OrderDesk
@@ -40,6 +41,8 @@ from ordinal.web.valuation import Valuer
 
 READ_COST = 20
 """The number of requests that a list counts as."""
+_BALANCES_COST = 5
+"""The same for balances and positions, which are short, and which a bot may read before each order."""
 
 
 class Context(NamedTuple):
@@ -56,6 +59,12 @@ class Context(NamedTuple):
     def holder(self) -> str:
         """Whose turns the request takes."""
         return name_holder(self.token)
+
+    async def read_balances(self) -> Balances:
+        """Return the participant's balances, once the ledger has booked all the trades that were reported."""
+        # Later trades are left out, or a member that trades all the time would never get an answer.
+        reported = {partition: stream.trades for partition, stream in self.desk.reports.streams.items()}
+        return await self.valuer.read_balances(present_member(self.token).participant, partial(is_booked, reported))
 
 
 class _ById(Request, frozen=True):
@@ -125,7 +134,7 @@ async def get_order(context: Context, parameters: _ById) -> Order:
 
 
 async def replace_order(context: Context, parameters: _ById, body: Amendment) -> Order:
-    """Change an order's quantity, price or stop price."""
+    """Change an order's quantity, prices or instructions."""
     return await context.desk.replace(parameters.order_id, body)
 
 
@@ -148,13 +157,16 @@ async def list_fills(context: Context, parameters: _FillsQuery) -> Fills:
 
 
 async def get_own_balances(context: Context, parameters: Request) -> Balances:
-    """Return the participant's balances. The ledger books a trade shortly after its fill is reported."""
-    return await context.valuer.read_balances(present_member(context.token).participant)
+    """Return the participant's balances. They include every fill that was reported before this request."""
+    return await context.read_balances()
 
 
 async def get_own_positions(context: Context, parameters: Request) -> Valuation:
-    """Return the participant's positions at the current marks, with its equity and PnL."""
-    return await context.valuer.value_member(present_member(context.token).participant)
+    """Return the participant's positions at the current marks, with its equity and PnL.
+
+    They include every fill that was reported before this request.
+    """
+    return context.valuer.value(await context.read_balances())
 
 
 async def list_demo_tokens(tokens: Tokens, parameters: Request) -> DemoTokens:
@@ -178,5 +190,10 @@ MEMBER_ROUTES = (
 )
 DEMO_TOKENS_ROUTE = Route("GET", "/api/v1/demo-tokens", list_demo_tokens, ANYONE)
 
-COSTS = dict.fromkeys((list_own_orders, list_fills, get_own_balances, get_own_positions), READ_COST)
+COSTS = {
+    list_own_orders: READ_COST,
+    list_fills: READ_COST,
+    get_own_balances: _BALANCES_COST,
+    get_own_positions: _BALANCES_COST,
+}
 """By handler, for those that count as more than one request."""

@@ -7,13 +7,15 @@ from functools import partial
 
 from aiohttp import web
 
-from ordinal.client.member_messages import STREAM_PATH
+from ordinal.api.errors import ApiError
+from ordinal.client.member_messages import STREAM_PATH, Authenticate
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
+from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
 from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import CsvFile, Route
-from ordinal.gateway.http.tokens import authenticate, read_secret
+from ordinal.gateway.http.tokens import authenticate, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicNs
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
@@ -57,15 +59,20 @@ class MemberApi:
     def _open(self, token: Token, request: web.Request) -> TokenAccess:
         return self._members.open(token, read_secret(request.headers["Authorization"]))
 
-    def _authenticate(self, secret: str) -> TokenAccess:
-        return self._members.open(authenticate(self._monitor.tokens, f"Bearer {secret}"), secret.strip())
+    def _authenticate(self, hello: Authenticate) -> TokenAccess:
+        access = self._members.open(authenticate(self._monitor.tokens, f"Bearer {hello.token}"), hello.token.strip())
+        if hello.cancel_on_disconnect:
+            check_role(access.token, "trader")
+            if self._monitor.entities.rules < Rules.RELEASE_1_1:  # a gateway of release 1.0 could omit the cancel
+                raise ApiError("not_ready", f"cancel_on_disconnect: {NEEDS_RELEASE_1_1}")
+        return access
 
     async def _call(
         self, route: Route, access: TokenAccess, parameters: Iterable[tuple[str, str]], body: bytes
     ) -> bytes | CsvFile:
         desk = access.open_desk(COSTS.get(route.handler, 1))
         context = Context(access.token, desk, self._valuer, access.charge, self._turns)
-        return await _run_charged(access, desk, partial(route.call, context, parameters, body))
+        return await _run_charged(access, desk, partial(route.call, context, parameters, body), route.method == "GET")
 
     async def _serve_news(self, route: Route, request: web.Request) -> web.StreamResponse:
         if "Authorization" in request.headers:  # with a wrong token, a member must not silently miss its own items
@@ -82,7 +89,9 @@ class MemberApi:
         if access is None:
             return await route.call(NewsContext(self._members.public_news), parameters, body)
         context = NewsContext(self._members.public_news, access.reports)
-        return await _run_charged(access, access.open_desk(READ_COST), partial(route.call, context, parameters, body))
+        return await _run_charged(
+            access, access.open_desk(READ_COST), partial(route.call, context, parameters, body), is_read=True
+        )
 
     async def _serve_demo_tokens(self, route: Route, request: web.Request) -> web.StreamResponse:
         result = await route.call(self._monitor.tokens or {}, list_parameters(request))
@@ -95,9 +104,9 @@ class MemberApi:
 
 
 async def _run_charged(
-    access: TokenAccess, desk: OrderDesk, call: Callable[[], Awaitable[bytes | CsvFile]]
+    access: TokenAccess, desk: OrderDesk, call: Callable[[], Awaitable[bytes | CsvFile]], is_read: bool
 ) -> bytes | CsvFile:
-    result = await desk.run(call)
+    result = await desk.run(call, is_read)
     if isinstance(result, bytes):
         access.charge(len(result) // _BYTES_PER_REQUEST)
     return result

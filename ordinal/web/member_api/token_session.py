@@ -1,7 +1,8 @@
 """The FIX session of a member token. Requests go to a gateway, and their responses are read from the user streams."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from ordinal.api.errors import ApiError
@@ -20,6 +21,7 @@ from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.initiator import Initiator
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.web.member_api.gateways import Gateways
+from ordinal.web.member_api.reject_texts import translate
 from ordinal.web.member_api.reports import MemberReports
 from ordinal.web.member_api.requests import encode_list_request, generate_id
 
@@ -27,6 +29,9 @@ MEMBER_PENDING_REQUESTS = 1_000
 """Unanswered requests of one token. A further one is rejected."""
 _RETRY_S = 0.2
 _HEART_BT_INT = 10
+_WATCHED_HEART_BT_INT = 2
+"""With cancel on disconnect, the gateway must soon notice a monitor that hangs."""
+_CANCEL_ON_DISCONNECT = Tag.CANCEL_ON_DISCONNECT + b"=Y\x01"
 _SENDING_TIME_ACCURACY = str(SessionRejectReason.SENDING_TIME_ACCURACY.reason).encode()
 _DICTIONARY = DataDictionary(b"FIX.4.4")
 
@@ -56,6 +61,9 @@ class TokenSession:
         self._is_disabled = is_disabled
         self._initiator: Initiator | None = None
         self._connection: asyncio.Task[None] | None = None
+        self._transport: asyncio.WriteTransport | None = None
+        self._watched_sockets = 0
+        """The open WebSockets with cancel on disconnect. While there is one, so has the session's connection."""
         self._changed = asyncio.Event()
         self._is_closed = False
         self._logout_text = ""
@@ -64,6 +72,29 @@ class TokenSession:
         """With a MsgSeqNum, it tells a response from one to an earlier connection. None until the first response."""
         self._requests: dict[int, _Request] = {}
         reports.sessions[comp_id] = self._on_response
+
+    @property
+    def cancels_on_disconnect(self) -> bool:
+        """Whether an order that is sent now is subject to cancel on disconnect."""
+        return self._watched_sockets > 0
+
+    @contextmanager
+    def cancel_on_disconnect(self) -> Iterator[None]:
+        """Have the venue cancel the session's orders when this context ends, or when the connection is lost in it."""
+        if not self._watched_sockets:
+            self._disconnect()  # only a Logon can turn it on
+        self._watched_sockets += 1
+        try:
+            yield
+        finally:
+            self._watched_sockets -= 1
+            self._disconnect()
+
+    def _disconnect(self) -> None:
+        """End any connection. Its unanswered requests are sent again on the next one."""
+        if self._transport is not None:
+            self._sequence_index = self._first_request_id = None
+            self._transport.abort()
 
     async def wait_until_ready(self) -> None:
         """Connect, again and again, until the session is logged on. Raises ApiError if it may not."""
@@ -90,7 +121,7 @@ class TokenSession:
         return done
 
     def close(self) -> asyncio.Task[None] | None:
-        """Disconnect for good, and return the task that is ending, if any. Orders stay in the book."""
+        """Disconnect for good, and return the task that is ending, if any."""
         self._is_closed, self._sequence_index = True, None
         del self._reports.sessions[self._comp_id]
         self._notify()
@@ -116,12 +147,17 @@ class TokenSession:
             try:
                 initiator.attach(link.reader, link.writer)
                 password = self._secret if link.is_first_release else TOKEN_HASH_PREFIX + hash_token(self._secret)
+                self._transport, cancels = link.writer.transport, self.cancels_on_disconnect
                 reason = await initiator.run(
-                    _HEART_BT_INT, password=password.encode(errors="surrogateescape"), reset=True
+                    _WATCHED_HEART_BT_INT if cancels else _HEART_BT_INT,
+                    password=password.encode(errors="surrogateescape"),
+                    reset=True,
+                    extra_fields=_CANCEL_ON_DISCONNECT if cancels else b"",
                 )
             finally:
+                self._transport = None
                 link.release()
-            self.problem = self._logout_text or reason or "the gateway closed the connection"
+            self.problem = translate(self._logout_text or reason) or "the gateway closed the connection"
         except ConnectionError as error:
             self.problem = reason_of(error)
         finally:
@@ -142,11 +178,14 @@ class TokenSession:
             elif type(event) is RejectReceived and (
                 request := self._requests.pop(int(event.fields[Tag.REF_SEQ_NUM]), None)
             ):
-                text = printable(event.fields.get(Tag.TEXT, b"").decode("latin-1"))
+                text = translate(printable(event.fields.get(Tag.TEXT, b"").decode("latin-1")))
                 # A step of the venue's own clock is not the member's fault, and a retry succeeds.
                 is_clock = event.fields.get(Tag.SESSION_REJECT_REASON) == _SENDING_TIME_ACCURACY
-                code = "not_ready" if is_clock else "invalid_request"
-                request.done.set_exception(ApiError(code, f"the gateway rejected the request: {text}"))
+                if is_clock:
+                    error = ApiError("not_ready", "the venue's clock has changed; retry")
+                else:
+                    error = ApiError("invalid_request", f"the gateway rejected the request: {text or 'it is invalid'}")
+                request.done.set_exception(error)
 
     def _on_response(self, partition: str, record: tape.Report) -> None:
         if type(record) is tape.MassStatusReported and record.request_id == self._first_request_id:

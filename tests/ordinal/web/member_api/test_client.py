@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import aclosing
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from itertools import count, islice
 from typing import Any
@@ -253,6 +253,21 @@ def test_only_an_omitted_price_makes_a_market_or_stop_order(bolt_client: Client)
         bolt_client.sell("BETA", 1, stop_price=last)
     assert bolt_client.buy("BETA", 1, stop_price=50).type == "stop"
     assert bolt_client.buy("BETA", 1, 51, stop_price=50).type == "stop_limit"
+
+
+def test_a_client_has_every_term_and_its_orders_go_with_it(url: str, bolt_client: Client) -> None:
+    expiry = datetime(2200, 1, 1, tzinfo=UTC)
+    cursor = bolt_client.get_cursor()
+    with Client(url, "bolt", cancel_on_disconnect=True) as bot:
+        quote = bot.sell("ALFA", 100, 90, display_quantity=10.0, self_trade_prevention="cancel_both")
+        assert bot.replace(quote.order_id, display_quantity=5).display_quantity == 5
+        kept = bot.sell("ALFA", 100, 90, expire_time=expiry)
+        assert (kept.time_in_force, kept.expire_time) == ("gtd", expiry)
+        with pytest.raises(RejectError, match="NO_OPPOSITE_ORDERS"):
+            bot.sell("BETA", 1, type="market_to_limit")
+    canceled = next(event.order for event in bolt_client.follow_events(cursor) if event.event == "canceled")
+    assert (canceled.order_id, canceled.reason) == (quote.order_id, "CANCEL_ON_DISCONNECT")
+    assert bolt_client.list_orders() == [kept]
 
 
 async def test_one_address_can_follow_500_books(url: str) -> None:

@@ -51,9 +51,11 @@ def frame(comp_id: str, number: int, msg_type: str, body: str) -> bytes:
 
 
 @asynccontextmanager
-async def logging_on(gateways: Gateways, comp_id: str = SESSION, password: str = PASSWORD) -> AsyncIterator[Link]:
+async def logging_on(
+    gateways: Gateways, comp_id: str = SESSION, password: str = PASSWORD, fields: str = ""
+) -> AsyncIterator[Link]:
     link = await gateways.connect()
-    link.writer.write(frame(comp_id, 1, "A", f"98=0|108=30|141=Y|554={password}|"))
+    link.writer.write(frame(comp_id, 1, "A", f"98=0|108=30|141=Y|554={password}|{fields}"))
     try:
         yield link
     finally:
@@ -96,6 +98,20 @@ async def test_a_new_logon_replaces_the_connection_that_the_monitor_gave_up() ->
                 await second.reader.readuntil(b"\x0135=A\x01")
                 await first.reader.read()
                 assert rejected_logons(running) == []
+
+
+async def test_a_logon_after_the_loss_of_the_gateway_does_not_prevent_cancel_on_disconnect() -> None:
+    order = f"11=A|55=ALFA|54=1|38=1|40=2|44=1|60={utc_now()}|"
+    async with venue() as running:
+        gateways = await add_token_session(running)
+        async with running.gateway.open_hop(), probing(gateways), logging_on(gateways, fields="8013=Y|") as first:
+            await first.reader.readuntil(b"\x0135=A\x01")
+            first.writer.write(frame(SESSION, 2, "D", order))
+            await first.reader.readuntil(b"\x01150=0\x01")
+            await running.kill_gateway()
+        await running.start_gateway()
+        async with running.gateway.open_hop(), probing(gateways), logging_on(gateways) as second:
+            await second.reader.readuntil(b"\x0158=CANCEL_ON_DISCONNECT")
 
 
 async def test_the_public_port_accepts_a_monitor_of_release_1_0_until_the_rules_change() -> None:

@@ -39,7 +39,9 @@ async def test_an_order_is_entered_filled_replaced_and_canceled(acme: MemberClie
         "order_id": "", "client_order_id": "life-1", "symbol": "ALFA", "side": "buy", "type": "limit",
         "time_in_force": "day", "quantity": "10", "price": "10.00", "stop_price": None, "post_only": False,
         "account": None, "status": "new", "filled_quantity": "0", "open_quantity": "10", "average_price": None,
-        "reason": None, "session": "acme@venue", "time": "",
+        "reason": None, "session": "acme@venue", "time": "", "display_quantity": None, "min_quantity": None,
+        "expire_time": None, "expire_date": None, "self_trade_prevention": None, "self_trade_id": None,
+        "short_sale": "no",
     }  # fmt: skip
 
     sold = await bolt.enter("sell", "4", "9.50")
@@ -68,6 +70,74 @@ async def test_order_types_reach_the_matcher(acme: MemberClient, bolt: MemberCli
     stop = await acme.enter("buy", "1", "13.00", type="stop_limit", stop_price="12.00")
     moved = await acme.expect("PATCH", f"orders/{stop['order_id']}", {"stop_price": "12.50"})
     assert select(moved, "type", "price", "stop_price") == ("stop_limit", "13.00", "12.50")
+
+
+async def test_instructions_reach_the_matcher(acme: MemberClient, bolt: MemberClient) -> None:
+    iceberg = await bolt.enter("sell", "50", "11.00", display_quantity="5", short_sale="yes", self_trade_id="desk")
+    assert select(iceberg, "side", "short_sale", "display_quantity", "self_trade_id") == ("sell", "yes", "5", "desk")
+    behind = await bolt.enter("sell", "5", "11.00")
+    too_few = await acme.enter("buy", "60", "11.00", time_in_force="ioc", min_quantity="56")
+    assert select(too_few, "min_quantity", "reason", "filled_quantity") == ("56", "MIN_QTY_NOT_MET", "0")
+    taken = await acme.enter("buy", "10", None, type="market_to_limit")
+    assert select(taken, "type", "price", "status") == ("market_to_limit", "11.00", "filled")
+    assert (await bolt.expect("GET", f"orders/{behind['order_id']}"))["status"] == "filled"  # after the first peak
+    own = await bolt.enter("buy", "1", "11.00", self_trade_prevention="cancel_oldest", self_trade_id="desk")
+    assert select(own, "status", "self_trade_prevention") == ("new", "cancel_oldest")
+    assert (await bolt.expect("GET", f"orders/{iceberg['order_id']}"))["reason"] == "SELF_TRADE"
+
+
+async def test_a_replace_changes_instructions_and_keeps_the_others(acme: MemberClient) -> None:
+    order = await acme.enter("sell", "50", "90.00", time_in_force="gtd", expire_time="2200-01-01T02:00:00.5+02:00")
+    path, keys = f"orders/{order['order_id']}", ("time_in_force", "expire_time", "expire_date")
+    assert select(order, *keys) == ("gtd", "2200-01-01T00:00:00.500000Z", None)
+    change = {"display_quantity": "5", "post_only": True, "short_sale": "exempt", "self_trade_prevention": "decrement"}
+    assert await acme.expect("PATCH", path, change) | {"client_order_id": "", "time": ""} == (
+        order | change | {"client_order_id": "", "time": ""}
+    )
+    assert select(await acme.expect("PATCH", path, {"expire_date": "2200-03-01"}), *keys) == ("gtd", None, "2200-03-01")
+    last = await acme.expect("PATCH", path, {"time_in_force": "gtc"})
+    assert select(last, *keys, *change) == ("gtc", None, None, *change.values())
+    for ignored in ({"post_only": False}, {"min_quantity": "0", "quantity": "9"}):
+        assert await acme.fail("PATCH", path, ignored) == (400, "invalid_request")
+
+
+async def test_invalid_terms_are_named_as_in_the_json(acme: MemberClient) -> None:
+    gtd = {"time_in_force": "gtd"}
+    cases: list[tuple[Json, str, str]] = [
+        ({"price": "10.001"}, "PRICE_OFF_TICK", "price is not a multiple of the tick (10.001; tick size 0.01)"),
+        ({"display_quantity": "11"}, "INVALID_MAX_FLOOR", "display_quantity must be a positive multiple of the lot"),
+        ({"display_quantity": "0"}, "INVALID_MAX_FLOOR", "at most quantity, on an order that can rest (0; allowed"),
+        ({"min_quantity": "5"}, "UNSUPPORTED_TERM", "(min_quantity=5 on an order that can rest; omit it"),
+        ({"min_quantity": "0.5"}, "UNSUPPORTED_TERM", "(min_quantity=0.5; send a multiple of the lot size, at most q"),
+        (gtd, "INVALID_EXPIRY", "time_in_force gtd needs either an expire_time or an expire_date"),
+        (gtd | {"expire_date": "0001-01-01"}, "INVALID_EXPIRY", "expire_date that has not passed"),
+        (gtd | {"expire_time": "2200-01-01T00:00:00"}, "invalid_request", "allowed: a time with its offset from UTC"),
+        (gtd | {"expire_time": "0001-01-01T00:00:00+01:00"}, "invalid_request", "expire_time: 0001-01-01T00:00:00+"),
+        ({"short_sale": "yes"}, "invalid_request", "short_sale: yes is not allowed with side buy"),
+        ({"type": "market_to_limit"}, "invalid_request", "price: not allowed with type market_to_limit"),
+    ]
+    for terms, code, text in cases:
+        _, error = await acme.call("POST", "orders", build_order() | terms)
+        assert (error["code"], text in error["message"]) == (code, True), error
+
+
+async def test_a_retry_repeats_every_term_even_if_only_the_log_knows_them(venue: RunningVenue) -> None:
+    terms = {"time_in_force": "gtd", "expire_date": "2200-01-01", "display_quantity": "5", "self_trade_id": "a"}
+    order, others = build_order("sell", "10", "95.00", **terms), [
+        {"expire_date": "2200-01-02"}, {"display_quantity": "6"}, {"self_trade_id": "b"}, {"short_sale": "yes"},
+        {"self_trade_prevention": "cancel_both"}, {"min_quantity": "1"},
+    ]  # fmt: skip
+    change = {"client_order_id": "every-term", "display_quantity": "4"}
+    administer(venue, "participant", "add", "RETRY")
+    for name in ("retry-1", "retry-2"):  # the monitor forgets a participant with its last token
+        async with open_member(venue, add_token(venue, name, "RETRY")) as member:
+            entered = await member.expect("POST", "orders", order)
+            assert await member.expect("POST", "orders", order | {"min_quantity": "0"}) == entered
+            assert {await member.fail("POST", "orders", order | it) for it in others} == {(409, "conflict")}
+            path = f"orders/{entered['order_id']}"
+            assert await member.expect("PATCH", path, change) == await member.expect("PATCH", path, change)
+            assert await member.fail("PATCH", path, change | {"display_quantity": "3"}) == (409, "conflict")
+        administer(venue, "token", "revoke", name)
 
 
 async def test_cancel_all_covers_every_partition_and_session(venue: RunningVenue, acme: MemberClient) -> None:
@@ -263,6 +333,57 @@ async def test_a_trade_appears_in_balances_and_positions(acme: MemberClient, bol
     valuation = await poll(acme, "positions", lambda it: find_gain(it) == [(7, "12.00")])
     balances = await acme.expect("GET", "balances")
     assert (valuation["participant"], balances["account"], "DLTA" in balances["balances"]) == ("ACME", "ACME", True)
+
+
+async def test_balances_and_positions_include_each_reported_fill(acme: MemberClient, bolt: MemberClient) -> None:
+    async def read_totals(member: MemberClient, symbol: str) -> list[int]:
+        balances, valuation = await asyncio.gather(member.expect("GET", "balances"), member.expect("GET", "positions"))
+        position = sum(int(it["quantity"]) for it in valuation["positions"] if it["asset"] == symbol)
+        return [int(balances["balances"].get(symbol, {"total": 0})["total"]), position]
+
+    for symbol in ("ALFA", "GAMA"):
+        [bought, _], [sold, _] = await read_totals(acme, symbol), await read_totals(bolt, symbol)
+        await bolt.enter("sell", "5", "10.00", symbol=symbol)
+        for count in range(1, 6):
+            await acme.enter("buy", "1", "10.00", symbol=symbol)
+            totals = await asyncio.gather(read_totals(acme, symbol), read_totals(bolt, symbol))
+            assert totals == [[bought + count] * 2, [sold - count] * 2]
+
+
+# --- cancel on disconnect
+
+
+async def list_open_ids(member: MemberClient) -> set[str]:
+    return {order["client_order_id"] for order in (await member.expect("GET", "orders"))["orders"]}
+
+
+async def test_a_lost_websocket_cancels_the_orders_of_its_token(venue: RunningVenue, acme: MemberClient) -> None:
+    async with open_member(venue, add_token(venue, "bot", "ACME")) as bot, acme.open_stream() as events:
+        await acme.enter(client_order_id="other-token")
+        await bot.enter(client_order_id="earlier")
+        async with bot.open_stream():
+            pass
+        async with bot.open_stream(cancel_on_disconnect=True) as stream:
+            assert stream.first["cancel_on_disconnect"] is True
+            await stream.request("enter", order=build_order(client_order_id="by-socket", symbol="GAMA"))
+            await bot.enter(client_order_id="by-rest", require_cancel_on_disconnect=True)
+            await bot.enter(client_order_id="gtc", time_in_force="gtc")
+            assert await list_open_ids(acme) == {"other-token", "earlier", "by-socket", "by-rest", "gtc"}
+            for _ in range(20):  # in flight at the disconnect
+                await stream.socket.send_json({"type": "enter", "request_id": "r", "order": build_order()})
+        while (event := await events.receive())["event"] != "canceled":
+            pass
+        assert event["order"]["reason"] == "CANCEL_ON_DISCONNECT"
+        assert await bot.fail("POST", "orders", build_order(require_cancel_on_disconnect=True)) == (503, "not_ready")
+        await bot.enter(client_order_id="later")
+        assert await list_open_ids(acme) == {"other-token", "gtc", "later"}
+
+        async with bot.open_stream(cancel_on_disconnect=True):
+            administer(venue, "token", "revoke", "bot")
+            await poll(acme, "orders", lambda it: len(it["orders"]) == 2)
+    secret = add_token(venue, "watcher", "ACME", "viewer")
+    async with open_member(venue, secret) as viewer, viewer.open_stream(cancel_on_disconnect=True) as stream:
+        assert stream.first["code"] == "forbidden"
 
 
 # --- the WebSocket
@@ -466,7 +587,7 @@ async def test_a_web_member_trades_a_contract_without_self_trades_and_hears_of_i
         own = await second_west.enter("buy", "1", "0.40", symbol="RAIN")
         assert select(own, "status", "reason") == ("canceled", "SELF_TRADE")
         await east.enter("buy", "10", "0.40", symbol="RAIN")
-        balances = await poll(west, "balances", lambda it: "RAIN" in it["balances"])
+        balances = await west.expect("GET", "balances")
         assert select(balances["balances"]["USD"], "total", "collateral") == ("104.00", "10.00")
         valuation = await poll(west, "positions", lambda it: it["equity"] == "100.00")
         assert [select(it, "price", "collateral") for it in valuation["positions"]] == [("0.40", "0"), ("1", "10.00")]
@@ -480,7 +601,7 @@ async def test_a_web_member_trades_a_contract_without_self_trades_and_hears_of_i
                 pass
         paid = {"symbol": "RAIN", "position": "-10", "price": "1", "payment": "-10.00", "asset": "USD"}
         assert select(event, "settlement", "order", "order_id") == (paid, None, None)
-        await poll(west, "balances", lambda it: it["balances"]["USD"]["total"] == "94.00")
+        assert (await west.expect("GET", "balances"))["balances"]["USD"]["total"] == "94.00"
 
     async with AsyncClient(f"http://{venue.host}:{venue.http_port}", tokens[2]) as client:
         replayed = await anext(it async for it in client.follow_events(cursor) if it.settlement)

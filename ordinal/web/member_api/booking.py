@@ -1,0 +1,25 @@
+"""Decides whether the ledger has booked all that was reported to a member (decision 204). Sans-I/O."""
+
+from collections.abc import Mapping
+from decimal import Decimal
+
+from ordinal.gateway.ledger_api.responses import Booked
+from ordinal.web.member_api.reports import ReportedTrades
+
+
+def is_booked(reported: Mapping[str, ReportedTrades], booked: Booked) -> bool:
+    """Return whether the ledger has booked what each symbol partition has reported. It books them in order."""
+    if booked.since_ns is None:
+        return True  # the upgrade to release 1.1 has not reached the ledger yet
+    for partition, (fill, amendments, settled) in reported.items():
+        if (last := booked.last_trades.get(partition)) is None:
+            has_fill = fill is None or fill.transact_time < booked.since_ns
+            due = sum(each.time >= booked.since_ns for each in amendments)
+        else:
+            has_fill = fill is None or (fill.cause, fill.trade_number) <= (last.cause, last.number)
+            due = sum(each.cause > last.cause for each in amendments)
+        position = booked.balances.balances.get(settled or "")
+        is_paid = position is None or not Decimal(position.total)
+        if not has_fill or not is_paid or booked.amendments.get(partition, 0) < due:
+            return False
+    return True

@@ -1,0 +1,142 @@
+"""Checks the terms of orders and replaces, and compares them, so that a retry is recognized. Sans-I/O.
+
+The checks here are those that FIX would leave out, because it has no field for a term or ignores its value.
+"""
+
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import NamedTuple
+
+from msgspec.structs import astuple
+
+from ordinal.api.errors import ApiError
+from ordinal.client.member_messages import Amendment, NewOrder, Order
+from ordinal.exchange.records.trading import trade_tape as tape
+from ordinal.exchange.records.trading.ids import format_order_id
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderType, Side
+from ordinal.web.member_api.presenter import ORDER_TYPES, OrderState, present_order
+
+_TYPES_BEFORE_TRIGGER = {"market": "stop", "limit": "stop_limit"}
+_EARLIEST_EXPIRY, _LATEST_EXPIRY = datetime(2000, 1, 1, tzinfo=UTC), datetime(2262, 1, 1, tzinfo=UTC)
+_CHANGEABLE = Amendment.__struct_fields__[1:]
+"""All but the client_order_id."""
+
+
+class Terms(NamedTuple):
+    """An order's terms, in the groups that a reject repeats or omits."""
+
+    identity: tuple[object, ...]
+    amounts: tuple[Decimal | None, ...]
+    type: str | None
+    instructions: tuple[object, ...]
+
+
+def check_order(order: NewOrder) -> None:
+    """Raise ApiError unless an order's terms fit its type and side. A forgotten price is no market order."""
+    for name, price, types in (
+        ("price", order.price, ("limit", "stop_limit")),
+        ("stop_price", order.stop_price, ("stop", "stop_limit")),
+    ):
+        if price is None and order.type in types:
+            raise ApiError("invalid_request", f"{name}: missing; give one, or a `type` other than {order.type}")
+        if price is not None and order.type not in types:
+            raise ApiError("invalid_request", f"{name}: not allowed with type {order.type}; omit it")
+    if order.short_sale != "no" and order.side == "buy":
+        raise _build_short_buy(order.short_sale)
+    if order.expire_time is not None:
+        _check_expire_time(order.expire_time)
+
+
+def check_amendment(new: Amendment) -> None:
+    """Raise ApiError if an amendment is invalid for any order."""
+    if all(value is None for value in astuple(new)[1:]):
+        raise ApiError("invalid_request", f"nothing to change; give any of {', '.join(_CHANGEABLE)}")
+    # In FIX, a zero can mean that there is no value. The venue would then execute the rest of the request.
+    if _parse_amount(new.stop_price) == 0:
+        raise ApiError("invalid_request", f"stop_price: {new.stop_price} is not a price; omit it, or give one")
+    if _parse_amount(new.min_quantity) == 0:
+        raise _build_removal("min_quantity", new.min_quantity)
+    if new.expire_time is not None:
+        _check_expire_time(new.expire_time)
+
+
+def check_change(new: Amendment, order: OrderAttributes) -> None:
+    """Raise ApiError if the venue would ignore a part of an amendment of this order."""
+    if _parse_amount(new.price) == 0 and order.order_type not in (OrderType.LIMIT, OrderType.STOP_LIMIT):
+        remedy = f"omit it for a {ORDER_TYPES[order.order_type]} order"
+        raise ApiError("invalid_request", f"price: {new.price} is not a price; {remedy}")
+    if new.post_only is False and order.options is not None and order.options.post_only:
+        raise _build_removal("post_only", "false")
+    if new.short_sale not in (None, "no") and order.side is Side.BUY:
+        raise _build_short_buy(new.short_sale)
+
+
+def _check_expire_time(time: datetime) -> None:
+    if not _EARLIEST_EXPIRY <= time < _LATEST_EXPIRY:
+        problem = f"expire_time: {time.isoformat()} is not allowed"
+        raise ApiError("invalid_request", f"{problem}; give a future time before the year {_LATEST_EXPIRY.year}")
+
+
+def _build_short_buy(short_sale: str | None) -> ApiError:
+    return ApiError("invalid_request", f"short_sale: {short_sale} is not allowed with side buy; omit it")
+
+
+def _build_removal(name: str, value: str | None) -> ApiError:
+    problem = f"{name}: {value} would remove a term, which a replace cannot do"
+    return ApiError("invalid_request", f"{problem}; cancel the order, and enter a new one")
+
+
+def _parse_amount(amount: str | Decimal | None) -> Decimal | None:
+    return None if amount is None else Decimal(amount)
+
+
+def list_terms(order: NewOrder | Order) -> Terms:
+    """Return the terms of an order. They are equal for all ways to write the same numbers and times."""
+    price = None if order.type == "market_to_limit" else order.price  # the venue chooses that one
+    return Terms(
+        (order.symbol, order.side, order.short_sale, order.account),
+        (_parse_amount(order.quantity), _parse_amount(price), _parse_amount(order.stop_price)),
+        order.type,
+        (
+            order.time_in_force,
+            order.post_only,
+            order.display_quantity and Decimal(order.display_quantity),
+            Decimal(order.min_quantity) if order.min_quantity else 0,
+            order.expire_time,
+            order.expire_date,
+            order.self_trade_prevention,
+            order.self_trade_id,
+        ),
+    )
+
+
+def list_changes(source: Amendment | Order) -> tuple[object, ...]:
+    """Return the values that an amendment gives, with None for the others, or the same values of an order."""
+    values = ((name, getattr(source, name)) for name in _CHANGEABLE)
+    return tuple([_parse_amount(it) if name.endswith(("quantity", "price")) else it for name, it in values])
+
+
+def has_terms(partition: str, record: OrderState, order: NewOrder) -> bool:
+    """Return whether an order's earliest known record fits a request. A reject may repeat only some of the terms."""
+    known = present_order(partition, record)
+    reported, requested = list_terms(known), list_terms(order)
+    if known.client_order_id != order.client_order_id:  # a replace may have changed all the others
+        return (known.symbol, known.side, known.account) == (order.symbol, order.side, order.account)
+    if known.quantity is None:
+        return reported.identity == requested.identity
+    if known.type is None:
+        return reported.identity == requested.identity and reported.amounts == requested.amounts
+    if known.stop_price is not None and known.type in _TYPES_BEFORE_TRIGGER:
+        reported = reported._replace(type=_TYPES_BEFORE_TRIGGER[known.type])
+    return reported == requested
+
+
+def has_change(partition: str, record: tape.OrderReport | tape.ReplaceRejected, order_id: str, new: Amendment) -> bool:
+    """Return whether the record of a replace fits an amendment. The venue raises a total to the filled quantity."""
+    if isinstance(record, tape.ReplaceRejected):  # it repeats no amounts
+        return record.order_position is None or format_order_id(partition, record.order_position) == order_id
+    replaced = present_order(partition, record)
+    quantity = new.quantity and max(Decimal(new.quantity), Decimal(replaced.filled_quantity))
+    wanted = (quantity, *list_changes(new)[1:])
+    is_equal = all(value in (None, actual) for value, actual in zip(wanted, list_changes(replaced), strict=True))
+    return is_equal and replaced.order_id == order_id

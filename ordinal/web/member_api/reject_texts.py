@@ -1,0 +1,63 @@
+"""Words the venue's rejects for the member API: a field has its JSON name, and nothing refers to FIX. Sans-I/O.
+
+The sentences come from the gateway's table. The details are in the log, where they were written for FIX.
+"""
+
+import re
+
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.messages.rejects import REJECT_MAPPINGS
+
+_JSON_NAMES = {
+    "Account": "account",
+    "ClOrdID": "client_order_id",
+    "DisplayQty": "display_quantity",
+    "ExpireDate": "expire_date",
+    "ExpireTime": "expire_time",
+    "MaxFloor": "display_quantity",
+    "MinQty": "min_quantity",
+    "OrderID": "order_id",
+    "OrderQty": "quantity",
+    "OrdType": "type",
+    "Price": "price",
+    "Side": "side",
+    "StopPx": "stop_price",
+    "Symbol": "symbol",
+    "TimeInForce": "time_in_force",
+}
+_FIELD = re.compile(rf"\b({'|'.join(_JSON_NAMES)})\(\d+\)|\b(ClOrdID|MaxFloor)\b")
+_OTHER_FIX_TERM = re.compile(r"\w\(\w+\)|\btags? \d|\b\d+=|\b(Logon|Logouts?|TestRequest|MsgSeqNum|SendingTime)\b")
+_DETAILS_WITH_FIX_VALUES = (
+    RejectReason.UNSUPPORTED_SCOPE,
+    RejectReason.UNSUPPORTED_SIDE,
+    RejectReason.UNSUPPORTED_ORDER_TYPE,
+    RejectReason.UNSUPPORTED_TIME_IN_FORCE,
+    RejectReason.INVALID_EXPIRY,
+    RejectReason.ORDER_MISMATCH,
+)
+"""Their details have FIX's codes, such as "side 1", or its format of a time."""
+_SCRIPTED_TEXT = re.compile(r"(?:^|\x01)58=([^\x01]+)")
+
+
+def translate(text: str) -> str:
+    """Return a text with JSON names in place of FIX fields, or "" if it is about something that only FIX has."""
+    text = _FIELD.sub(lambda field: _JSON_NAMES[field[1] or field[2]], text)
+    return "" if _OTHER_FIX_TERM.search(text) else text
+
+
+def describe_reject(reason: RejectReason, detail: str = "") -> str:
+    """Return the `message` of a reject. `detail` is that of its record, which a FIX session may have caused."""
+    mapping = REJECT_MAPPINGS[reason]
+    sentence = mapping.api_sentence or translate(mapping.sentence)
+    detail = "" if reason in _DETAILS_WITH_FIX_VALUES else translate(detail)
+    return f"{sentence} ({detail})" if detail else sentence
+
+
+def explain_scripted_reject(fix_fields: str) -> tuple[str, str]:
+    """Return the code and the message in the Text(58) of a sandbox's step. The text need not start with a code."""
+    if (text := _SCRIPTED_TEXT.search(fix_fields)) is None:
+        return RejectReason.SCRIPTED.name, describe_reject(RejectReason.SCRIPTED)
+    code, _, message = text[1].partition(": ")
+    if code not in RejectReason.__members__:
+        return RejectReason.SCRIPTED.name, text[1]
+    return code, translate(message) or describe_reject(RejectReason[code])
