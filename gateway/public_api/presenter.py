@@ -56,16 +56,16 @@ class MarketPresenter(NamedTuple):
     stale_partitions: Collection[str]
     venue: VenueState | None = None
     later: list[Step] | None = None
+    run_suffix: str = ""
+    """What a sandbox adds to the partition in each ID (decision 197)."""
 
     def get_presenter(self, symbol: str) -> "InstrumentPresenter":
         """Return the presenter of an instrument. Raise ApiError if there is no such symbol."""
         instrument = self.instruments.get(symbol)
         if instrument is None:
             raise ApiError("unknown_symbol", f"no instrument {symbol!r}; GET /api/v1/instruments lists the symbols")
-        partition = instrument.partition
-        return InstrumentPresenter(
-            instrument, self.partitions[partition], partition in self.stale_partitions, self.later, self.venue
-        )
+        partition, is_stale = self.partitions[instrument.partition], instrument.partition in self.stale_partitions
+        return InstrumentPresenter(instrument, partition, is_stale, self.later, self.venue, self.run_suffix)
 
     def list_traded(self, symbol: str) -> list[InstrumentState]:
         """Return an instrument's state in each partition where it has traded. Raises as `get_presenter` does."""
@@ -92,6 +92,7 @@ class InstrumentPresenter:
         is_stale: bool,
         later: list[Step] | None,
         venue: VenueState | None,
+        run_suffix: str,
     ) -> None:
         self._venue = venue
         self._later = later
@@ -102,7 +103,7 @@ class InstrumentPresenter:
         self._symbol = instrument.definition.symbol
         self._units = instrument.definition.units
         self._status = present_phase(instrument.phase)
-        self._present_trade = partial(present_trade, instrument.partition)
+        self._present_trade = partial(present_trade, instrument.partition + run_suffix)
         self._update_trades: tuple[list[messages.Trade], list[messages.Trade]] | None = None
         """The encoded trades and amended trades of the current update, which are the same for every depth."""
 

@@ -73,6 +73,7 @@ class TapeQuery(msgspec.Struct, frozen=True):
     page: PageQuery
     sources: list[TapeSource]
     units: Units
+    run_suffix: str = ""
 
 
 class NotInFeedError(Exception):
@@ -97,7 +98,7 @@ def present_trade_page(market: MarketPresenter, page: PageQuery) -> messages.Tra
     _require_feed(market, states, page, complete_from)
     places = sorted(place for place in kept if complete_from <= place < page.before)
     oldest = places[-page.limit] if len(places) > page.limit else complete_from
-    presented = [present_trade(place.partition, kept[place]) for place in places[-page.limit :]]
+    presented = [present_trade(place.partition + market.run_suffix, kept[place]) for place in places[-page.limit :]]
     has_more = min(oldest, page.before) > first
     return messages.Trades(page.symbol, presented, has_more, oldest.cursor if has_more else None)
 
@@ -141,4 +142,4 @@ def _require_feed(
             for it in states
         ]
         price_decimals, quantity_decimals = (max(it.summary.units[index] for it in states) for index in (1, 3))
-        raise NotInFeedError(TapeQuery(page, sources, (1, price_decimals, 1, quantity_decimals)))
+        raise NotInFeedError(TapeQuery(page, sources, (1, price_decimals, 1, quantity_decimals), market.run_suffix))

@@ -147,7 +147,7 @@ def _read_trades(history: History, query: TapeQuery) -> messages.Trades:
     try:
         for count, (place, trade) in enumerate(_step_back(history, query), 1):
             if trade is not None:
-                trades.append(present_trade(place.partition, trade))
+                trades.append(present_trade(place.partition + query.run_suffix, trade))
             if len(trades) == query.page.limit or count == PAGE_STEPS:
                 cursor = place.cursor
                 break

@@ -24,6 +24,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.tables import read_table
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name, name_token_session
+from ordinal.exchange.records.trading.ids import find_run_suffix
 from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, decode_user_feed
 from ordinal.exchange.streams.api import StreamClient, StreamClientError
 from ordinal.gateway.http.search import Search
@@ -70,7 +71,7 @@ class SandboxMembers(Members):
         self._source = source
         self._requests: dict[asyncio.BaseTransport, _Request] = {}
         """The requests of tokens that have no reply yet, by their connections."""
-        source.open_symbol = self._open_symbol
+        source.open_symbol, source.run_suffix = self._open_symbol, find_run_suffix(venue.name)
 
     def is_token(self, name: str) -> bool:
         """Return whether a member token has this name."""

@@ -134,15 +134,15 @@ class TemporaryVenue:
 
     # --- the member API
 
-    def open_client(self, participant: str) -> "Client":
+    def open_client(self, participant: str, **options: Any) -> "Client":
         """Return a client that trades as a participant, which is created if it is new. Its name is also its token.
 
-        It outlasts a reset. It is closed with the venue, or at the end of the test that has opened it.
-        Raises ValueError for a name that is not allowed.
+        `options` are those of Client. It outlasts a reset, and is closed with the venue or at the end of the test that
+        has opened it. Raises ValueError for a name that is not allowed.
         """
         from ordinal.client.member import Client  # tests of FIX clients need not load aiohttp
 
-        client = Client(self.url, participant)
+        client = Client(self.url, participant, **options)
         try:
             if client.get_identity().participant != participant:
                 raise ValueError(f"participant {participant!r}: allowed: 1 to 32 of A-Z a-z 0-9 _ . -")

@@ -13,6 +13,7 @@ from ordinal import Client, RejectError
 from ordinal.api.errors import ApiError
 from ordinal.client.member import OrderEvent
 from ordinal.testing import DelayReports, Disconnect, RejectOrder, SkipReport, TemporaryVenue
+from tests.kit.waiting import wait_for
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule
 
 
@@ -209,6 +210,7 @@ async def test_a_bot_trades_with_a_fix_client_and_reaches_the_drop_copy(sandbox:
         assert bot.sell("XYZ", 4, 49).average_price == Decimal(50)
         (fill,) = bot.list_fills()
         assert f"{fill.order_id} {fill.exec_id}" in rows(await copy.frames(5), 37, 17)
+        wait_for(lambda: [it.id for it in bot.list_trades("XYZ")], [fill.trade_id])
         assert describe(same.follow_events("start"), 2) == ["accepted new 10", "fill partially_filled 6"]
         same.cancel_all()
     assert sorted(await trader.read(3, 11, 39)) == ["KEPT 4", "X 1", "X 4"]

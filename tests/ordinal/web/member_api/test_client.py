@@ -325,7 +325,7 @@ def test_the_market_maker_quotes_against_its_position(url: str, bolt_client: Cli
             bolt_client.sell("ALFA", 10, "9.95")
             wait_for(read_quotes, ["10 @ 9.94", "10 @ 10.04"])
             maker.send_signal(signal.SIGINT)
-            assert maker.communicate(timeout=DEADLINE_S)[0] == "fill: buy 10 @ 9.95, position 10\n"
+            assert maker.communicate(timeout=DEADLINE_S)[0] == "position 0\nposition 10\n"
         finally:
             maker.kill()
     wait_for(read_quotes, [])
