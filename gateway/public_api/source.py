@@ -64,7 +64,9 @@ class MarketDataSource:
         if self._feed is None:
             raise ApiError("not_ready", self._reason)
         stale = self._feed.stale_partitions(time.time_ns(), MonotonicNs(time.monotonic_ns()))
-        return MarketPresenter(self._feed.instruments, self._feed.markets, stale, self._get_state(), None, self.run_suffix)
+        return MarketPresenter(
+            self._feed.instruments, self._feed.markets, stale, self._get_state(), None, self.run_suffix
+        )
 
     async def query_tapes(self, holder: str, query: TapeQuery) -> bytes:
         """Return the JSON of a page that the feed does not have, once it is the holder's turn. Raises ApiError."""

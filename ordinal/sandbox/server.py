@@ -208,7 +208,8 @@ class Sandbox:
             await self._is_open.wait()
             if application is not self._application:
                 raise ApiError("not_ready", "the sandbox has started again; repeat the request on a new connection")
-            return await self._venue.members.serve(request, handler)
+            venue = self._venue  # keeps its proxy alive if a reset comes before the response
+            return await venue.members.serve(request, handler)
 
         async def serve(route: Route, request: web.Request) -> web.StreamResponse:
             check_fetch_site(request.headers)

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import weakref
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
@@ -152,7 +153,8 @@ class SandboxVenue:
         self.proxy = Proxy(self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)))
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
         self.driver = self.proxy.driver = RuleDriver(client, self._rules, self.proxy, first_use.instruments)
-        self.members.proxy = self.valuer.proxy = self.proxy
+        # aiohttp caches the application after a reset. Its routes must not keep the old orders in memory.
+        self.members.proxy = self.valuer.proxy = weakref.proxy(self.proxy)
         self.proxy.tokens = self.members
         client.start()
         self._watch(client.failed)

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import date
 from decimal import Decimal
 from itertools import islice
 
@@ -11,6 +12,7 @@ import pytest
 
 from ordinal import Client, RejectError
 from ordinal.api.errors import ApiError
+from ordinal.client.admin import connect_admin
 from ordinal.client.member import OrderEvent
 from ordinal.testing import DelayReports, Disconnect, RejectOrder, SkipReport, TemporaryVenue
 from tests.kit.waiting import wait_for
@@ -224,3 +226,41 @@ def test_names_that_cannot_trade_are_refused(venue: TemporaryVenue) -> None:
     venue.run_command("admin", "token", "revoke", "BOT")
     with pytest.raises(ValueError, match="unknown token"):
         venue.open_client("BOT")
+
+
+def test_order_terms_and_cancel_on_disconnect_apply(venue: TemporaryVenue, bot: Client) -> None:
+    venue.set_rules([{"side": "buy", "steps": ["accept"]}])
+    iceberg = bot.sell("BTC/USD", 5, 60_005, display_quantity=1, expire_date=date(2199, 1, 1))
+    assert (iceberg.display_quantity, iceberg.time_in_force, bot.cancel_all()) == (1, "gtd", 1)
+    assert bot.sell("BTC/USD", 5, 59_990, min_quantity=2, time_in_force="ioc").status == "canceled"
+    events = bot.follow_events(bot.get_cursor())
+    with venue.open_client("BOT", cancel_on_disconnect=True) as guarded:
+        order = guarded.buy("BTC/USD", 1, 1)
+        venue.run_step(order.order_id, "disconnect")
+        assert describe(events, 2) == ["accepted new 1", "canceled canceled 0"]
+        venue.reset(keep_sessions=True)
+        guarded.buy("BTC/USD", 2, 1)
+    assert describe(events, 2) == ["accepted new 2", "canceled canceled 0"]
+
+
+async def test_news_joining_and_the_tokens_of_the_console_work(venue: TemporaryVenue, bot: Client) -> None:
+    news = bot.follow_news(bot.get_cursor())
+    async with aiohttp.ClientSession(
+        venue.url, headers={"Authorization": "Bearer demo"}, raise_for_status=True
+    ) as http:
+        await http.post("/api/v1/admin/news", json={"headline": "Hello", "participants": ["BOT"]})
+        assert (next(news).headline, bot.list_news()[0].private) == ("Hello", True)
+        async with connect_admin(venue.url, "demo") as admin:
+            await admin.open_joining({}, "ABCDEF")
+        joined = await (await http.post("/api/v1/join", json={"code": "abcdef", "name": "Ana"})).json()
+        offered = await (await http.get("/api/v1/demo-tokens")).json()
+    assert [it["token"] for it in offered["tokens"]] == ["acme", "bolt"]
+    with Client(venue.url, joined["token"]) as ana:
+        assert (ana.buy("BTC/USD", 1).status, ana.get_identity().participant) == ("filled", joined["participant"])
+
+
+def test_balances_include_fees(venue: TemporaryVenue, bot: Client) -> None:
+    alfa = {"symbol": "ALFA", "tick": "0.01", "lot": "1", "largest_order": 100, "maker_fee": "1", "taker_fee": "1"}
+    venue.reset(instruments=[alfa], rules=[{"steps": ["fill", {"do": "correct", "quantity": 3}]}])
+    bot.sell("ALFA", 10, 100, short_sale="yes")
+    assert (read_totals(bot), bot.list_fills()[0].fee) == ({"ALFA": "-3", "USD": "297"}, 3)
