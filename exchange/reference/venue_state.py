@@ -55,6 +55,10 @@ class VenueState:
         self.identifiers: dict[tuple[str, str], str] = {}
         """The symbol that has each identifier, by kind and value. A delisted one keeps it until another takes it."""
         self.participants: dict[str, ParticipantSet] = {}
+        self.display_names: dict[str, str] = {}
+        """By participant, for those that have one."""
+        self.naming: list[tuple[str, str]] = []
+        """A participant with its name or a display name, for each time that it has got one."""
         self.accounts: dict[str, AccountSet] = {}
         self.assets: dict[str, AssetSet] = {}
         self.sessions: dict[str, SessionSet] = {}
@@ -115,7 +119,7 @@ class VenueState:
             case ResultAnnounced():
                 self.announced[record.symbol] = record
             case ParticipantSet():
-                self.participants[record.participant.name] = record
+                self._set_participant(record)
             case AccountSet():
                 self.accounts.setdefault(record.account.name, record)
             case AssetSet():
@@ -156,6 +160,17 @@ class VenueState:
                 self.joining = None
             case ParticipantJoined() if record.participant in self.participants:
                 self.joined.add(record.participant)
+
+    def _set_participant(self, record: ParticipantSet) -> None:
+        name, display_name = record.participant.name, record.participant.display_name
+        if name not in self.participants:
+            self.naming.append((name, name))
+        self.participants[name] = record
+        if display_name is None:
+            self.display_names.pop(name, None)
+        elif display_name != self.display_names.get(name):
+            self.display_names[name] = display_name
+            self.naming.append((name, display_name))
 
     def _list(self, record: InstrumentSet) -> None:
         instrument, symbol = record.instrument, record.instrument.symbol

@@ -2,8 +2,10 @@
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from ordinal.api.errors import ApiError
@@ -11,6 +13,7 @@ from ordinal.gateway.http.disconnects import LimitedLog
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, hash_token
 from ordinal.gateway.transport.eviction import site_of
 from ordinal.gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
+from ordinal.times import MonotonicSeconds
 
 WRONG_TOKEN_DELAY_MS = 1_000
 """How long an address that has exceeded `failed_logons` waits for the response to a wrong token."""
@@ -30,6 +33,51 @@ def is_guessable(secret: str) -> bool:
     return len(secret) < SHORT_TOKEN_CHARACTERS and secret not in (DEMO, *DEMO_MEMBERS)
 
 
+class _Waiter(NamedTuple):
+    secret_hash: str
+    arrival: MonotonicSeconds
+    is_connected: Callable[[], bool]
+    turn: asyncio.Future[bool]
+
+
+class _CheckQueue:
+    """The requests of one address that wait for a check.
+
+    A turn goes to all requests with one secret: the one whose requests have together waited longest. A guesser gains
+    nothing by repeating a guess, whereas a class with one join code passes any number of single guesses.
+    """
+
+    def __init__(self) -> None:
+        self._waiters: list[_Waiter] = []
+
+    async def wait(self, secret_hash: str, is_connected: Callable[[], bool]) -> bool:
+        """Return True at the secret's turn, or False once the client has left."""
+        if not self._waiters:
+            self._schedule_turn()
+        waiter = _Waiter(secret_hash, time.monotonic(), is_connected, asyncio.get_running_loop().create_future())
+        self._waiters.append(waiter)
+        return await waiter.turn
+
+    def _schedule_turn(self) -> None:
+        asyncio.get_running_loop().call_later(1 / SHORT_TOKEN_CHECKS_PER_S, self._give_turn)
+
+    def _give_turn(self) -> None:
+        now, waited = time.monotonic(), defaultdict[str, float](float)
+        present = []
+        for waiter in (it for it in self._waiters if not it.turn.cancelled()):
+            if waiter.is_connected():
+                present.append(waiter)
+                waited[waiter.secret_hash] += now - waiter.arrival
+            else:  # a client that has left delays nobody
+                waiter.turn.set_result(False)
+        chosen = max(waited, key=waited.__getitem__, default=None)
+        for waiter in (it for it in present if it.secret_hash == chosen):
+            waiter.turn.set_result(True)
+        self._waiters = [it for it in present if it.secret_hash != chosen]
+        if self._waiters:
+            self._schedule_turn()
+
+
 class WrongTokens:
     """Watches the secrets that one server's clients present. `count` is the number of wrong ones.
 
@@ -40,7 +88,7 @@ class WrongTokens:
         self.count = 0
         self._max_failures = max_failures
         self._failed = FailedLogons(max_failures)
-        self._check_locks: WeakValueDictionary[str | int, asyncio.Lock] = WeakValueDictionary()
+        self._queues: WeakValueDictionary[str | int, _CheckQueue] = WeakValueDictionary()
         self._waiting = 0
         self._verified: dict[tuple[str | int, str], None] = {}
         """The addresses that have presented a valid short token, each with its hash, least recent first."""
@@ -56,7 +104,7 @@ class WrongTokens:
         if is_guessable(secret):
             key = site_of(address), hash_token(secret)
             if key not in self._verified and self._is_limited(address):
-                await self._wait_for_check(address, is_connected)
+                await self._wait_for_check(*key, is_connected)
         try:
             yield
         except ApiError as error:
@@ -78,15 +126,13 @@ class WrongTokens:
     def _describe_limit(self) -> str:
         return f"this address has sent {self._max_failures} wrong tokens within {FAILED_LOGONS_S} s (failed_logons)"
 
-    async def _wait_for_check(self, address: str, is_connected: Callable[[], bool]) -> None:
+    async def _wait_for_check(self, site: str | int, secret_hash: str, is_connected: Callable[[], bool]) -> None:
         """Wait for a turn. If only wrong tokens were delayed, a guesser would learn the result without waiting."""
         if self._waiting < SHORT_TOKEN_QUEUE:
             self._waiting += 1
             try:
-                async with self._check_locks.setdefault(site_of(address), asyncio.Lock()):
-                    if is_connected():  # a client that has left delays nobody
-                        await asyncio.sleep(1 / SHORT_TOKEN_CHECKS_PER_S)
-                        return
+                if await self._queues.setdefault(site, _CheckQueue()).wait(secret_hash, is_connected):
+                    return
             finally:
                 self._waiting -= 1
         remedy = "retry later, or use a token from `ordinal admin token add`"

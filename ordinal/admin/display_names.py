@@ -6,16 +6,18 @@ is read.
 
 import re
 import unicodedata
-from collections.abc import Iterable, Iterator
-from functools import lru_cache
+from collections import ChainMap
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
+from weakref import WeakKeyDictionary
 
 from ordinal.exchange.records.tables import Problem, format_value
 from ordinal.exchange.records.trading.entities import DISPLAY_NAME_CHARACTERS, Participant
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _MARKS_PER_LETTER = 4
 """Burmese, Tibetan and pointed Hebrew need this many."""
-_CACHED_NAMES = 65_536
 
 _DROPPED = re.compile(
     "[\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u200b\u200e\u200f\u2060-\u2064\u2800\u3164\ufeff\uffa0\ufffc]"
@@ -91,7 +93,6 @@ def _has_stray_marks(name: str) -> bool:
     return False
 
 
-@lru_cache(_CACHED_NAMES)
 def _list_forms(name: str) -> tuple[str, ...]:
     """Return the forms in which a name is compared. Two names that share one could be mistaken for each other."""
     plain = "".join(unicodedata.normalize("NFKD", _JOINERS.sub("", name)).split())
@@ -100,56 +101,72 @@ def _list_forms(name: str) -> tuple[str, ...]:
     return *folded, f"shape {latin.translate(_SAME_SHAPE)}"
 
 
+class _Index:
+    """Every name that a participant has had, with that participant, by each of the name's forms."""
+
+    def __init__(self) -> None:
+        self.entries: dict[str, list[tuple[str, str]]] = {}
+        self.end = 0
+        """How much of a state's `naming` it has."""
+
+    def add(self, participant: str, name: str) -> None:
+        for form in set(_list_forms(name)):
+            self.entries.setdefault(form, []).append((participant, name))
+
+
+_INDEXES: WeakKeyDictionary[VenueState, _Index] = WeakKeyDictionary()
+"""Kept from one change to the next, so that a join takes no longer in a large venue."""
+
+
 class TakenNames:
-    """The names and display names of some participants."""
+    """The names and display names of a venue's participants, and those that a plan is about to give."""
 
-    def __init__(self, participants: Iterable[Participant]) -> None:
-        self._owners: dict[str, list[str]] = {}
-        for participant in participants:
-            self.add(participant.name, participant.name)
-            if participant.display_name is not None:
-                self.add(participant.display_name, participant.name)
+    def __init__(self, state: VenueState) -> None:
+        self._held, self._planned = _INDEXES.setdefault(state, _Index()), _Index()
+        for participant, name in state.naming[self._held.end :]:
+            self._held.add(participant, name)
+        self._held.end = len(state.naming)
+        self._display_names = ChainMap[str, str | None]({})
+        self._display_names.maps.append(state.display_names)  # type: ignore[arg-type]  # it is only read
 
-    def add(self, name: str, owner: str) -> None:
-        """Note that the participant `owner` is known by a name."""
-        for form in _list_forms(name):
-            self._owners.setdefault(form, []).append(owner)
+    def plan(self, participant: str, display_name: str | None) -> None:
+        """Note that a participant will exist, and have this display name."""
+        self._display_names[participant] = display_name
+        for name in filter(None, (participant, display_name)):
+            self._planned.add(participant, name)
 
-    def find_owner(self, name: str, other_than: str = "") -> str | None:
-        """Return a participant for which a name could be mistaken."""
-        owners = (owner for form in _list_forms(name) for owner in self._owners.get(form, ()))
-        return next((owner for owner in owners if owner != other_than), None)
+    def find_owner(self, name: str, other_than: str = "", only_displayed: bool = False) -> str | None:
+        """Return a participant for which a name could be mistaken, optionally only because of its display name."""
+        for index, form in product((self._held, self._planned), _list_forms(name)):
+            for owner, taken in index.entries.get(form, ()):
+                is_in_use = taken == self._display_names.get(owner) or (taken == owner and not only_displayed)
+                if is_in_use and owner != other_than:
+                    return owner
+        return None
 
 
-def check_display_names(state: VenueState, given: Iterable[Participant]) -> tuple[dict[str, str], list[Problem]]:
+def check_display_names(state: VenueState, given: Sequence[Participant]) -> tuple[dict[str, str], list[Problem]]:
     """Return the normalized display names that are new, by participant, and what is wrong with any new name."""
-    shown = {name: record.participant.display_name for name, record in state.participants.items()}
-    added, renamed, problems = [], {}, []
+    renamed, problems = {}, []
     for each in given:
-        added += [] if each.name in shown else [each.name]
-        if each.display_name is not None and each.display_name != shown.get(each.name):
+        if each.display_name is not None and each.display_name != state.display_names.get(each.name):
             try:
                 renamed[each.name] = normalize_name(each.display_name)
             except ValueError as error:
-                problems.append(Problem(f"participant[{each.name}].display_name", str(error)))
-        shown[each.name] = renamed.get(each.name, each.display_name)
-    if (added or renamed) and any(shown.values()):
-        problems += _find_mistakable(shown, added, renamed)
+                problems.append(Problem(f"participant[{each.name}].display_name", reason_of(error)))
+    if renamed or state.display_names:
+        problems += _find_mistakable(state, given, renamed)
     return renamed, problems
 
 
-def _find_mistakable(shown: dict[str, str | None], added: list[str], renamed: dict[str, str]) -> Iterator[Problem]:
-    """`shown` has every participant with its display name, as they will be."""
-    taken = TakenNames(())
-    for name, display_name in shown.items():
-        if display_name is not None:
-            taken.add(display_name, name)
-    for name in added:
-        if (owner := taken.find_owner(name, name)) is not None and owner not in renamed:
+def _find_mistakable(state: VenueState, given: Sequence[Participant], renamed: Mapping[str, str]) -> Iterator[Problem]:
+    taken = TakenNames(state)
+    for each in given:
+        taken.plan(each.name, renamed.get(each.name, each.display_name))
+    for name in (each.name for each in given if each.name not in state.participants):
+        if (owner := taken.find_owner(name, name, only_displayed=True)) is not None and owner not in renamed:
             message = f"looks like the display_name of {owner}; choose another name, or rename {owner} first"
             yield Problem(f"participant[{name}]", message, is_conflict=True)
-    for name in shown:
-        taken.add(name, name)
     for name, display_name in renamed.items():
         if (owner := taken.find_owner(display_name, name)) is not None:
             message = f"{format_value(display_name)} is or looks like the name of {owner}; choose another"

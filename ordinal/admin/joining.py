@@ -73,7 +73,7 @@ def _generate_text() -> str:
 
 def _count_joined(state: VenueState) -> int:
     """Count the places that are taken. An operator frees one by removing the participant's display name."""
-    return sum(state.participants[name].participant.display_name is not None for name in state.joined)
+    return len(state.joined.intersection(state.display_names))
 
 
 def check_code(state: VenueState, code: str) -> JoiningOpened:
@@ -89,7 +89,7 @@ class Places:
     """The names that are taken and the places that are left, as of one state of the venue."""
 
     def __init__(self, state: VenueState) -> None:
-        self._names = TakenNames(record.participant for record in state.participants.values())
+        self._names = TakenNames(state)
         self._left = 0 if state.joining is None else state.joining.max_participants - _count_joined(state)
         self._tokens = state.tokens
 
@@ -109,8 +109,7 @@ class Places:
         participant = ""
         while not participant or participant in self._tokens or self._names.find_owner(participant) is not None:
             participant = f"P-{_generate_text()}"
-        self._names.add(name, participant)
-        self._names.add(participant, participant)
+        self._names.plan(participant, name)
         self._left -= 1
         return participant
 
@@ -204,7 +203,7 @@ async def open_joining(context: Context, parameters: Request, body: OpenJoining)
         encode_checked(record)
         await context.writer.commit(peer, [record])
         warning = await wait_for_tokens(peer, context.writer.log.end)
-    places = f"{_count_joined(context.writer.log.state)} of {body.max_participants} places are taken"
+    places = f"places taken: {_count_joined(context.writer.log.state)} of {body.max_participants}"
     return JoiningResult(f"joining opened{warning}; {places}", ["joining opened"], code)
 
 

@@ -17,10 +17,14 @@ from ordinal.cli.admin_target import AllowOverdraft, By, Confirm, Why, api_comma
 from ordinal.cli.parameters import All, Config, Data, read_password
 from ordinal.client.admin import AdminClient
 from ordinal.client.admin_messages import (
+    DEFAULT_MAX_JOINED,
+    MAX_JOINED,
     MAX_SETTLEMENT_DELAY_S,
     Activate,
     CorrectTrade,
     InstrumentList,
+    Joining,
+    JoiningResult,
     MemberTokens,
     OpenOrders,
     Participants,
@@ -82,7 +86,8 @@ _token = typer.Typer(name="token", help="List, add and revoke the tokens of the 
 _session = typer.Typer(
     name="session", help="List, add, change, remove, disable, enable and reset FIX sessions; change passwords."
 )
-for _group in (_instrument, _participant, _token, _session):
+_joining = typer.Typer(name="joining", help="Open, close and show joining with a code.")
+for _group in (_instrument, _participant, _joining, _token, _session):
     admin_app.add_typer(_group, no_args_is_help=True)
 
 
@@ -610,6 +615,40 @@ async def set_leaderboard(
 ) -> Result:
     """Show or hide members on the public leaderboard, which has their names, ranks and PnL."""
     return await admin.set_leaderboard(action == "show", participants or (), why)
+
+
+@api_command(_joining, "open", "--set opening_balances.USD=1000 --max-participants 40")
+async def open_joining(
+    admin: AdminClient,
+    code: Annotated[
+        str | None, typer.Option(help="6 to 32 letters and digits. Default: the one in use, or a random one.")
+    ] = None,
+    max_participants: Annotated[
+        int, typer.Option(min=1, max=MAX_JOINED, help="The most that may join, including those who have joined before.")
+    ] = DEFAULT_MAX_JOINED,
+    options: _Assignments = None,
+    confirm: Confirm = False,
+    why: Why = "",
+) -> JoiningResult:
+    """Let anyone who has the code become a participant with a trader's token, and print the code.
+
+    Each gets the keys of --set, and a credit check if the venue has a ledger.
+    """
+    return await admin.open_joining(
+        _parse_assignments(Participant, options or ()), code, max_participants, why, confirm
+    )
+
+
+@api_command(_joining, "close")
+async def close_joining(admin: AdminClient, why: Why = "") -> Result:
+    """Admit nobody else. Those who have joined keep their tokens."""
+    return await admin.close_joining(why)
+
+
+@api_command(_joining, "show", "--json")
+async def show_joining(admin: AdminClient) -> Joining:
+    """Show whether joining is open, with its code and the places that are taken."""
+    return await admin.get_joining()
 
 
 def _check_scope(scope: str, name: str) -> None:

@@ -24,6 +24,8 @@ from ordinal.client.admin import AdminClient, connect_admin
 from ordinal.client.admin_messages import (
     PREFIX,
     AdminCall,
+    Joining,
+    JoiningResult,
     MemberTokens,
     OpenOrders,
     PastCommands,
@@ -164,8 +166,13 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
         if isinstance(response, TokenResult) and response.warning:
             print(printable(response.warning), file=sys.stderr)
         print(*map(printable, response.message.split("\n")), sep="\n")
+        if isinstance(response, JoiningResult) and response.code:
+            print(f"join code: {response.code}")
+    elif isinstance(response, Joining):
+        print(_describe_joining(response))
     elif isinstance(response, Ranking):
-        print_rows(response.members)
+        has_names = any(member.display_name for member in response.members)  # JSON omits the column of those without
+        print_rows(response.members if has_names else msgspec.to_builtins(response.members))
         print(f"{len(response.members)} of {response.total} members; amounts in {response.currency}")
     elif isinstance(response, Valuation):
         rows = hide_unused_collateral(response.positions)
@@ -177,6 +184,16 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
             print(printable(" ".join(f"{key}={msgspec.json.encode(value).decode()}" for key, value in shown.items())))
     if omission := _describe_omission(response):
         print_notice(omission)
+
+
+def _describe_joining(joining: Joining) -> str:
+    if not joining.is_open:
+        return f"joining is closed; places taken: {joining.joined}"
+    keys = (
+        f"{key}={msgspec.json.encode(value).decode()}" for key, value in (joining.participant or {}).items() if value
+    )
+    places = f"{joining.joined} of {joining.max_participants}"
+    return f"joining is open; places taken: {places}\njoin code: {joining.code}\nnew participants: {' '.join(keys)}"
 
 
 def _describe_omission(response: msgspec.Struct) -> str | None:

@@ -8,6 +8,7 @@ A reject by the venue raises RejectError, and any other failure its base class A
 
 import asyncio
 import logging
+import secrets
 import ssl
 import sys
 import threading
@@ -190,6 +191,23 @@ class AsyncClient:
         self._books = BookFeed(lambda: self._open_socket("/api/v1/stream"))
         self._timed_events = TimedStream(partial(self._follow, OrderEvent), self.get_cursor)
         self._timed_news = TimedStream(partial(self._follow, NewsEvent), self.get_cursor)
+
+    @classmethod
+    async def join(
+        cls, url: str, code: str, name: str, *, tls: ssl.SSLContext | None = None, timeout_s: float = 30
+    ) -> Self:
+        """Become a new participant with a join code, and return its client. Keep its `token` to come back later."""
+        async with AsyncClient(url, "", tls=tls, timeout_s=timeout_s) as anonymous:
+            return cls(url, await anonymous._join(code, name), tls=tls, timeout_s=timeout_s)
+
+    async def _join(self, code: str, name: str) -> str:
+        request = messages.Join(code, name, retry_key=secrets.token_hex())
+        return (await self._call("POST", "join", messages.Joined, request)).token
+
+    @property
+    def token(self) -> str:
+        """The secret of the member token."""
+        return self._token
 
     async def __aenter__(self) -> Self:
         return self
@@ -562,6 +580,17 @@ class Client:
         self._thread = threading.Thread(target=_serve, args=(self._client, stopped), name="ordinal-client", daemon=True)
         self._thread.start()
         self._finalizer = weakref.finalize(self, _stop, self._thread, stopped)
+
+    @classmethod
+    def join(cls, url: str, code: str, name: str, *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> Self:
+        """See AsyncClient.join."""
+        with Client(url, "", tls=tls, timeout_s=timeout_s) as anonymous:
+            return cls(url, anonymous._run(anonymous._client._join(code, name)), tls=tls, timeout_s=timeout_s)
+
+    @property
+    def token(self) -> str:
+        """The secret of the member token."""
+        return self._client.token
 
     def __enter__(self) -> Self:
         return self

@@ -129,10 +129,11 @@ class MemberIdentity(Response, frozen=True):
     may_trade: bool
 
 
-class MemberState(MemberIdentity, frozen=True):
-    """The holder of a member token, and the cursor after its participant's latest event."""
+class MemberState(MemberIdentity, frozen=True, omit_defaults=True):
+    """The holder of a member token, the cursor after its participant's latest event, and any display name."""
 
     cursor: str
+    display_name: str | None = None
 
 
 class DemoToken(Response, frozen=True):

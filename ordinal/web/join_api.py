@@ -59,11 +59,9 @@ class JoinApi:
         self._operator = operator
         self._ledger = ledger
         self._timeout_ms = timeout_ms
-        self._places: Places | None = None
         self._waiting: dict[str, _Waiting] = {}
         """By the hash of the token, in the order of arrival. A join stays here until it has its outcome."""
         self._admitting: asyncio.Task[None] | None = None
-        monitor.on_tokens.append(self._forget_places)
 
     def add_to(self, application: web.Application) -> None:
         """Add the route to an application."""
@@ -81,7 +79,7 @@ class JoinApi:
         try:
             name = normalize_name(body.name)
         except ValueError as error:
-            raise ApiError("invalid_request", str(error)) from error
+            raise ApiError("invalid_request", reason_of(error)) from error
         token = generate_token() if body.retry_key is None else derive_token(f"{body.retry_key} {name}")
         applicant = Applicant(normalize_code(body.code), name, hash_token(token))
         if not self._is_repeated(applicant):
@@ -116,16 +114,12 @@ class JoinApi:
         return outcome
 
     def _enqueue(self, applicant: Applicant) -> None:
-        self._places = self._places or Places(self._monitor.entities)
-        self._places.check(applicant.name)
+        Places(self._monitor.entities).check(applicant.name)
         if len(self._waiting) >= JOIN_QUEUE:
             raise ApiError("overloaded", _BUSY)
         self._waiting[applicant.token_hash] = _Waiting(applicant, asyncio.get_running_loop().create_future())
         if self._admitting is None or self._admitting.done():
             self._admitting = asyncio.create_task(self._admit_all())
-
-    def _forget_places(self) -> None:
-        self._places = None
 
     async def _admit_all(self) -> None:
         while batch := list(islice(self._waiting.values(), _JOINS_PER_PLAN)):

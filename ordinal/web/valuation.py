@@ -281,7 +281,7 @@ class Valuer:
 
     def find_display_name(self, participant: str) -> str | None:
         """Return a participant's current display name. Rankings are cached without it, so a new one shows at once."""
-        return self._monitor.entities.participants[participant].participant.display_name
+        return self._monitor.entities.display_names.get(participant)
 
     async def value_member(self, participant: str) -> Valuation:
         """Return a participant's current valuation."""

@@ -90,7 +90,9 @@ class _FillsQuery(Request, frozen=True):
 
 async def get_member(context: Context, parameters: Request) -> MemberState:
     """Return the token's participant, whether the token may trade, and the current cursor of the event stream."""
-    return MemberState(**asdict(present_member(context.token)), cursor=format_cursor(context.desk.reports.ends))
+    member = present_member(context.token)
+    display_name = context.valuer.find_display_name(member.participant)
+    return MemberState(**asdict(member), cursor=format_cursor(context.desk.reports.ends), display_name=display_name)
 
 
 async def enter_order(context: Context, parameters: Request, body: NewOrder) -> Order:

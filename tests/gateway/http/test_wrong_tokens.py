@@ -113,3 +113,17 @@ async def test_beyond_the_limit_guesses_wait_to_be_checked_and_tokens_in_use_do_
     assert await server.send("other", source="127.0.0.3") == 200
     # The right guess looks like the wrong one, and neither has been checked.
     assert ([guess.done() for guess in guesses], server.wrong_tokens.count) == ([False, False], 3)
+
+
+async def test_requests_with_one_secret_share_a_check_and_pass_single_guesses() -> None:
+    limiter, checked = WrongTokens(0), []
+
+    async def attempt(secret: str) -> None:
+        async with limiter.attempt(secret, "10.0.0.1", "/join", lambda: True):
+            checked.append(secret)
+
+    tasks = [asyncio.create_task(attempt(it)) for it in (*(f"guess-{n}" for n in range(20)), *["class"] * 20)]
+    await tasks[-1]
+    assert checked[:20] == ["class"] * 20
+    for task in tasks:
+        task.cancel()

@@ -12,6 +12,7 @@ const REDRAW_MS = 50;
 /** Dispatches "change", and "settlement" for a payout. It only reads, so a reconnect cannot send an order. */
 export class Member extends EventTarget {
   participant = null;
+  displayName = null;
   mayTrade = true;
   isLive = false;
   /** Why the venue rejected the token. */
@@ -83,8 +84,8 @@ export class Member extends EventTarget {
   }
 
   async #synchronize(signal) {
-    const { participant, may_trade } = await get("member", {}, signal);
-    [this.participant, this.mayTrade] = [participant, may_trade];
+    const { participant, may_trade, display_name } = await get("member", {}, signal);
+    [this.participant, this.mayTrade, this.displayName] = [participant, may_trade, display_name];
     const { orders, cursor } = await get("orders", {}, signal);
     const { fills, settlements } = await get("fills", { cursor, limit: KEPT_FILLS }, signal);
     [this.fills, this.settlements] = [fills, settlements];

@@ -282,10 +282,9 @@ export class Ticket {
     this.#button.ariaDisabled = String(!this.#needsToken && this.#findObstacle() !== null);
     const demo = !memberToken.get() && this.#demoMember;
     patch(this.#button, this.#needsToken ? "Sign in to trade" : isStuck ? "Retry" : this.#describeButton());
-    patch(
-      this.#owner,
-      demo ? `Demo, as ${demo.participant}` : [this.#member.participant, !this.#member.mayTrade && ", read-only"],
-    );
+    const { participant, displayName, mayTrade } = this.#member;
+    const name = participant && el("bdi", displayName ?? participant);
+    patch(this.#owner, demo ? `Demo, as ${demo.participant}` : [name, !mayTrade && ", read-only"]);
   }
 
   async #submit() {

@@ -11,7 +11,10 @@ from ordinal.exchange.records.trading.entities import Asset, Token
 from ordinal.exchange.records.trading.phases import UTC, Schedule
 from ordinal.exchange.records.trading.reference_data import (
     AssetSet,
+    JoiningClosed,
+    JoiningOpened,
     LimitSet,
+    ParticipantJoined,
     RulesSet,
     SessionDisabled,
     SessionRemoved,
@@ -29,7 +32,8 @@ CALENDAR = calendar_set(86_399, schedule=Schedule(None, 100, None, 200, UTC, (0,
 WELL_FORMED = [
     ALFA, COPY, TOKEN, CALENDAR, participant_set("ACME"), account_set("A-17", "ACME"), LimitSet("remembered_orders", 1),
     AssetSet(Asset(name="USD", scale=2)), SessionRemoved("ACME-3", "jane", "ticket 8"), SessionDisabled("ACME-3", True),
-    TokenRevoked("ops"), RulesSet(Rules.RELEASE_1_1),
+    TokenRevoked("ops"), RulesSet(Rules.RELEASE_1_1), JoiningClosed(), ParticipantJoined("ACME"),
+    JoiningOpened(participant_set("joining").participant, "K7M2QX", 200),
 ]  # fmt: skip
 
 

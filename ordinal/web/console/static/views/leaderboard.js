@@ -10,7 +10,7 @@ export function showLeaderboard(root, _query, signal) {
     const { members, total, currency } = await get("leaderboard", page, signal);
     const columns = [
       ["Rank", (member) => member.rank, "rank"],
-      ["Member", (member) => el("b", member.participant), "wraps"],
+      ["Member", (member) => el("b", el("bdi", member.display_name ?? member.participant)), "wraps"],
       [`PnL (${currency})`, (member) => profit(member.pnl), "number"],
     ];
     return { total, content: table(columns, members, "ruled") };

@@ -115,9 +115,14 @@ function describeNext({ announced_price, settles_at, closes_at }) {
   return closes_at && [new Date(closes_at) > Date.now() ? "Closes on " : "Closed on ", moment(closes_at)];
 }
 
+/** An operator needs the participant's own name too, because commands take that one. */
+function nameMember(name, displayName) {
+  return displayName ? el("span", el("b", el("bdi", displayName)), " ", el("span.muted", name)) : el("b", name);
+}
+
 function showMembers(signal) {
   const columns = [
-    ["Member", ({ name }) => el("b", name), "title"],
+    ["Member", (row) => nameMember(row.name, row.display_name), "title"],
     ["Credit check", (row) => (row.credit_check ? "On" : "Off")],
     ["Leaderboard", (row) => (row.leaderboard ? "Public" : "Hidden")],
     [
@@ -196,7 +201,10 @@ function showRanking(signal) {
     const columns = [
       [
         "Member",
-        ({ rank, participant: account }) => [el("span.rank", rank), viewLink("ledger", { account }, el("b", account))],
+        ({ rank, participant: account, display_name }) => [
+          el("span.rank", rank),
+          viewLink("ledger", { account }, nameMember(account, display_name)),
+        ],
         "title",
       ],
       [`PnL (${currency})`, (row) => profit(row.pnl), "aside.number"],
