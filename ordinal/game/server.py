@@ -90,6 +90,8 @@ class GameServer:
             context = Context(
                 conductor, observer, presenter, floor, directory, lambda: conductor.problem or self._problem
             )
+            describe_outage = monitor.describe_member_outage  # a game that stands still is an outage for its players
+            monitor.describe_member_outage = lambda: describe_outage() or context.describe_problem()
             self._add_routes(application, context, monitor, limits.timeout_ms)
             await observer.update_players()
             await observer.update_trades()

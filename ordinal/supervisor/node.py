@@ -153,7 +153,8 @@ class _Node:
         self._data_dir = data_dir
         self._log = logger(venue=venue.name)
         self._configs = plan
-        self._processes = {name: self._supervise(config, host_module) for name, config in plan.items()}
+        self._host_module = host_module
+        self._processes = {name: self._supervise(config) for name, config in plan.items()}
         # The bots are clients: they are not in the node's status, so their failure does not affect health.
         self._bots = None if bots is None else self._supervise_bots(bots)
         self._tasks: list[asyncio.Task[None]] = []
@@ -161,8 +162,8 @@ class _Node:
         self._force_stop = asyncio.Event()
         self._is_open = False
 
-    def _supervise(self, config: ProcessConfig, host_module: str) -> SupervisedProcess:
-        command = command_line(host_module, config.path)
+    def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
+        command = command_line(self._host_module, config.path)
         limits = self._venue.limits.select(SupervisionLimits)
         policy = RestartPolicy(limits.crashes_per_minute)
         return SupervisedProcess(
@@ -223,7 +224,8 @@ class _Node:
                 continue
             await asyncio.gather(*(self._start(process, service) for process in group))
             if service == "sequencer" and group:
-                is_new |= await publish_reference_data(self._venue, self._data_dir)
+                # The config of a program with its own host, such as a game, is not meant to list the entities.
+                is_new |= await publish_reference_data(self._venue, self._data_dir, self._host_module == HOST_MODULE)
                 await activate_installed(self._venue, self._data_dir)
         self._is_open = True
         self._log.info("venue open", data=str(self._data_dir), new=is_new)
