@@ -122,6 +122,7 @@ ENTRY_MODULES = {
 } | {
     "ordinal.gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
     "ordinal.history.audit.run_auditor",
+    "ordinal.game.server",
     "ordinal.gateway.ledger_api.run_ledger",
     "ordinal.gateway.public_api.run_tape_query",
     "ordinal.web.console.run_log_query",
