@@ -65,6 +65,7 @@ _TYPES: Final = {
     "BOOLEAN": "`Y` or `N`",
     "CHAR": "a character",
     "CURRENCY": "a currency code",
+    "DATA": "text in UTF-8",
     "FLOAT": "a decimal number",
     "INT": "an integer",
     "LENGTH": "an integer",

@@ -4,6 +4,7 @@ The tape states what each order displays and where each event ends. The decoder 
 price, and knows nothing of order types (decisions 57 and 107).
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from typing import Generic, TypeVar
@@ -24,12 +25,14 @@ from ordinal.exchange.matching.shared_values import LARGE_ORDERS, create_sharer
 from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, market_data, reference_data, trade_tape
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from ordinal.exchange.records.trading.entities import Calendar, Instrument
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
+    HaltExplained,
     IndicationChanged,
     InputSkipped,
     InstrumentDefined,
@@ -42,6 +45,11 @@ from ordinal.exchange.records.trading.market_data import (
     PublicTrade,
     TermsChanged,
     TradingDayStarted,
+)
+from ordinal.exchange.records.trading.operator_commands import (
+    InstrumentHalted,
+    decode_operator_command,
+    is_command_stream,
 )
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import UTC, TradingPhase
@@ -85,6 +93,12 @@ _PRIVATE_PART = "orders"
 _MAX_NEW_TRADES = 500
 """The number of an instrument's trades that may wait to be added to its summary."""
 
+HALT_REASON_CHARACTERS = 200
+"""A longer reason for a halt is published only up to here."""
+_BY_NAME = re.compile(r"(^by [^ ]+( [A-Z][^ ]*)*| \(by .*\))$")
+"""What `ordinal admin --by NAME` adds to a reason. The names of staff are not public."""
+_LOSS_REASON = "The venue has lost data, and has canceled all orders"
+
 _RestingOrder = tuple[str, Side, int, int]
 """Symbol, BUY or SELL, price and displayed quantity."""
 _Order = TypeVar("_Order")
@@ -102,6 +116,8 @@ class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
     """The end of the last trading day that has ended, or 0 if venue time was set back since."""
     tick_interval_ms: int = BASE_TICK_MS
     rules: int = Rules.RELEASE_1_0
+    halt_reasons: dict[int, str] = {}
+    """By the position of each command to halt whose outcome the tape may not have shown yet."""
 
 
 # Orders are decoded one at a time. The temporary objects of a whole book would leave its memory fragmented.
@@ -141,8 +157,8 @@ class MarketDataDecoder:
             self._state.instruments[symbol].summary.add(trades)
 
     def reads(self, stream: str) -> bool:
-        """Return True for the tape, the matcher's heartbeats, reference data and changes of venue time."""
-        return stream in _INPUT_STREAMS
+        """Return True for the tape, the matcher's heartbeats, reference data, commands and changes of venue time."""
+        return stream in _INPUT_STREAMS or is_command_stream(stream)
 
     def apply(
         self,
@@ -179,6 +195,8 @@ class MarketDataDecoder:
             summaries = {symbol: it.summary for symbol, it in self.state.instruments.items() if it.summary.trades}
             for set_back in self._trades.set_back(sequencing_time, summaries):
                 self._emit(set_back)
+        elif is_command_stream(stream) and self._private.rules >= _RELEASE_1_1:  # earlier reasons were internal notes
+            self._on_command(payload, position)
         return self._outputs
 
     def reject_quarantined(
@@ -205,7 +223,9 @@ class MarketDataDecoder:
         self._state = restore_state(parts)
         saved = _decode_saved_state(parts[_PRIVATE_PART])
         resting = {position: self._share(_decode_resting_order(order)) for position, order in saved.resting.items()}
-        self._private = _PrivateState(saved.day, resting, saved.last_day_end, saved.tick_interval_ms, saved.rules)
+        self._private = _PrivateState(
+            saved.day, resting, saved.last_day_end, saved.tick_interval_ms, saved.rules, saved.halt_reasons
+        )
         self._trades.restore(parts)
         self._marks.restore(parts)
 
@@ -228,6 +248,22 @@ class MarketDataDecoder:
                 self._emit(_define(listing, listing.min_value))
                 if self._private.rules >= _RELEASE_1_1:
                     self._publish_first_terms(listing, now)
+
+    def _on_command(self, payload: bytes, position: int) -> None:
+        command = decode_operator_command(payload)
+        if isinstance(command, RecordsLost):
+            self._private.halt_reasons[position] = _LOSS_REASON
+        elif isinstance(command, InstrumentHalted) and (reason := _publish_reason(command.why)):
+            self._private.halt_reasons[position] = reason
+
+    def _explain_halt(self, record: TapeRecord) -> None:
+        """Publish the reason if a record is the outcome of a halt, and forget the commands that precede its cause."""
+        reasons = {position: it for position, it in self._private.halt_reasons.items() if position >= record.cause}
+        self._private.halt_reasons = reasons
+        if not isinstance(record, InstrumentStateChanged) or record.phase is not TradingPhase.HALTED:
+            return
+        if record.cause in reasons and record.symbol in self._state.instruments:
+            self._emit(HaltExplained(record.symbol, reasons[record.cause]))
 
     def _publish_first_terms(self, listing: Instrument, now: UtcNs) -> None:
         """Publish the terms together with the definition, so that no reader has a contract without them."""
@@ -275,6 +311,8 @@ class MarketDataDecoder:
             self._display(instrument, record.order_position, record.side, (record.price, record.quantity))
             self._emit_book_change(instrument, record, None, ends_event=True)
             return
+        if self._private.halt_reasons:
+            self._explain_halt(record)
         if isinstance(record, InstrumentStateChanged) and record.symbol in self._state.instruments:
             # The phase is part of the event, so that an uncross is published together with its new phase.
             self._emit(PhaseChanged(record.symbol, record.cause, record.transact_time, record.phase))
@@ -394,6 +432,12 @@ def _define(listing: Instrument | ListingChanged, min_notional: tuple[int, int] 
         name=listing.name,
         identifiers=listing.identifiers,
     )
+
+
+def _publish_reason(why: str) -> str:
+    """Return the public form of an operator's reason, which is one line."""
+    line = re.sub(r"[\x00-\x20\x7f-\x9f]+", " ", why[: 10 * HALT_REASON_CHARACTERS]).strip(" ")
+    return _BY_NAME.sub("", line)[:HALT_REASON_CHARACTERS]
 
 
 def _public_side(side: Side) -> Side:

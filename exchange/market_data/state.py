@@ -15,6 +15,7 @@ from ordinal.exchange.market_data.summary import Candle, TradeSummary
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
+    HaltExplained,
     IndicationChanged,
     InstrumentDefined,
     InstrumentRedefined,
@@ -87,6 +88,7 @@ class InstrumentState(msgspec.Struct):
     - `mark`: for valuations only. No feed publishes it, so it does not count in `sequence`.
     - `indication`: set while an auction would trade.
     - `open_interest`: the sum of a contract's long positions as decimal text, or None if it is not known.
+    - `halt_reason`: the reason that was given with the current halt, if any.
     """
 
     partition: str
@@ -101,6 +103,18 @@ class InstrumentState(msgspec.Struct):
     indication: IndicationChanged | None = None
     terms: Terms = NO_TERMS
     open_interest: str | None = None
+    halt_reason: str | None = None
+
+    @property
+    def status_reason(self) -> str | None:
+        """Why trading has stopped, for people. None while it goes on or follows the schedule."""
+        if self.phase is TradingPhase.HALTED:
+            return self.halt_reason or "Halted by the operator"
+        if self.phase is TradingPhase.VOLATILITY_AUCTION:
+            return "An order would have traded outside the price band"
+        if self.phase is TradingPhase.CLOSED and self.terms.forbids_trading(self.time):
+            return "The contract has closed" if self.terms.announced_price is None else "The result has been announced"
+        return None
 
     def change_book(self, records: Sequence[BookChanged]) -> tuple[PreviousLevels, list[PublicTrade]]:
         """Apply consecutive records of this instrument, setting each level once. Return what they replace and trade."""
@@ -126,6 +140,8 @@ class InstrumentState(msgspec.Struct):
     def enter_phase(self, phase: TradingPhase) -> None:
         """Change the trading phase. A halt or a delisting neither sets nor withdraws the closing price."""
         self.phase, self.indication = phase, None
+        if phase is not TradingPhase.HALTED:
+            self.halt_reason = None
         if phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
             self.summary.is_closed = phase is TradingPhase.CLOSED
 
@@ -193,6 +209,8 @@ class MarketState(msgspec.Struct):
                     instrument.sequence += 1
                     instrument.time = record.time
                 instrument.summary.start_day()
+        elif isinstance(record, HaltExplained):
+            self.instruments[record.symbol].halt_reason = record.reason
         elif isinstance(record, MarkChanged):
             self.instruments[record.symbol].mark = record
         elif isinstance(record, TimeSetBack):

@@ -31,6 +31,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.market_data.requests import TRADING_SESSION_ID, EntryType, View
 from ordinal.gateway.messages.dictionary.message_table import fields, messages, walk_tags
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
+from ordinal.gateway.messages.news import halt_news
 from ordinal.gateway.messages.value_texts import SECURITY_ID_SOURCES, UNIT_TEXTS, UnitTexts
 from ordinal.times import UtcNs
 
@@ -242,9 +243,12 @@ class MarketDataEncoder:
 
     # --- reference data
 
-    def render_status(self, request_id: bytes, instrument: InstrumentState, is_unsolicited: bool) -> Message:
-        """Return a SecurityStatus(f) with the instrument's trading phase, and the indication of an auction."""
-        return render_security_status(request_id, instrument, is_unsolicited, self._status_tags)
+    def render_status(self, request_id: bytes, instrument: InstrumentState, is_unsolicited: bool) -> list[Message]:
+        """Return a SecurityStatus(f) with the phase and any indication, and then the reason if a halt has one."""
+        status = render_security_status(request_id, instrument, is_unsolicited, self._status_tags)
+        if instrument.phase is not TradingPhase.HALTED or instrument.halt_reason is None:
+            return [status]
+        return [status, halt_news(instrument.definition.symbol, instrument.halt_reason)]
 
     def render_list(
         self, request_id: bytes, instruments: Sequence[InstrumentState], result: ListResult, now_ns: UtcNs

@@ -263,7 +263,7 @@ class FixSubscriber:
         if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
             return self._render_session_status(subscription, is_unsolicited=True)
         if book is None:  # a status subscription
-            return [encoder.render_status(subscription.request_id, updates[symbol].instrument, is_unsolicited=True)]
+            return encoder.render_status(subscription.request_id, updates[symbol].instrument, is_unsolicited=True)
         return encoder.render_increments(updates[symbol], book.view)
 
     def _prepare_send(self, subscription: _Subscription, symbol: str, rendered: list[Message]) -> list[Message]:
@@ -342,7 +342,7 @@ class FixSubscriber:
         if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
             return self._render_session_status(subscription, is_unsolicited=False)
         if subscription.msg_type != SECURITY_LIST_REQUEST:
-            return [encoder.render_status(subscription.request_id, instruments[symbol], is_unsolicited=False)]
+            return encoder.render_status(subscription.request_id, instruments[symbol], is_unsolicited=False)
         symbols = [symbol]
         if symbol == _ALL_SYMBOLS:
             symbols = sorted(name for name, it in instruments.items() if it.phase is not TradingPhase.DELISTED)

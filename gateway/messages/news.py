@@ -1,9 +1,10 @@
-"""Builds feed heartbeats and the News(B) messages about settlements, resets and missing history. Sans-I/O.
+"""Builds feed heartbeats and News(B) messages: the operator's news, halts, settlements, resets and missing history.
 
 Totals are computed from the records of a user stream, so every gateway gets the same result. They are stored with the
 session, and the next gateway resumes from them after a failover.
 """
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 from zlib import crc32
@@ -11,6 +12,7 @@ from zlib import crc32
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.ids import format_exec_id
+from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.trade_tape import CancelRejected, ContractSettled, ReplaceRejected, TapeRecord
 from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.gateway.fix.codec.fields import timestamp_text
@@ -140,6 +142,39 @@ def settlement_news(symbol_partition: str, record: ContractSettled) -> Message:
     exec_id = format_exec_id(symbol_partition, record.cause, record.ordinal)
     price, time = decimal_text(*record.price).decode(), timestamp_text(record.transact_time).decode()
     return news("CONTRACT_SETTLED", (f"{record.symbol} price {price} exec_id {exec_id} time {time}",))
+
+
+def operator_news(record: NewsDelivered, participant: str) -> Message:
+    """Build the News of an operator's item for a participant. No other News has OrigTime(42).
+
+    A private item names the participant as its target firm. Text(58) is required, so it may repeat the headline.
+    """
+    target = b"215=1\x01216=1\x01217=%b\x01" % participant.encode() if record.is_private else b""
+    text = record.text if record.text.strip() else record.headline
+    return _free_text_news(record.headline, text, b"42=%b\x01%b" % (timestamp_text(record.time), target))
+
+
+def halt_news(symbol: str, reason: str) -> Message:
+    """Build the News that follows the SecurityStatus(f) of a halt. That message has no text in FIX 4.2."""
+    return _free_text_news("HALT_REASON", f"{symbol} {reason}")
+
+
+def _free_text_news(headline: str, text: str, fields: bytes = b"") -> Message:
+    """Build a News whose texts may have any script and line breaks. `fields` precede them."""
+    header = b"" if _to_ascii(headline + text) == headline + text else b"347=UTF-8\x01"
+    return NEWS, b"%b%b%b33=1\x01%b" % (header, fields, _encode_text(148, 358, headline), _encode_text(58, 354, text))
+
+
+def _to_ascii(text: str) -> str:
+    """Return a text as a plain FIX field can hold it: in one line, and with `?` for what ASCII cannot print."""
+    return re.sub(r"[^ -~]", "?", re.sub(r"\s", " ", text))
+
+
+def _encode_text(tag: int, length_tag: int, text: str) -> bytes:
+    """Encode a plain field and, unless that has the exact text, the pair of fields that has it in UTF-8."""
+    plain, exact = _to_ascii(text).encode(), text.encode()
+    encoded = b"" if plain == exact else b"%d=%d\x01%d=%b\x01" % (length_tag, len(exact), length_tag + 1, exact)
+    return b"%d=%b\x01%b" % (tag, plain, encoded)
 
 
 def reset_news(reset: UtcSeconds, left_s: int) -> Message:

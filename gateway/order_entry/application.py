@@ -32,7 +32,7 @@ from ordinal.gateway.order_entry.converter import (
     add_echo,
 )
 from ordinal.gateway.order_entry.field_parsers import list_default_fields
-from ordinal.gateway.order_entry.order_reports import OrderReports
+from ordinal.gateway.order_entry.order_reports import OrderReports, list_recipients
 from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
@@ -80,8 +80,9 @@ class OrderEntryApplication:
         self._levels = levels
 
     def profile(self, session: SessionContext) -> SessionProfile:
-        """See Application. A new session starts at the ends of its user streams."""
-        feeds = self._dispatchers[session.user_partition].feeds(session.entry.participant)
+        """See Application. A new session starts at the ends of its user streams and its news stream."""
+        dispatcher = self._dispatchers[session.user_partition]
+        feeds = [feed for name in list_recipients(session.entry) for feed in dispatcher.feeds(name)]
         types = _STATUS_REQUEST_TYPES if session.entry.read_only else SINGLE_REQUEST_TYPES | MASS_REQUEST_TYPES
         return SessionProfile(types, {feed.name: feed.end for feed in feeds})
 

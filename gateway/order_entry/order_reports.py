@@ -1,16 +1,19 @@
-"""Renders an order-entry session's reports and the responses to its mass requests."""
+"""Renders an order-entry session's reports, its participant's news and the responses to its mass requests."""
 
 import asyncio
 from functools import partial
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.session_journal import ReportRun
+from ordinal.exchange.records.trading.entities import Session, find_token_name
+from ordinal.exchange.records.trading.news import NewsDelivered, name_mailbox
 from ordinal.exchange.records.trading.order_entry import MassScope, MassStatusRequest
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, MassStatusReported, Report
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.news import operator_news
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.context import SessionContext
@@ -30,6 +33,13 @@ _ORDER_LIST_INTERVAL_NS = SECOND_NS
 """The least time between the lists of two Logons. The matcher never throttles these, so this bounds their records."""
 
 
+def list_recipients(session: Session) -> tuple[str, ...]:
+    """Return the names under which an order-entry session's streams are found: its participant and its mailbox."""
+    if find_token_name(session.comp_id) is not None:  # the member API reads the news itself
+        return (session.participant,)
+    return session.participant, name_mailbox(session.participant)
+
+
 class OrderReports:
     """The ReportRenderer of an order-entry session."""
 
@@ -41,10 +51,11 @@ class OrderReports:
         self._orders = orders
         self._mass_requests = orders.mass_requests
         self._dates = dates
+        self._recipients = list_recipients(session.entry)
 
-    def participants(self) -> tuple[str]:
+    def participants(self) -> tuple[str, ...]:
         """See ReportRenderer."""
-        return (self._session.entry.participant,)
+        return self._recipients
 
     def is_held(self, feed: Feed) -> bool:
         """Hold a partition's reports after its part of the Logon's order list, until the list is complete."""
@@ -80,6 +91,8 @@ class OrderReports:
 
     def render_resend(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
         """See ReportRenderer. Order-entry reports do not depend on the dialect."""
+        if isinstance(record, NewsDelivered):
+            return operator_news(record, self._session.entry.participant)
         assert isinstance(record, Report)
         return render(record, run.stream.partition("/")[0], self._session.name, dates=self._dates)
 

@@ -88,7 +88,10 @@ async def _send_to_matcher(peer: OperatorPeer, partition: str, command: Operator
 
 
 async def halt_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:
-    """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled."""
+    """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled.
+
+    `why` is public: market data shows it as the reason for the halt.
+    """
     command = InstrumentHalted(parameters.symbol, context.who, body.why)
     return Result(await run_emergency_command(context.deployment, command, context.names))
 

@@ -20,6 +20,9 @@ Status = Literal[
     "closing_auction",
     "volatility_auction",
 ]
+StatusReason = Annotated[
+    str | None, Meta(description="Why trading has stopped, for people. Null while it goes on or follows the schedule.")
+]
 Side = Literal["buy", "sell"]
 Action = Literal["new", "change", "delete"]
 Interval = Literal["1s", "5s", "15s", "30s", "1m", "5m", "15m", "30m", "1h", "4h", "1d"]
@@ -99,6 +102,7 @@ class Instrument(Response, frozen=True):
     open_interest: Decimal | None = None
     announced_price: Decimal | None = None
     settles_at: Time | None = None
+    status_reason: StatusReason = None
 
 
 class Instruments(Response, frozen=True):
@@ -125,6 +129,7 @@ class Book(Response, frozen=True):
     bids: list[Level]
     asks: list[Level]
     indication: Indication | None
+    status_reason: StatusReason = None
 
 
 class TradeFields(Response, Generic[_Number, _Time], frozen=True):
@@ -201,7 +206,7 @@ class Unsubscribe(Request, frozen=True, tag="unsubscribe"):
     symbol: Symbol
 
 
-class Snapshot(Book, frozen=True, tag="snapshot"):
+class Snapshot(Book, frozen=True, kw_only=True, tag="snapshot"):
     """The first message of a subscription: the book, the statistics, the closing prices and the latest trades.
 
     It is sent again when the instrument moves to another partition. The last five fields are those of an Instrument.
@@ -232,7 +237,7 @@ class Update(Response, frozen=True, tag="update"):
     """The net changes within the subscribed depth, and every trade, since the subscription's previous message.
 
     `amended_trades` replace the trades with the same `id`, which may be in `trades`. A busted trade has quantity zero.
-    The last five fields are those of an Instrument, and always have their current values.
+    The last six fields are those of an Instrument, and always have their current values.
     """
 
     symbol: str
@@ -252,6 +257,7 @@ class Update(Response, frozen=True, tag="update"):
     announced_price: Decimal | None = None
     settles_at: Time | None = None
     settlement_price: Decimal | None = None
+    status_reason: StatusReason = None
 
 
 class Heartbeat(Response, frozen=True, tag="heartbeat"):

@@ -29,6 +29,7 @@ from ordinal.client.admin_messages import (
     OpenOrders,
     Participants,
     PastCommands,
+    PastNews,
     Quarantine,
     Ranking,
     Result,
@@ -74,6 +75,7 @@ _Removals = Annotated[
     list[str] | None, typer.Option("--unset", metavar="KEY", help="A key to reset to its default. Repeatable.")
 ]
 _Members = Annotated[list[str] | None, typer.Argument(metavar="PARTICIPANT", help="Default: all.")]
+_PublicWhy = Annotated[str, typer.Option("--why", metavar="TEXT", help="The reason, which members and the public see.")]
 _Limit = Annotated[int, typer.Option(min=1, max=10_000, help="The most to list.")]
 _Table = TypeVar("_Table", bound=Table)
 _EITHER_SPELLING = {"token_normalize_func": lambda word: word.replace("_", "-")}
@@ -153,7 +155,7 @@ async def change_instrument(
 
 
 @api_command(_instrument, "halt", 'ALFA --why "news pending"', is_direct=True)
-async def halt_instrument(admin: AdminClient, symbol: Symbol, why: Why = "") -> Result:
+async def halt_instrument(admin: AdminClient, symbol: Symbol, why: _PublicWhy = "") -> Result:
     """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled.
 
     Needs no valid config, only the data directory.
@@ -584,6 +586,27 @@ async def list_orders(
 async def list_commands(admin: AdminClient, limit: _Limit = 100) -> PastCommands:
     """List the latest commands with their authors, newest first."""
     return await admin.list_commands(limit)
+
+
+@api_command(admin_app, "news", '"Harvest report" --text "Yields are 5% lower." --to ACME', has_key=True)
+async def publish_news(
+    admin: AdminClient,
+    headline: Annotated[str, typer.Argument(metavar="HEADLINE", help="One line.")],
+    text: Annotated[str, typer.Option("--text", metavar="TEXT", help="Plain text, which may have several lines.")] = "",
+    participants: Annotated[
+        list[str] | None, typer.Option("--to", metavar="PARTICIPANT", help="A recipient. Repeatable. Default: all.")
+    ] = None,
+) -> Result:
+    """Send a news item to some participants, or to all and to the public. It cannot be changed or withdrawn."""
+    return await admin.publish_news(headline, text, participants or None)
+
+
+@api_command(admin_app, "past-news", "--limit 10")
+async def list_news(
+    admin: AdminClient, limit: Annotated[int, typer.Option(min=1, max=1_000, help="The most to list.")] = 100
+) -> PastNews:
+    """List the latest news items with their authors and recipients, newest first."""
+    return await admin.list_news(limit)
 
 
 @api_command(admin_app, "valuation", "ACME")

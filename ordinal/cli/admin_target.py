@@ -222,12 +222,12 @@ def _add_options(
 
 
 def api_command(
-    app: typer.Typer, name: str, example: str = "", is_direct: bool = False, **settings: Any
+    app: typer.Typer, name: str, example: str = "", is_direct: bool = False, has_key: bool = False, **settings: Any
 ) -> Callable[[_Command], None]:
     """Register a coroutine function as a command. It takes an AdminClient and then its own parameters.
 
-    One that has a parameter `why` also gets `--by` and `--key`. `example` has the arguments that its help shows.
-    `is_direct` is that of `AdminTarget.run`.
+    One that has a parameter `why` also gets `--by` and `--key`, and one with `has_key` only `--key`. `example` has the
+    arguments that its help shows. `is_direct` is that of `AdminTarget.run`.
     """
 
     def register(function: _Command) -> None:
@@ -240,7 +240,7 @@ def api_command(
         _, *parameters = inspect.signature(function).parameters.values()
         context, *options = inspect.signature(_add_options).parameters.values()
         if all(each.name != "why" for each in parameters):
-            options = [each for each in options if each.name not in ("by", "key")]
+            options = [each for each in options if each.name != "by" and (each.name != "key" or has_key)]
         signature = inspect.Signature([context, *parameters, *options])
         command.__dict__["__signature__"] = signature
         command.__annotations__ = {each.name: each.annotation for each in signature.parameters.values()}

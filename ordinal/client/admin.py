@@ -237,7 +237,7 @@ class AdminClient:
     # --- the market
 
     async def halt(self, symbol: str, why: str = "") -> Result:
-        """Halt an instrument."""
+        """Halt an instrument. Members and the public see `why`."""
         return await self._post("/instruments/{symbol}/halt", Command(why=why), symbol=symbol)
 
     async def resume(self, symbol: str, why: str = "") -> Result:

@@ -30,8 +30,9 @@ class Level(NamedTuple):
 class Book(NamedTuple):
     """An order book, best prices first. `last` is the price of the day's last trade, and `status` the trading phase.
 
-    A `stale` book may be out of date. `time` is that of the latest change. The other fields are those of a contract:
-    `announced_price` will be paid at `settles_at` unless the operator replaces it; `settlement_price` has been paid.
+    A `stale` book may be out of date. `time` is that of the latest change, and `status_reason` says why trading has
+    stopped. The other fields are those of a contract: `announced_price` will be paid at `settles_at` unless the
+    operator replaces it; `settlement_price` has been paid.
     """
 
     symbol: str
@@ -46,6 +47,7 @@ class Book(NamedTuple):
     settles_at: datetime | None = None
     settlement_price: Decimal | None = None
     time: datetime | None = None
+    status_reason: str | None = None
 
 
 class _LocalBook:
@@ -74,6 +76,7 @@ class _LocalBook:
             asks=asks,
             last=None if latest.statistics is None else Decimal(latest.statistics.last),
             status=latest.status,
+            status_reason=latest.status_reason,
             stale=self.is_stale,
             closes_at=_read_time(latest.closes_at),
             open_interest=_read_number(latest.open_interest),

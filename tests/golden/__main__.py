@@ -16,6 +16,7 @@ from tests.laws.partitions import SequencedPartition
 from tests.laws.programs import (
     amendment_program,
     listing_program,
+    news_program,
     program,
     rulebook_program,
     user_program,
@@ -48,6 +49,7 @@ def generate_inputs() -> Inputs:
         "full-page": orders,
         "listings": listing_program(SEED, 120),
         "rulebook": rulebook_program(RULEBOOK_SEED, 56),
+        "news": news_program(SEED, 24),
         "script": script_program(SEED, 80),
         "amendments": [record for record in amendment_program(RULEBOOK_SEED, 56) if record.stream != "transactions"],
         "credit-sym-1": credit_program("sym-1", SEED, 160),

@@ -17,6 +17,7 @@ from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.partitioners.projection import Projection
+from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.positions import Record
 
@@ -37,6 +38,8 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
     "matcher-listings": ("listings", partial(Matcher, "sym-1")),
     "matcher-script": ("script", partial(Matcher, "sym-1")),
+    "partitioner-news": ("news", partial(UserPartitioner, "sym-1")),
+    "marketdata-news": ("news", partial(MarketDataDecoder, "sym-1")),
     "clearer-listings": ("listings", partial(ClearingPartitioner, "sym-1")),
     "marketdata-listings": ("listings", partial(MarketDataDecoder, "sym-1")),
     **{

@@ -50,7 +50,7 @@ def _load(directory: Path, version: Version) -> Dictionaries:
 
 def validate_frame(frame: bytes, *dictionaries: quickfix.DataDictionary) -> quickfix.Message:
     """Parse and validate a frame with one dictionary or with `Dictionaries`. Fail if QuickFIX drops a field."""
-    message = quickfix.Message(frame.decode("latin-1"), *dictionaries, True)
+    message = quickfix.Message(frame.decode(), *dictionaries, True)  # the binding encodes it as UTF-8 again
     quickfix.DataDictionary.validate(message, dictionaries[0], dictionaries[-1])
     assert message.toString().count("\x01") == frame.count(b"\x01")
     return message

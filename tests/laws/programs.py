@@ -25,6 +25,7 @@ from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.positions import Outputs, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.news import NewsPublished
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
@@ -248,6 +249,23 @@ def _special_attributes(choice: random.Random, now: int, is_opening: bool) -> Or
     return OrderAttributes(None, "ALFA", side, order_type, time_in_force, choice.randrange(2, 10), limit, options)
 
 
+def news_program(seed: int, length: int) -> list[Record]:
+    """Generate news and halts with reasons, some of them corrupt, before and after the rules of release 1.1."""
+    choice, sequence = random.Random(seed), SequencedPartition()
+    late = [instrument_set("ALFA"), participant_set("ACME"), LimitSet("rules", 2), participant_set("BOLT", "user-2")]
+    for number in range(min(length, 80)):
+        if number % 5 == 0 and late:
+            sequence.put("refdata", encode(late.pop(0)))
+        recipients = choice.choice((None, ("ACME",), ("ACME", "BOLT", "NONE")))
+        stream, record = choice.choice((
+            ("news", NewsPublished(f"{number:x}", "雨", "a\nb", recipients, "user-1", "jane", "")),
+            ("emergency/operator", InstrumentHalted("ALFA", "jane", f"reason {number} (by ann)")),
+            ("operator", InstrumentResumed("ALFA", "jane", "")),
+        ))  # fmt: skip
+        sequence.put(stream, corrupt(choice, encode(record)) if choice.random() < 0.1 else encode(record))
+    return sequence.records
+
+
 def user_program(seed: int, length: int, partition: str = "sym-1") -> list[Record]:
     """Return the user streams derived from `program`, as a single user partition."""
     partitioner = UserPartitioner(partition)
@@ -366,6 +384,8 @@ CASES = (
     Case("matcher", lambda: Matcher("sym-1"), script_program),
     Case("partitioner", lambda: UserPartitioner("sym-1"), script_program),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), script_program),
+    Case("partitioner", lambda: UserPartitioner("sym-1"), news_program),
+    Case("marketdata", lambda: MarketDataDecoder("sym-1"), news_program),
     Case(
         "projection.alfa",
         lambda: Projection("alfa", ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")),

@@ -251,10 +251,12 @@ async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None
         wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
         assert venue.health()["status"] == "degraded"
         check_member_api(venue, history, venue.http_port)  # a new monitor and an old gateway
+        assert "needs the rules of release 1.1" in venue.run("admin", "news", "Hello").stderr
 
         venue.kill("gateway-1")
         check_member_api(venue, history, venue.http_port)
         await continue_history(venue, history)
+        assert "so restart the venue" in venue.run("admin", "news", "Hello").stderr
 
         install(tmp_path, old_release)
         decisions = records(venue, "command", "operator")
@@ -288,6 +290,9 @@ async def test_cluster_is_upgraded_node_by_node(old_release: Path, tmp_path: Pat
             os.kill(nodes["n3"], signal.SIGCONT)
         restart_node(venue, nodes["n3"])
         await continue_history(venue, history)
+        venue.output("admin", "news", "Hello")
+        url = f"http://{venue.host}:{venue.http_port + 2}/api/v1/news"
+        wait_for(lambda: [it["headline"] for it in call(url, history.tokens["member"])[1].get("news", ())], ["Hello"])
 
 
 async def test_cluster_is_upgraded_all_at_once(old_release: Path, tmp_path: Path) -> None:

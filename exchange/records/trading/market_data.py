@@ -99,6 +99,13 @@ class PhaseChanged(Payload, frozen=True, tag=Kind.PHASE_CHANGED.value):
     phase: TradingPhase
 
 
+class HaltExplained(Payload, frozen=True, tag=Kind.HALT_EXPLAINED.value):
+    """The public reason for the halt that the next PhaseChanged of the instrument begins."""
+
+    symbol: str
+    reason: str
+
+
 class IndicationChanged(Payload, frozen=True, tag=Kind.INDICATION_CHANGED.value):
     """The outcome that an instrument's auction would have now. It is valid until the next one or a phase change.
 
@@ -196,6 +203,7 @@ MarketDataRecord = (
     | InstrumentRedefined
     | BookChanged
     | PhaseChanged
+    | HaltExplained
     | IndicationChanged
     | TermsChanged
     | OpenInterestChanged

@@ -24,7 +24,10 @@ _DecimalText = Annotated[str, msgspec.Meta(pattern=DECIMAL_PATTERN)]
 
 
 class InstrumentHalted(Payload, frozen=True, tag=Kind.INSTRUMENT_HALTED.value):
-    """Halts an instrument. No order may enter its book until it is resumed; resting orders may be canceled."""
+    """Halts an instrument. No order may enter its book until it is resumed; resting orders may be canceled.
+
+    Under the rules of release 1.1, market data publishes `why`.
+    """
 
     symbol: str
     who: str

@@ -52,6 +52,7 @@ _TABLE: Final = """
 39 OrdStatus CHAR
 40 OrdType CHAR 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M P Q R S
 41 OrigClOrdID STRING
+42 OrigTime UTCTIMESTAMP
 43 PossDupFlag BOOLEAN
 44 Price PRICE
 45 RefSeqNum SEQNUM
@@ -127,6 +128,9 @@ _TABLE: Final = """
 206 OptAttribute CHAR
 210 MaxShow QTY
 211 PegOffsetValue FLOAT
+215 NoRoutingIDs NUMINGROUP
+216 RoutingType INT
+217 RoutingID STRING
 218 Spread PRICEOFFSET
 223 CouponRate PERCENTAGE
 224 CouponPaymentDate LOCALMKTDATE
@@ -180,9 +184,13 @@ _TABLE: Final = """
 336 TradingSessionID STRING
 340 TradSesStatus INT
 346 NumberOfOrders INT
+347 MessageEncoding STRING
 348 EncodedIssuerLen LENGTH
 350 EncodedSecurityDescLen LENGTH
 354 EncodedTextLen LENGTH
+355 EncodedText DATA
+358 EncodedHeadlineLen LENGTH
+359 EncodedHeadline DATA
 362 EncodedUnderlyingIssuerLen LENGTH
 364 EncodedUnderlyingSecurityDescLen LENGTH
 369 LastMsgSeqNumProcessed SEQNUM

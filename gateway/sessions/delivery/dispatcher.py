@@ -17,6 +17,7 @@ import msgspec
 
 from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
@@ -48,6 +49,7 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.news import operator_news
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
@@ -75,7 +77,7 @@ _MASS_CANCEL = CancelReason.MASS_CANCEL
 
 @dataclass(slots=True, eq=False)
 class Feed:
-    """A user stream, and the end received so far. `number` is its index in the gateway's `feed_names`."""
+    """A user or news stream, and the end received so far. `number` is its index in the gateway's `feed_names`."""
 
     name: str
     number: int
@@ -305,10 +307,11 @@ class ReportDispatcher:
 
     def unsubscribe(self, participant: str, session: SessionContext) -> None:
         """Stop live delivery of a participant's records to a session."""
-        if session in self._control_callbacks:
-            del self._live[participant][session.name], self._control_callbacks[session]
-        else:
+        if session in self._drop_copies.get(participant, ()):
             del self._drop_copies[participant][session]
+        else:
+            del self._live[participant][session.name]
+            self._control_callbacks.pop(session, None)  # it has one for all of its subscriptions
 
     @contextmanager
     def watch_connection_state(self, session: SessionContext, on_report: ConnectionStateCallback) -> Iterator[None]:
@@ -371,6 +374,8 @@ def render_reports(
     `reports` has a slot for each record, and receives the report to the record's own session for drop copies to reuse,
     unless it has routing fields.
     """
+    if records and type(records[0]) is NewsDelivered:
+        return _render_news(records, first, sessions)
     batches: dict[str, ReportBatch] = {}
     completed: list[tuple[str, ReportBatch | ControlRecord]] = []
     partition = feed.symbol_partition_name
@@ -403,3 +408,11 @@ def render_reports(
             if name == record.session and not record.route:
                 reports[position - first] = message
     return [*completed, *batches.items()] if completed else batches.items()
+
+
+def _render_news(records: Records, first: int, sessions: Mapping[str, Recipient]) -> list[tuple[str, ReportBatch]]:
+    """Render the records of a participant's news stream for each of its sessions."""
+    participant = next(iter(sessions.values())).session.entry.participant
+    messages = [operator_news(record, participant) for record in records if isinstance(record, NewsDelivered)]
+    batch = ReportBatch([*range(first, first + len(records))], messages, [*map(cause_of, records)])
+    return [(name, batch) for name in sessions]

@@ -32,7 +32,13 @@ from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.child_query import answer_query
-from ordinal.gateway.message_log.files import has_deleted_entries, logs_directory, read_session
+from ordinal.gateway.message_log.files import (
+    ChunkKind,
+    MessageLogEntry,
+    has_deleted_entries,
+    logs_directory,
+    read_session,
+)
 from ordinal.history.book import view_book
 from ordinal.history.messages import DELETED_NOTICE, describe_entry, search_messages
 from ordinal.history.order_search import find_orders
@@ -176,7 +182,7 @@ def _list_messages(config: ProcessConfig, query: MessagesQuery) -> MessageList:
     notes = [DELETED_NOTICE] if has_deleted_entries(directories, query.session) else []
     if select_engine(config).is_clustered:
         notes.append("only the gateways on this node are included; the other nodes have message logs of their own")
-    entries = read_session(directories, query.session)
+    entries = map(_hide_private_news, read_session(directories, query.session))
     matches = search_messages(entries, query.search) if query.search else entries
     latest = deque(enumerate(matches, 1), query.offset + query.limit)
     rows = [
@@ -184,6 +190,14 @@ def _list_messages(config: ProcessConfig, query: MessagesQuery) -> MessageList:
         for _, entry in islice(reversed(latest), query.offset, None)
     ]
     return MessageList(rows, latest[-1][0] if latest else 0, notes)
+
+
+def _hide_private_news(entry: MessageLogEntry) -> MessageLogEntry:
+    """Remove the content of a private news item, which needs a higher role than the message log does."""
+    header, target, _ = entry.data.partition(b"\x01215=1\x01216=1\x01")
+    if not target or entry.kind is not ChunkKind.OUT:
+        return entry
+    return entry._replace(data=header + b"\x01148=(private)\x01")
 
 
 def _ignore_progress(_partition: str, _done: int, _total: int) -> None:

@@ -27,14 +27,17 @@ class Market(EmptyPartition):
         self.unread: list[MarketDataRecord] = []
 
     def put_bytes(self, stream: str, payload: bytes) -> Outputs:
-        outputs = super().put_bytes(stream, payload)
-        for name, each in ((stream, payload), *((name, output) for (_, name), output in outputs)):
+        position, outputs = self.next_position, super().put_bytes(stream, payload)
+        if self.decoder.reads(stream):
+            self.unread += self.decode(stream, payload, position)
+        for (_, name), output in outputs:
             if self.decoder.reads(name):
-                self.unread += self.decode(name, each)
+                self.unread += self.decode(name, output)
         return outputs
 
-    def decode(self, stream: str, payload: bytes) -> list[MarketDataRecord]:
-        outputs = self.decoder.apply(self.next_position, stream, 0, self.now, self.now, payload)
+    def decode(self, stream: str, payload: bytes, position: int | None = None) -> list[MarketDataRecord]:
+        position = self.next_position if position is None else position
+        outputs = self.decoder.apply(position, stream, 0, self.now, self.now, payload)
         return [decode_market_data(output) for _, output in outputs]
 
     def publish(self) -> dict[str, InstrumentUpdate]:

@@ -59,8 +59,8 @@ class RandomMarket(Market):
             self.put("refdata", participant_set(participant))
         self.publish()
 
-    def decode(self, stream: str, payload: bytes) -> list[MarketDataRecord]:
-        records = super().decode(stream, payload)
+    def decode(self, stream: str, payload: bytes, position: int | None = None) -> list[MarketDataRecord]:
+        records = super().decode(stream, payload, position)
         if self.choice.random() < 0.1:
             records += super().decode("heartbeat", encode(MatcherHeartbeat(1, self.now)))
         if self.choice.random() < 0.03:

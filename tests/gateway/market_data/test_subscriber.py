@@ -15,6 +15,7 @@ from ordinal.exchange.market_data.updates import apply_records
 from ordinal.exchange.records.trading.entities import Identifiers, Units
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
+    HaltExplained,
     IndicationChanged,
     InstrumentDefined,
     InstrumentRedefined,
@@ -388,6 +389,16 @@ def test_security_status_follows_halts_until_unsubscribed(version: Version) -> N
     assert client.request("e", "324=S2|55=NONE|263=0|") == [
         "35=j|45=2|372=e|379=S2|380=2|58=MD_UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)|"
     ]
+
+
+@pytest.mark.parametrize("version", Version)
+def test_the_reason_for_a_halt_follows_its_security_status(version: Version) -> None:
+    client, news = Client(version), "35=B|148=HALT_REASON|33=1|58=ALFA news pending|"
+    client.request("e", "324=S1|55=ALFA|263=1|")
+    halt = HaltExplained("ALFA", "news pending"), enter(TradingPhase.HALTED)
+    assert client.publish(*halt) == ["35=f|324=S1|55=ALFA|325=Y|326=2|", news]
+    assert client.request("e", "324=S2|55=ALFA|263=0|") == ["35=f|324=S2|55=ALFA|325=N|326=2|", news]
+    assert client.publish(enter(TradingPhase.CONTINUOUS)) == ["35=f|324=S1|55=ALFA|325=Y|326=17|"]
 
 
 @pytest.mark.parametrize(("version", "rules"), [(Version.FIX_4_4, ""), (Version.FIX_5_0_SP2, "969=0.01|1140=1000|")])

@@ -126,6 +126,7 @@ STRICT = {
         "36 is NewSeqNo SEQNUM, not NewSeqNo INT",
         "45 is RefSeqNum SEQNUM, not RefSeqNum INT",
         "146 is NoRelatedSym NUMINGROUP, not NoRelatedSym INT",
+        "215 is NoRoutingIDs NUMINGROUP, not NoRoutingIDs INT",
         "267 is NoMDEntryTypes NUMINGROUP, not NoMDEntryTypes INT",
         "268 is NoMDEntries NUMINGROUP, not NoMDEntries INT",
         "272 is MDEntryDate UTCDATEONLY, not MDEntryDate UTCDATE",

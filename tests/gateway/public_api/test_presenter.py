@@ -88,7 +88,7 @@ def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
             "position": 6, "time": "1970-01-01T00:00:10.000000Z", "status": "continuous", "changes": [], "trades": [],
             "amended_trades": [], "statistics": None, "close": None, "previous_close": "10", "indication": None,
             "closes_at": None, "open_interest": None, "announced_price": None, "settles_at": None,
-            "settlement_price": None,
+            "settlement_price": None, "status_reason": None,
         }
     ]  # fmt: skip
 

@@ -13,6 +13,7 @@ import { showLeaderboard } from "./views/leaderboard.js";
 import { showLedger } from "./views/ledger.js";
 import { showMarket } from "./views/market.js";
 import { showMessages } from "./views/messages.js";
+import { showNews, watchNews } from "./views/news.js";
 import { showOperator } from "./views/operator.js";
 import { showPipeline } from "./views/pipeline.js";
 import { showSandbox } from "./views/sandbox.js";
@@ -22,6 +23,7 @@ import { showTrace } from "./views/trace.js";
 const VIEWS = new Map([
   ["sandbox", showSandbox],
   ["market", showMarket],
+  ["news", showNews],
   ["leaderboard", showLeaderboard],
   ["operator", showOperator],
   ["pipeline", showPipeline],
@@ -122,6 +124,7 @@ guardRowButtons(main);
 document.getElementById("user").addEventListener("click", openSignIn);
 document.getElementById("skip").addEventListener("click", () => main.focus());
 poll(showLeaderboardLink, () => {}, 5000, neverAborted);
+watchNews(document.querySelector('nav a[href="#/news"]'), neverAborted);
 setInterval(showClock, 250);
 poll(refreshHeader, () => showConnection(status("error", "Disconnected"), true), 1000, neverAborted);
 route();

@@ -39,7 +39,7 @@ function summarize({ message }) {
 
 export const halt = (symbol) => ({
   title: `Halt ${symbol}`,
-  effect: "New orders are rejected until you resume it. Resting orders stay, and can be canceled.",
+  effect: "New orders are rejected until you resume it. Resting orders stay, and can be canceled. Everyone sees the reason.",
   verb: "Halt",
   isDangerous: true,
   run: post(`instruments/${escape(symbol)}/halt`),
@@ -121,6 +121,23 @@ export const lift = (scope, name) => ({
   effect: "New orders are accepted again, unless another switch applies. Canceled orders do not return.",
   verb: "Lift",
   run: post(`${killPath(scope, name)}/unkill`),
+});
+
+export const publishNews = () => ({
+  title: "Send news",
+  effect: "Without recipients, all members get it and anyone can read it. It cannot be changed or withdrawn.",
+  verb: "Send",
+  hasReason: false,
+  fields: [
+    field("Headline", textInput({ name: "headline", required: "", maxlength: 200 }), "wide"),
+    field("Text", el("textarea", { name: "text", rows: 4, maxlength: 2000 }), "wide"),
+    field("Recipients", textInput({ name: "to", placeholder: "All, or names such as ACME, BOLT" }), "wide"),
+  ],
+  run: post("news", ({ headline, text, to }) => ({
+    headline,
+    text,
+    participants: to ? to.split(/[\s,]+/).filter(Boolean) : null,
+  })),
 });
 
 export const publishLeaderboard = (isPublic) => ({

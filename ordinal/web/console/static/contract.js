@@ -19,9 +19,9 @@ function isPastClosingTime({ status: phase, closes_at }) {
   return phase === "closed" && closes_at != null && new Date(closes_at) <= Date.now();
 }
 
-/** Return the description and the terms that an instrument has. Most that are not contracts have none. */
+/** Return why trading has stopped, and the description and the terms that an instrument has. Most have none. */
 export function describeTerms(instrument) {
-  const { description, quote, closes_at, settlement_price } = instrument;
+  const { description, quote, closes_at, settlement_price, status_reason } = instrument;
   const inQuote = (price) => price != null && `${grouped(price)} ${quote}`;
   const result = [
     ["Settlement price", inQuote(settlement_price)],
@@ -35,6 +35,8 @@ export function describeTerms(instrument) {
     ["Position limit", grouped(instrument.max_position)],
   ].filter(([, value]) => value);
   return [
+    // The terms of a closed contract already say why it is closed.
+    status_reason && instrument.status !== "closed" && el("p.status-reason", { dir: "auto" }, status_reason),
     description && el("p.description", { tabindex: 0 }, description),
     result.length > 0 && el("div.outcome-facts", facts(result)),
     terms.length > 0 && facts(terms),

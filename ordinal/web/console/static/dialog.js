@@ -26,9 +26,9 @@ export function closeButton(text) {
  * `run(values, call)` gets the values of the named `fields`, and returns what the dialog then shows.
  * `call(method, path, body)` adds the reason and an idempotency key, which stays the same until the outcome is known.
  */
-export function confirmCommand({ title, effect, verb, isDangerous, fields, run }, onDone) {
+export function confirmCommand({ title, effect, verb, isDangerous, fields, hasReason = true, run }, onDone) {
   const reason = el("input", { name: "why", required: "", pattern: ".*\\S.*", maxlength: 200, autocomplete: "off" });
-  const inputs = el("fieldset", fields, field("Reason", reason, "wide"));
+  const inputs = el("fieldset", fields, hasReason && field("Reason", reason, "wide"));
   const button = el(isDangerous ? "button.primary.danger" : "button.primary", verb);
   const problem = el("p.down", { role: "alert" });
   const body = form(submit, el("p", effect), inputs, problem, el("div.buttons", closeButton("Cancel"), button));

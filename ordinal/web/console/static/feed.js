@@ -81,5 +81,6 @@ function applyUpdate(book, update) {
   }
   const { position, time, status, statistics, close, previous_close, indication } = update;
   Object.assign(book, { book_sequence, position, time, status, statistics, close, previous_close, indication });
+  book.status_reason = update.status_reason;
   for (const key of CONTRACT_KEYS) book[key] = update[key];
 }

@@ -96,6 +96,7 @@ export class Member extends EventTarget {
 
   #receive({ type, order, fill, settlement }, signal) {
     if (type === "authenticated") this.isLive = true;
+    if (type === "news") dispatchEvent(new Event("news"));
     if (order && Number(order.open_quantity)) this.orders.set(order.order_id, order);
     else if (order) this.orders.delete(order.order_id);
     if (order) this.#orderEvents = [order, ...this.#orderEvents.slice(0, KEPT_FILLS - 1)];

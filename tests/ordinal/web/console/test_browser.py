@@ -30,7 +30,7 @@ pytestmark = pytest.mark.long
 expect.set_options(timeout=DEADLINE_S * 1000)
 
 _FLAGS = ["--disable-gpu", "--disable-quic"]
-_OPERATOR_TABS = ("members", "trades", "ranking", "commands")
+_OPERATOR_TABS = ("members", "trades", "ranking", "news", "commands")
 _NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
 _SELECTS = ("Settlement", "Access", "Pay")
 _JARS = count()
@@ -808,3 +808,24 @@ async def test_operator_allows_an_overdraft_and_sees_the_member_blocked(
         await expect(page.locator(".blotter")).to_contain_text("Blocked: overdrawn by 1,998.00 USD")
         await page.close()
     failed_requests.clear()
+
+
+async def test_news_and_the_reason_for_a_halt_are_shown_as_text(page: Page, traded: TradedVenue) -> None:
+    await sign_in(page, traded, "ACME")
+    await sign_in(page, traded, "operator", "operator?tab=news")
+    await page.get_by_role("button", name="Send news").click()
+    for label, value in (("Headline", HOSTILE), ("Text", f"高い\n{HOSTILE}"), ("Recipients", "ACME, BOLT")):
+        await page.locator("dialog").get_by_label(label).fill(value)
+    await page.locator("dialog button.primary").click()
+    await expect(page.locator("#notices")).to_have_text(f"Private news: {HOSTILE}")
+    await page.locator("dialog").get_by_role("button", name="Close").click()
+    await expect(page.locator(".news-item .hint span")).to_have_text("token:demo to ACME, BOLT")
+    await page.locator(".top nav").get_by_role("link", name="News").click()
+    await expect(page.locator(".view.news .news-item h3")).to_have_text(HOSTILE)
+    assert await page.locator(".news-item p").inner_text() == f"高い\n{HOSTILE}"
+    await page.goto(f"{traded.url}/#/market?symbol=GAMA")
+    async with connect_admin(traded.url, "demo") as operator:
+        await operator.halt("GAMA", HOSTILE)
+        await expect(page.locator(".status-reason")).to_have_text(HOSTILE)
+        await operator.resume("GAMA")
+    await expect(page.locator(".status-reason")).to_have_count(0)

@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 
-from ordinal import ApiError, AsyncClient
+from ordinal import ApiError, AsyncClient, Client
 from ordinal.client.admin import AdminClient, connect_admin
 from tests.kit.member_client import MemberClient
+from tests.kit.operations import administer
 from tests.kit.running_venue import RunningVenue
+from tests.kit.waiting import wait_until
 
 
 @pytest.fixture
@@ -99,3 +101,27 @@ async def test_an_invalid_item_reaches_nobody(
         await operator.publish_news(*arguments)
     assert raised.value.code == code
     assert await acme.expect("GET", "news") == before
+
+
+async def test_the_command_reaches_fix_and_a_viewer_cannot_read_it_in_the_message_log(venue: RunningVenue) -> None:
+    session = await venue.logged_on("ACME-1")
+    arguments = ("news", "Secret", "--text", "yields", "--to", "ACME", "--key", "k")
+    assert administer(venue, *arguments).endswith(" sent to 1 participant\n")
+    await session.until("|217=ACME|148=Secret|33=1|58=yields|")
+    await session.log_off()
+    assert 'headline="Secret" text="yields" participants=["ACME"]' in administer(venue, "past-news", "--limit", "1")
+    assert "Headline(148)=Secret" in venue.output("messages", "ACME-1")
+    logged = venue.http("/api/v1/operator/messages?session=ACME-1")[1]
+    assert ("Headline(148)=(private)" in logged, "Secret" in logged, "yields" in logged) == (True, False, False)
+    assert json.loads(venue.http("/api/v1/operator/messages?session=ACME-1&search=Secret")[1])["total"] == 0
+
+
+async def test_the_reason_for_a_halt_is_public(venue: RunningVenue, operator: AdminClient) -> None:
+    with Client(f"http://{venue.host}:{venue.http_port}", "acme") as client:
+        assert client.get_book("GAMA").status_reason is None
+        await operator.halt("GAMA", "Paused by the teacher")
+        book = await asyncio.to_thread(wait_until, lambda: client.get_book("GAMA"), lambda it: it.status == "halted")
+    instrument = json.loads(venue.http("/api/v1/instruments?search=GAMA")[1])["instruments"][0]
+    snapshot = json.loads(venue.http("/api/v1/book?symbol=GAMA")[1])
+    assert {book.status_reason, instrument["status_reason"], snapshot["status_reason"]} == {"Paused by the teacher"}
+    await operator.resume("GAMA")

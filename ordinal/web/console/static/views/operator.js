@@ -1,4 +1,4 @@
-// Operator: kill switches, and a tab each for instruments, members, trades, the ranking and past commands.
+// Operator: kill switches, and a tab each for instruments, members, trades, the ranking, news and past commands.
 
 import { attempt, get, operatorToken, poll } from "../api.js";
 import * as commands from "../commands.js";
@@ -23,12 +23,14 @@ import {
   table,
   viewLink,
 } from "../widgets.js";
+import { newsList } from "./news.js";
 
 const TABS = new Map([
   ["instruments", showInstruments],
   ["members", showMembers],
   ["trades", showTrades],
   ["ranking", showRanking],
+  ["news", showSentNews],
   ["commands", showCommands],
 ]);
 
@@ -221,6 +223,16 @@ function showRanking(signal) {
     ...pagedList({ ...options, extras, empty: notice("No members"), load }, signal),
     actions: { publish: () => commands.publishLeaderboard(true), hide: () => commands.publishLeaderboard(false) },
   };
+}
+
+function showSentNews(signal) {
+  const result = scroller(notice("Reading the log…"));
+  const describe = ({ who, participants }) => el("span", `${who} to ${participants?.join(", ") ?? "all"}`);
+  const load = async () => patch(result, newsList((await get("admin/news", {}, signal)).news, describe));
+  const refresh = () => attempt(load, (error) => patch(result, errorNotice(error)), signal);
+  refresh();
+  const node = panel("sent-news", "Latest news", result, actionButton("send", "Send news"));
+  return { node, refresh, actions: { send: commands.publishNews } };
 }
 
 function showCommands(signal) {

@@ -1,0 +1,79 @@
+"""The public reason why an instrument is not trading."""
+
+import pytest
+
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged
+from tests.exchange.market_data.market import Market
+from tests.kit.records import instrument_set, participant_set
+
+
+def open_market(rules: int = 2, **keys: object) -> Market:
+    market = Market()
+    for record in (LimitSet("rules", rules), instrument_set("ALFA", **keys), participant_set("ACME")):
+        market.put("refdata", record)
+    return market
+
+
+def read_reason(market: Market) -> str | None:
+    market.publish()
+    return market.state.instruments["ALFA"].status_reason
+
+
+@pytest.mark.parametrize(
+    ("why", "expected"),
+    [
+        ("Пауза", "Пауза"),
+        ("", "Halted by the operator"),
+        ("news\r\npending\x01", "news pending"),
+        ("news pending (by ann)", "news pending"),
+        ("by Ann Lee", "Halted by the operator"),
+        ("by order of the regulator", "by order of the regulator"),
+        ("x" * 5_000 + " (by ann)", "x" * 200),
+    ],
+    ids=range(7),
+)
+def test_a_halt_shows_its_reason_until_it_ends(why: str, expected: str) -> None:
+    market = open_market()
+    market.put("emergency/operator", InstrumentHalted("ALFA", "jane", why))
+    market.put("emergency/operator", InstrumentHalted("ALFA", "jane", "rejected, because it is halted already"))
+    assert read_reason(market) == expected
+    market.put("operator", InstrumentResumed("ALFA", "jane", "internal"))
+    assert read_reason(market) is None
+    market.put("operator", InstrumentHalted("ALFA", "jane", ""))
+    assert read_reason(market) == "Halted by the operator"
+
+
+def test_a_note_from_before_the_new_rules_stays_internal() -> None:
+    market = open_market(rules=1)
+    market.put("emergency/operator", InstrumentHalted("ALFA", "jane", "we suspect ACME"))
+    market.put("refdata", LimitSet("rules", 2))
+    assert read_reason(market) == "Halted by the operator"
+
+
+def test_a_snapshot_between_a_halt_and_its_outcome_keeps_the_reason() -> None:
+    market = open_market()
+    market.decode("operator", encode(InstrumentHalted("ALFA", "jane", "news pending")))
+    parts = {part.name: part.encode() for part in market.decoder.snapshot()}
+    market.decoder = MarketDataDecoder("sym-1")
+    market.decoder.restore(parts)
+    halted = InstrumentStateChanged(market.next_position, 0, market.now, "ALFA", TradingPhase.HALTED)
+    market.unread += market.decode("tape", encode(halted))
+    assert read_reason(market) == "news pending"
+
+
+def test_automatic_stops_have_reasons() -> None:
+    market = open_market(price_band_bps=100, volatility_auction_s=60)
+    for side, price in ((Side.SELL, 1000), (Side.SELL, 1100), (Side.BUY, 1000), (Side.BUY, 1100)):
+        market.order(side, 1, price)
+    assert read_reason(market) == "An order would have traded outside the price band"
+    market.put("operator", RecordsLost("jane", "internal", 1, 0, 99))
+    assert read_reason(market) == "The venue has lost data, and has canceled all orders"
+    market.put("refdata", instrument_set("ALFA", cash_settled=True, closes_at="2020-01-01T00:00:00Z"))
+    assert read_reason(market) == "The contract has closed"
