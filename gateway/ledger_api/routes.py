@@ -16,7 +16,7 @@ from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.openapi import Json, build_openapi, describe_codes
+from ordinal.gateway.http.openapi import Audience, Json, build_openapi, describe_codes
 from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.search import SearchText
 from ordinal.gateway.http.tokens import check_account, name_holder
@@ -321,7 +321,8 @@ def build_document() -> Json:
     """Return the OpenAPI document."""
     statuses = describe_codes(ERROR_CODES)
     statuses[REJECTED] = "The ledger recorded a reject. The code is the transaction's status."
-    document = build_openapi("Ordinal ledger", ROUTES, responses.Error, statuses)
+    audience = Audience("ledger", "Accounts and transactions, for back offices and operators.", ("/",))
+    document = build_openapi("Ordinal ledger", ROUTES, [audience], responses.Error, statuses)
     for route in ROUTES:
         for parameter in document["paths"][route.path][route.method.lower()]["parameters"]:
             if parameter["name"] == "limit":

@@ -8,10 +8,10 @@ from ordinal.client import member_messages
 from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER
 from ordinal.client.member_messages import MemberMessage, VenueMessage
 from ordinal.gateway.http.openapi import (
+    Audience,
     Json,
     build_openapi,
     describe_codes,
-    describe_type,
     refer_to_errors,
 )
 from ordinal.gateway.http.routes import Route
@@ -46,42 +46,59 @@ _ERROR_CODES = (
     "rejected",
     "outcome_unknown",
 )
+_OPERATOR_PATHS = ("/api/v1/admin/", "/api/v1/operator/", "/api/v1/pipeline", "/api/v1/sign-in")
+_PUBLIC_PATHS = tuple(route.path for route in (*ROUTES, LEADERBOARD_ROUTE, NEWS_ROUTE, JOIN_ROUTE, DEMO_TOKENS_ROUTE))
+_AUDIENCES = (
+    Audience("public", "Market data, news and joining. These need no token.", _PUBLIC_PATHS),
+    Audience("member", "A participant's own orders, fills and balances, with a member token.", ("/api/v1/",)),
+    Audience("operator", "Running the venue, with an operator's token.", _OPERATOR_PATHS),
+    Audience("sandbox", "The controls of a sandbox, for a member's tests.", ("/api/v1/sandbox",)),
+    Audience("game", "A trading game, for its teacher and its players.", ("/api/v1/game",)),
+)
+_MESSAGES = {
+    "ClientMessage": ClientMessage,
+    "ServerMessage": ServerMessage,
+    "MemberMessage": MemberMessage,
+    "VenueMessage": VenueMessage,
+}
 _KEY_PARAMETER = {"name": KEY_HEADER, "in": "header", "required": False, "schema": {"type": "string", "maxLength": 128}}
 _CREATE_PARAMETER = {"name": CREATE_HEADER, "in": "header", "required": False, "schema": {"enum": ["*"]}}
 
 
 def build_document(admin_routes: tuple[Route, ...] = ()) -> Json:
     """Return the document of the monitor's own port."""
-    document = _describe_routes(
-        (*ROUTES, PIPELINE_ROUTE, *CONSOLE_ROUTES, *VALUATION_ROUTES, LEADERBOARD_ROUTE, *admin_routes)
-    )
-    for route in admin_routes:
-        if route.method != "GET" and route.needs_token:
+    document = _describe_routes((PIPELINE_ROUTE, *CONSOLE_ROUTES, *VALUATION_ROUTES, *admin_routes))
+    for route in (route for route in admin_routes if route.path.startswith("/api/v1/admin/")):
+        if route.method != "GET":
             document["paths"][route.path][route.method.lower()]["parameters"].append(_KEY_PARAMETER)
-        if route.method == "PUT" and route.needs_token:
+        if route.method == "PUT":
             document["paths"][route.path]["put"]["parameters"].append(_CREATE_PARAMETER)
     return document
 
 
 def build_public_document() -> Json:
     """Return the document of the public port."""
-    return _describe_routes((*ROUTES, LEADERBOARD_ROUTE))
+    return _describe_routes(())
 
 
-def _describe_routes(routes: tuple[Route, ...]) -> Json:
-    """Return a document. OpenAPI cannot describe a WebSocket, so its messages appear only as schemas."""
+def _describe_routes(private_routes: tuple[Route, ...]) -> Json:
+    """Return a document. OpenAPI cannot describe a WebSocket, so its messages appear only as schemas.
+
+    The routes of the public port come first, so that they have the same names in every document.
+    """
     statuses = describe_codes(_ERROR_CODES)
     statuses[REJECTED] += ", or the reason why the venue rejected a member's request, such as INSTRUMENT_HALTED"
-    messages = ClientMessage, ServerMessage, MemberMessage, VenueMessage
     document = build_openapi(
-        "Ordinal market data",
-        (*routes, *MEMBER_ROUTES, NEWS_ROUTE, JOIN_ROUTE, DEMO_TOKENS_ROUTE),
+        "Ordinal",
+        (*ROUTES, *MEMBER_ROUTES, NEWS_ROUTE, JOIN_ROUTE, DEMO_TOKENS_ROUTE, LEADERBOARD_ROUTE, *private_routes),
+        _AUDIENCES,
         Error,
         statuses,
-        messages,
+        _MESSAGES,
     )
     stream = {
         "operationId": "open_stream",
+        "tags": ["public"],
         "summary": "Open a WebSocket for snapshots and updates.",
         "description": "Each message is JSON text. The client sends a ClientMessage, and the server a ServerMessage.",
         "responses": {"101": {"description": "Switching protocols"}, **refer_to_errors(statuses)},
@@ -91,6 +108,7 @@ def _describe_routes(routes: tuple[Route, ...]) -> Json:
         "get": stream
         | {
             "operationId": "open_member_stream",
+            "tags": ["member"],
             "summary": "Open a WebSocket for a member's events and orders.",
             "description": "The client sends MemberMessages, beginning with its token, and the server VenueMessages.",
         }
@@ -107,7 +125,3 @@ def _describe_messages(schemas: Json) -> None:
     for message in get_args(ServerMessage):
         add_number(message, "sequence", "Counts the messages of the connection from 1.")
     add_number(Update, "previous_book_sequence", "The `book_sequence` of the subscription's previous message.")
-    schemas["ClientMessage"] = describe_type(ClientMessage)
-    schemas["ServerMessage"] = describe_type(ServerMessage)
-    schemas["MemberMessage"] = describe_type(MemberMessage)
-    schemas["VenueMessage"] = describe_type(VenueMessage)
