@@ -114,7 +114,8 @@ def test_fixed_limits_are_documented_with_their_values() -> None:
     documented = read_limit_rows("Fixed limit")
     groups = (*KEYS, LedgerApiLimits)
     fixed = {name: value for group in groups for name, value in asdict(group()).items() if name not in DEFAULTS}
-    source = "".join(file.read_text() for name in ("exchange", "gateway") for file in (ROOT / name).rglob("*.py"))
+    directories = "exchange", "gateway", "ordinal/api"
+    source = "".join(file.read_text() for name in directories for file in (ROOT / name).rglob("*.py"))
     for name, product in re.findall(r"^([A-Z_]+) = ([0-9_ *]+)$", source, re.MULTILINE):
         if name.lower() in documented.keys() - fixed.keys():
             fixed[name.lower()] = math.prod(map(int, product.split("*")))
