@@ -11,8 +11,10 @@ from typing import NamedTuple
 import msgspec
 
 from ordinal.api import public_messages as messages
+from ordinal.api.errors import ApiError
 from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.market_data.summary import RECENT_TRADES
+from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.gateway.public_api.presenter import (
@@ -136,6 +138,11 @@ def _skip_to_set_back(trades: list[PublicTrade]) -> list[PublicTrade]:
 def _require_feed(
     market: MarketPresenter, states: Sequence[InstrumentState], page: PageQuery, complete_from: Place
 ) -> None:
+    """Raise ApiError if the feed may lack the page's latest trades, and NotInFeedError if it lacks all of them."""
+    partition = market.instruments[page.symbol].partition
+    if partition in market.stale_partitions and page.before.time > (known := market.partitions[partition].time):
+        problem = f"the market data of {page.symbol} is complete only up to {time_text(known)}"
+        raise ApiError("not_ready", f"{problem}; retry later, or give an earlier end")
     if Place(page.start) < page.before <= complete_from:
         sources = [
             TapeSource(Place.of_trade(it.partition, it.summary.trades[-1]), market.partitions[it.partition].position)

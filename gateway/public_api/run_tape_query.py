@@ -28,6 +28,7 @@ from ordinal.exchange.streams.venue_time import Timeline
 from ordinal.gateway.http.child_query import answer_query
 from ordinal.gateway.public_api.presenter import INTERVALS, present_candle, present_trade
 from ordinal.gateway.public_api.ranges import Place, TapeQuery, TapeSource
+from ordinal.times import UtcNs
 
 PAGE_STEPS = 100_000
 """The trades and other events after which a page ends, even if it is empty. A page of candles ends between two."""
@@ -75,7 +76,7 @@ class _Tape:
                 if place < before and (trade := self._apply_amendments(record)).quantity:
                     yield _Step(place, trade)
 
-    def _locate(self, time: int, cause: int, number: int = 0) -> Place:
+    def _locate(self, time: UtcNs, cause: int, number: int = 0) -> Place:
         return Place(self._timeline.correct(cause, time), self._partition, cause, number)
 
     def _locate_record(self, record: TapePayload) -> Place:

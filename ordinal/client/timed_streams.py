@@ -57,13 +57,13 @@ class TimedStream(Generic[_Event]):
         """Yield the events that arrive within the timeout. Without a cursor, continue where the latest loop ended."""
         cursor = self._cursor = cursor or self._cursor or await self._get_cursor()
         clock = asyncio.get_running_loop().time
-        deadline = clock() + timeout_s
+        deadline_s = clock() + timeout_s
         overdue: int | None = None  # the events that were still waiting when the time was up
         while overdue != 0:
             reader = self._take_reader(cursor)
-            if overdue is None and clock() >= deadline:
+            if overdue is None and clock() >= deadline_s:
                 overdue = reader.events.qsize()
-            if (event := await self._receive(reader, deadline)) is None:
+            if (event := await self._receive(reader, deadline_s)) is None:
                 return
             cursor = self._cursor = reader.cursor = event.cursor
             overdue = overdue and overdue - 1
@@ -85,11 +85,11 @@ class TimedStream(Generic[_Event]):
         reader.task.add_done_callback(self._tasks.discard)
         return reader
 
-    async def _receive(self, reader: _Reader[_Event], deadline: float) -> _Event | None:
+    async def _receive(self, reader: _Reader[_Event], deadline_s: float) -> _Event | None:
         """Return the next event or, after the deadline, None. The reader then is idle, unless it has failed."""
         event = None
         try:
-            async with asyncio.timeout_at(deadline):
+            async with asyncio.timeout_at(deadline_s):
                 event = await reader.events.get()
         except TimeoutError:
             return None

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from ordinal.api.errors import ApiError
 from ordinal.exchange.market_data import summary
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.market_data.feed import select_updates
@@ -42,6 +43,7 @@ class Market:
         self.removed_before = 0
         """The tapes' records before this time are removed."""
         self.tape_queries = 0
+        self.stale: tuple[str, ...] = ()
         self._home, self._units, self._ids = "sym-1", UNITS, count()
         self._decoders = {name: (Matcher(name), MarketDataDecoder(name)) for name in ("sym-1", "sym-2")}
         self._streams: dict[str, dict[str, list[Record]]] = {name: defaultdict(list) for name in self._decoders}
@@ -101,7 +103,9 @@ class Market:
         select_updates(served, states.values(), changes)
         texts = [(key, str(value)) for key, value in {"symbol": "ALFA", **parameters}.items() if value is not None]
         try:
-            page = route.handler(MarketPresenter(served, states, ()), decode_parameters(texts, route.parameters, {}))
+            page = route.handler(
+                MarketPresenter(served, states, self.stale), decode_parameters(texts, route.parameters, {})
+            )
         except ranges.NotInFeedError as error:
             self.tape_queries += 1
             page = run_tape_query.read_page(self, error.query)
@@ -170,6 +174,16 @@ def test_a_range_that_the_feed_has_needs_no_tape(market: Market) -> None:
     assert market.read("candles", 4, interval="1s") == ["4: 1.04 1.04 1.04 1.04 1", "5: 1.05 1.05 1.05 1.05 1"]
     assert market.read("candles", 4, interval="1d") == ["0: 1.01 1.05 1.01 1.05 5"]
     assert market.tape_queries == 0
+
+
+def test_a_feed_that_is_behind_answers_only_for_the_time_that_it_has(market: Market) -> None:
+    market.trade(1, 101)
+    market.trade(2, 102)
+    market.stale = ("sym-1",)
+    assert market.read("trades", 0, 2) == ["1: 1.01"]
+    for name, end in (("trades", 3), ("candles", 2)):
+        with pytest.raises(ApiError, match=r"^not_ready: .* complete only up to 2030-01-01T00:00:02"):
+            market.read(name, 0, end)
 
 
 def test_candles_are_whole_however_old_they_are(market: Market, limit: int) -> None:

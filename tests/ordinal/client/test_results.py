@@ -63,7 +63,7 @@ def test_a_time_needs_a_zone(moment: Moment) -> None:
 
 
 def test_every_result_type_is_exported_and_is_a_row() -> None:
-    assert ordinal.__all__ == member.__all__
+    assert [getattr(ordinal, name) for name in ordinal.__all__] == [getattr(member, name) for name in member.__all__]
     structs = [each for each in vars(member).values() if isinstance(each, msgspec.StructMeta)]
     assert [it for it in structs if it.__name__ in member.__all__ and not hasattr(it, "__dataclass_fields__")] == []
 

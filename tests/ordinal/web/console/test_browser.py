@@ -19,6 +19,7 @@ from ordinal.client import Instrument, Participant, Token, connect_admin
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.supervisor.data_directory import replace_sign_in_code
 from ordinal.testing import TemporaryVenue
+from ordinal.web.client_wheel import build_wheel
 from tests.kit.configs import write_demo
 from tests.kit.operations import DEMO_TOKEN, add_credentials, admin
 from tests.kit.running_venue import running_venue
@@ -600,6 +601,7 @@ async def test_operator_adds_a_member_and_an_instrument(page: Page, traded: Trad
     await expect_rows(page, "tr:has-text('DUNE')", "* DUNE 0.00")
     await page.goto(f"{traded.url}/#/market?symbol=X/USD")
     await page.locator("#user").click()
+    await expect(page.locator(".install code")).to_have_text(f"pip install {traded.url}/client/{build_wheel().name}")
     await page.get_by_label("Member token").fill(secret)
     await page.keyboard.press("Enter")
     await expect(page.locator(".ticket header")).to_contain_text("DUNE")
