@@ -30,6 +30,10 @@ _GRACE_S, _GRACES = 1, 30
 _SILENT = logging.Logger("http", logging.CRITICAL)
 """aiohttp logs malformed input with a traceback, so anyone could flood the log."""
 
+IsInvited = Callable[[bytes, str], bool]
+"""Given the start of a POST and its address, returns whether it has a secret that stands in for a token."""
+IS_INVITED = web.AppKey[IsInvited]("is_invited")
+
 
 def error_response(error: ApiError) -> web.Response:
     """Return the JSON response for an error."""
@@ -55,14 +59,19 @@ class HttpConnection(MeteredSocket):
     def create_protocol(self) -> asyncio.Protocol:
         return _HttpProtocol(self._server, self)
 
-    def on_crowded(self, waiting: bytes) -> None:
-        """Let a request with a valid token, or for health, pass a flood from its own address."""
+    def on_crowded(self, waiting: bytes) -> bool:
+        """Let a request with a valid token, an invited one, or one for health pass a flood from its own address."""
         if waiting.startswith((b"GET /health/", b"HEAD /health/")):
             self.share.move_to(self.origin.lane.find_peer(self.address, ("health", site_of(self.address))))
         elif _REQUEST_LINE.match(waiting) and (bearer := _BEARER.search(waiting)):
             token = self.table.recognize(bearer[1].decode())
             if token is not None:
                 self.charge_to(token)
+        if waiting.startswith(b"POST ") and self.share.peer is self.origin:
+            if self.table.is_invited(waiting, self.address):
+                self.share.move_to(self.origin.lane.find_peer(self.address, ("invited", site_of(self.address))))
+            return waiting.endswith(b"\r\n\r\n")  # some clients send the body separately
+        return False
 
     def charge_to(self, token: Token | None) -> None:
         """Have a token's participant pay from now on, or else the token, or else the address."""
@@ -143,8 +152,10 @@ class ConnectionTable:
         port: int | None,
         disconnects: Disconnects,
         get_tokens: Callable[[], Tokens | None],
+        is_invited: IsInvited,
     ) -> None:
         self._get_tokens = get_tokens
+        self.is_invited = is_invited
         self.limits = limits
         self.port = port
         self.disconnects = disconnects

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from ordinal.exchange.operating_system import set_send_timeout, unix_address
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.connections import ConnectionTable, HttpConnection, get_share, renew_connection
+from ordinal.gateway.http.connections import IS_INVITED, ConnectionTable, HttpConnection, get_share, renew_connection
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.tokens import Tokens, read_secret
@@ -73,7 +73,8 @@ class HttpListener:
         self._limits = limits
         self._tls = tls
         port = None if listening.family == socket.AF_UNIX else listening.getsockname()[1]
-        self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens)
+        is_invited = application.get(IS_INVITED, lambda *_: False)
+        self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens, is_invited)
         listening.setblocking(False)
         self._accepting = asyncio.create_task(self._accept_forever())
 

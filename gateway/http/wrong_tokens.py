@@ -120,6 +120,10 @@ class WrongTokens:
         if key is not None:
             self._remember(key)
 
+    def is_verified(self, secret: str, address: str) -> bool:
+        """Return whether a short secret has been accepted from an address, so that its checks need no turn."""
+        return (site_of(address), hash_token(secret)) in self._verified
+
     def _is_limited(self, address: str) -> bool:
         return self._failed.is_too_many(address, _NO_SESSION, time.monotonic())
 

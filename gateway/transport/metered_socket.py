@@ -61,8 +61,12 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         """Return the protocol. This is called in the first turn, so that a connection costs little until then."""
         raise NotImplementedError
 
-    def on_crowded(self, waiting: bytes) -> None:
-        """Look at plain input that waits behind many other connections, and perhaps move `share` to another peer."""
+    def on_crowded(self, waiting: bytes) -> bool:
+        """Look at plain input that waits behind many other connections, and perhaps move `share` to another peer.
+
+        Return whether more input is needed to decide.
+        """
+        return False
 
     def on_tls_failed(self, reason: str) -> None:
         """Handle a failed handshake. The connection is then closed."""
@@ -96,10 +100,11 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         if self._is_opening or self._is_closing or not self._is_in_crowd:
             return
         try:
-            self.on_crowded(self._socket.recv(SLICE_BYTES, socket.MSG_PEEK | socket.MSG_DONTWAIT))
+            needs_more = self.on_crowded(self._socket.recv(SLICE_BYTES, socket.MSG_PEEK | socket.MSG_DONTWAIT))
         except OSError:  # nothing has arrived yet
-            if may_wait:
-                asyncio.get_running_loop().call_later(_PEEK_AGAIN_S, self._peek, False)
+            needs_more = True
+        if needs_more and may_wait:
+            asyncio.get_running_loop().call_later(_PEEK_AGAIN_S, self._peek, False)
 
     def _start_opening(self) -> None:
         if self._is_in_crowd and has_hung_up(self._socket):  # nobody would read the response

@@ -1,6 +1,7 @@
 """Serves `POST /api/v1/join` to anyone, on the monitor's HTTP ports (decision 213)."""
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -22,7 +23,7 @@ from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.application import add_open_routes, list_parameters, read_body, send_result, to_api_error
-from ordinal.gateway.http.connections import renew_connection
+from ordinal.gateway.http.connections import IS_INVITED, renew_connection
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.tokens import derive_token, generate_token, hash_token
 from ordinal.monitor.monitor import Monitor
@@ -38,6 +39,7 @@ _JOINS_PER_PLAN = 50
 _PAUSE_S = 0.05
 """Between two plans, so that a command which polls for the plan log finds it free."""
 _LEDGER_WAIT_S = 2
+_WAITING_JOIN = re.compile(rb'POST %b .*?"code": ?"([ -~]{1,64}?)"' % JOIN_PATH.encode(), re.DOTALL)
 
 _BUSY = "Too many people are trying to join. Try again in a moment."
 _NOT_READY = "The venue cannot add you right now. Try again in a moment."
@@ -66,7 +68,13 @@ class JoinApi:
     def add_to(self, application: web.Application) -> None:
         """Add the route to an application."""
         add_open_routes(application, [JOIN_ROUTE], self._serve)
+        application[IS_INVITED] = self._is_invited
         application.on_cleanup.append(self._stop)
+
+    def _is_invited(self, waiting: bytes, address: str) -> bool:
+        """Recognize only a code that the address has sent before. Otherwise this would check guesses without limit."""
+        match = _WAITING_JOIN.match(waiting)
+        return match is not None and self._monitor.wrong_codes.is_verified(normalize_code(match[1].decode()), address)
 
     async def _serve(self, route: Route, request: web.Request) -> web.StreamResponse:
         body = await read_body(request, JOIN_BODY_BYTES, self._timeout_ms)

@@ -8,7 +8,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from ordinal import AsyncClient
+from ordinal import ApiError, AsyncClient
 from ordinal.client import connect_admin
 from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
 from tests.kit.joining import CODE, PLAYER, format_url, join
@@ -23,8 +23,10 @@ GUESSERS = 300
 LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\n"
 
 
-def write_single(directory: Path) -> Path:
-    return write_demo(directory, DISTANT_DAY_END, append=LIMITS, clearing=True, market_data=True, layout="single")
+def write_single(directory: Path, *replacements: tuple[str, str]) -> Path:
+    return write_demo(
+        directory, DISTANT_DAY_END, *replacements, append=LIMITS, clearing=True, market_data=True, layout="single"
+    )
 
 
 async def play(venue: RunningVenue, number: int, everyone: asyncio.Barrier) -> str:
@@ -75,9 +77,12 @@ async def test_a_class_joins_and_trades_while_one_of_them_guesses(tmp_path: Path
 
 
 async def test_joins_that_a_kill_interrupts_are_complete_and_happen_once(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_single(tmp_path)) as venue:
+    checked = ("[venue]\n", "[venue]\nrequire_credit_check = true\n")
+    with running_venue(tmp_path / "data", write_single(tmp_path, checked)) as venue:
         url, names = format_url(venue), [f"Player {number}" for number in range(20)]
         async with connect_admin(url, "demo") as admin:
+            with pytest.raises(ApiError, match="the venue has require_credit_check"):
+                await admin.open_joining({"credit_check": False})
             await admin.open_joining(PLAYER, CODE)
         joins = [asyncio.create_task(AsyncClient.join(url, CODE, name, timeout_s=120)) for name in names]
         while not (await asyncio.to_thread(venue.http, "/api/v1/leaderboard"))[1].count("Player"):

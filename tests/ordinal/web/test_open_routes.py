@@ -10,7 +10,9 @@ from aiohttp import ClientSession, web
 from ordinal.admin.service import OperatorService
 from ordinal.config.deployment import Deployment
 from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.records.trading.entities import Token
+from ordinal.exchange.records.trading.entities import Participant, Token
+from ordinal.exchange.records.trading.reference_data import JoiningOpened, ParticipantSet
+from ordinal.gateway.http.connections import IS_INVITED
 from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.tokens import hash_token
@@ -140,3 +142,19 @@ async def test_every_place_that_takes_a_secret_counts_a_wrong_one(tmp_path: Path
             await stream.send_json({"type": "authenticate", "token": "wrong"})
             assert (await stream.receive_json())["code"] == "unauthorized"
     assert monitor.status().wrong_tokens == 7
+
+
+async def test_only_a_join_code_that_its_address_has_sent_before_passes_a_flood(tmp_path: Path) -> None:
+    monitor = create_monitor(tmp_path)
+    monitor.entities.apply(JoiningOpened(Participant(name="joining"), "K7M2QX", 1))
+    monitor.entities.apply(ParticipantSet(Participant(name="ACME")))
+    public = build(tmp_path, monitor)[1]
+
+    def is_invited(code: bytes, address: str = "127.0.0.1") -> bool:
+        return public[IS_INVITED](b'POST /api/v1/join HTTP/1.1\r\n\r\n{"name":"Bo","code":"%b"}' % code, address)
+
+    assert not is_invited(b"K7M2QX")
+    async with serve(public) as client:
+        for code, status in (("K7M2QY", 401), ("K7M2QX", 409)):
+            assert (await client.post("/api/v1/join", json={"code": code, "name": "acme"})).status == status
+    assert [is_invited(b"k7m 2qx"), is_invited(b"K7M2QY"), is_invited(b"K7M2QX", "10.0.0.1")] == [True, False, False]
