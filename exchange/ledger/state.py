@@ -8,6 +8,7 @@ from zlib import crc32
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.ledger.holdings import Cost, Holding, Holdings, record_settlement, record_trade
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.records.amounts import Amount, pack_amount, round_up, to_exact
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
@@ -64,6 +65,7 @@ REFERENCE_BUCKETS = 16_384
 _TRADING = (TradeExecuted, ConvertPositions)
 """The operations whose entries are profit or loss. All other entries count as deposits or withdrawals."""
 _OTHER_TRADE_RECORDS = (TradeBusted, TradeCorrected, TradeNotCleared)
+_RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 
 
 class Account(msgspec.Struct, array_like=True, gc=False):
@@ -155,6 +157,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """By trades stream and account, the number of busts and corrections since that trade."""
     trades_noted_since: UtcNs | None = None
     """The time before which these two tables may have missed a trade. None under the rules of release 1.0."""
+    holdings: Holdings = {}
+    """It is empty under the rules of release 1.0."""
 
     @property
     def count(self) -> int:
@@ -289,6 +293,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if type(effect) is Contract and self.rules >= Rules.RELEASE_1_1:
                 self._note_conversion(effect, transaction.source)
         self.apply_entries(transaction.id, transaction.entries, isinstance(operation, _TRADING))
+        if transaction.entries and self.rules >= _RELEASE_1_1:
+            if isinstance(operation, TradeExecuted):
+                record_trade(self.holdings, transaction)
+            elif type(operation) is ConvertPositions:
+                record_settlement(self.holdings, operation.asset, transaction.entries)
         if type(operation) is ParticipantSet and self.rules >= Rules.RELEASE_1_1:
             self._set_check(operation.participant)
         elif type(operation) is SettleContract:  # its positions may be converted only at later ticks
@@ -358,9 +367,19 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         if limit.name == "remembered_reversals":
             self.reversals.limit = limit.value
         elif limit.name == RULES:
+            if self.rules < Rules.RELEASE_1_1 <= limit.value:
+                self._open_holdings()
             self.rules = limit.value
             if self.rules >= Rules.RELEASE_1_1 and self.trades_noted_since is None:
                 self.trades_noted_since = now
+
+    def _open_holdings(self) -> None:
+        """Mark the cost of every balance as unknown, in the accounts that have traded under release 1.0."""
+        for name, account in self.accounts.items():
+            deposits = account.net_deposits
+            traded = {asset: int(total) - int(deposits.get(asset, 0)) for asset, (total, _) in account.balances.items()}
+            if any(traded.values()) or traded.keys() - deposits.keys():
+                self.holdings[name] = {asset: Holding(None, Cost(pack_amount(it))) for asset, it in traded.items()}
 
     def _close_budgets(self, account: str, partition: str) -> None:
         partitions = self.budgets.get(account, {})

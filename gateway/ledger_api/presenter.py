@@ -7,6 +7,7 @@ from enum import Enum
 
 import msgspec
 
+from ordinal.exchange.ledger.holdings import Holding
 from ordinal.exchange.ledger.service.queries import Balance
 from ordinal.exchange.record_text import UNIX_EPOCH, shortest_text
 from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
@@ -91,9 +92,19 @@ class Presenter:
             for asset, it in balances.items()
         }
 
-    def present_amounts(self, amounts: Mapping[str, int]) -> dict[str, str]:
+    def present_amounts(self, amounts: Mapping[str, Amount]) -> dict[str, str]:
         """Convert minor units by asset."""
         return {asset: self.format_amount(amount, asset) for asset, amount in amounts.items()}
+
+    def present_holding(self, asset: str, holding: Holding) -> responses.Holding:
+        """Convert an account's trades in a base asset."""
+        cost, flows = holding.earlier.add(holding.recent), holding.flows
+        return responses.Holding(
+            quantity=self.format_amount(cost.quantity, asset),
+            average_price=None if cost.price is None else shortest_text(int(cost.price), EXACT_DECIMALS),
+            quote=cost.quote or None,
+            flows=None if flows is None else self.present_amounts(flows),
+        )
 
     def present_hold(self, hold: Hold) -> responses.Hold:
         """Convert an open hold."""

@@ -96,18 +96,32 @@ class TradeNumber(Response, frozen=True):
     number: int
 
 
+class Holding(Response, frozen=True):
+    """An account's trades in one base asset, whose net `quantity` has an `average_price` in the asset `quote`.
+
+    `flows` has the sum of their entries by asset, with fees and settlements. Whatever is unknown is null.
+    """
+
+    quantity: str
+    average_price: str | None
+    quote: str | None
+    flows: dict[str, str] | None
+
+
 class Booked(Response, frozen=True):
     """An account's balances, and how far they include the trades of each symbol partition.
 
     They include every trade up to the one in `last_trades`, and then as many of the account's busts and corrections as
     `amendments` says. A partition without a last trade has had none booked since `since_ns`, in nanoseconds UTC. That
-    is null until an upgrade from release 1.0 is complete.
+    is null until an upgrade from release 1.0 is complete. `last_transaction` is the account's latest one, or 0.
     """
 
     balances: Balances
     last_trades: dict[str, TradeNumber]
     amendments: dict[str, int]
     since_ns: int | None
+    holdings: dict[str, Holding] = {}
+    last_transaction: int | None = None
 
 
 class OverdrawnAccount(Response, frozen=True):

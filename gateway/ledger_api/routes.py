@@ -137,7 +137,9 @@ async def get_booked(context: Context, parameters: _Account) -> responses.Booked
     is_open = queries.has_account(account)
     balances = await get_balances(context, parameters) if is_open else responses.Balances(account, {})
     last_trades = {partition: responses.TradeNumber(*trade) for partition, trade in queries.last_trades().items()}
-    return responses.Booked(balances, last_trades, queries.amendments(account), queries.trades_noted_since)
+    holdings = {asset: context.presenter.present_holding(asset, it) for asset, it in queries.holdings(account).items()}
+    amendments, last_id = queries.amendments(account), queries.last_transaction(account) if is_open else 0
+    return responses.Booked(balances, last_trades, amendments, queries.trades_noted_since, holdings, last_id)
 
 
 async def list_overdrawn(context: Context, parameters: _Paging) -> Page[responses.OverdrawnAccount]:

@@ -9,19 +9,19 @@ from contextlib import suppress
 from datetime import date, timedelta
 from typing import NamedTuple, TextIO
 
-from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
+from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from, restore_nearest
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError, NotFoundError
-from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
-from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.ledger.service.view import LedgerView, clearing_end, restore_stored_view
+from ordinal.exchange.ledger.state import Account, LedgerState
 from ordinal.exchange.record_text import escape_cell, time_text
 from ordinal.exchange.records.amounts import Amount
 from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.names import TRANSACTOR
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
 from ordinal.exchange.records.ledger.operations import Forced
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.positions import End, Position, StreamPosition
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
@@ -45,6 +45,13 @@ class _Row(NamedTuple):
     operation: str = ""
     reference: str = ""
     memo: str = ""
+
+
+class PastBalances(NamedTuple):
+    """An account's totals by asset, and the id of its latest transaction at that point, or 0."""
+
+    totals: dict[str, str]
+    last_transaction: int
 
 
 def write_statement(
@@ -122,6 +129,34 @@ def has_entries_before(history: History, day: date, account: str | None) -> bool
         if any(account in (None, entry.account) for entry in transaction.entries):
             return True
     return False
+
+
+def find_past_balances(
+    history: History, account: str, settled: End, time_ns: UtcNs | None, transaction: int | None = None
+) -> PastBalances:
+    """Return an account's balances before a time, by default the latest. Raises HistoryUnavailableError.
+
+    With `transaction`, which is stamped with that time, return those just after it.
+    """
+    end = min(settled, clearing_end(history))
+    try:
+        cut_end = end if time_ns is None else _count_records_before(history, time_ns, end)
+        view, cut = restore_nearest(history, LedgerView, CLEARING, cut_end)
+        while transaction is not None and view.state.last_id > transaction:  # venue time was set back afterwards
+            view, cut = restore_nearest(history, LedgerView, CLEARING, End(cut.end - 1))
+        state, timeline = view.state, Timeline(history, CLEARING)
+        for record in history.stream_records(CLEARING, TRANSACTIONS, StreamPosition(state.count)):
+            found = decode_transaction(record.payload)
+            time = timeline.correct(record.position, min(found.time, record.sequencing_time))
+            is_later = found.id > transaction if transaction else time_ns is not None and time >= time_ns
+            if is_later or record.position >= end:
+                break
+            state.apply(found)
+    except LogError as error:
+        raise HistoryUnavailableError("the history of those days", isinstance(error, HistoryRemovedError)) from error
+    stored = state.accounts.get(account, Account())
+    totals = {asset: decimal_text(int(it), state.assets[asset]).decode() for asset, (it, _) in stored.balances.items()}
+    return PastBalances(totals, stored.last_id)
 
 
 def _count_records_before(history: History, time_ns: UtcNs, end: End) -> End:

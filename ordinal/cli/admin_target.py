@@ -175,8 +175,9 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
         print_rows(response.members if has_names else msgspec.to_builtins(response.members))
         print(f"{len(response.members)} of {response.total} members; amounts in {response.currency}")
     elif isinstance(response, Valuation):
-        rows = hide_unused_collateral(response.positions)
-        print_rows(({key: row[key] for key in row if key != "available"} for row in rows), empty="no positions")
+        rows = hide_unused_collateral([*response.positions, *response.closed_positions])
+        omitted = ("available", "quote", "unrealized_pnl", "realized_pnl")
+        print_rows(({key: row[key] for key in row if key not in omitted} for row in rows), empty="no positions")
         print(f"equity {response.equity}, net deposits {response.net_deposits}, PnL {response.pnl} {response.currency}")
     else:
         for item in msgspec.to_builtins(msgspec.structs.astuple(response)[0]):

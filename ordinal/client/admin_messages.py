@@ -392,6 +392,10 @@ class Position(Struct, frozen=True):
 
     `collateral` is the part of `quantity` that is locked for short positions. It counts towards equity. `available` is
     the part that is free, as in the ledger's balance.
+
+    `average_price`, in the asset `quote`, is that of the net traded quantity: `quantity` minus `net_deposits`. `pnl` is
+    the gain from all trades in the asset, after fees, in the valuation's currency. `unrealized_pnl` is the part that
+    the open position has gained since its average price, and `realized_pnl` is the rest. Each is null if unknown.
     """
 
     asset: str
@@ -401,12 +405,18 @@ class Position(Struct, frozen=True):
     value: str | None
     collateral: str = "0"
     available: str | None = None
+    average_price: str | None = None
+    quote: str | None = None
+    unrealized_pnl: str | None = None
+    realized_pnl: str | None = None
+    pnl: str | None = None
 
 
 class Valuation(Struct, frozen=True, omit_defaults=True):
     """A member's positions, cash included, at the current marks. `pnl` is `equity` minus `net_deposits`.
 
-    `overdrawn` has the amounts by which it is beyond its credit lines, if that blocks it.
+    `overdrawn` has the amounts by which it is beyond its credit lines, if that blocks it. `closed_positions` are the
+    assets that it has traded and no longer has, with their PnL.
     """
 
     participant: str
@@ -416,6 +426,7 @@ class Valuation(Struct, frozen=True, omit_defaults=True):
     pnl: str
     positions: list[Position]
     overdrawn: dict[str, str] = {}
+    closed_positions: list[Position] = []
 
 
 class Standing(Struct, frozen=True, omit_defaults=True):

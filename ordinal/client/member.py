@@ -43,14 +43,16 @@ from ordinal.client.member_messages import (
     OrderEvent,
     OrderType,
     Settlement,
+    Statement,
+    StatementEntry,
     TimeInForce,
 )
 from ordinal.client.timed_streams import TimedStream
 
 __all__ = [
     "ApiError", "AsyncClient", "Balance", "Book", "Candle", "Client", "Fill", "Instrument", "Level", "MemberIdentity",
-    "News", "NewsEvent", "Order", "OrderEvent", "Position", "Positions", "RejectError", "Settlement", "Trade",
-    "to_frame",
+    "News", "NewsEvent", "Order", "OrderEvent", "Position", "Positions", "RejectError", "Settlement", "Statement",
+    "StatementEntry", "Trade", "to_frame",
 ]  # fmt: skip
 
 _Result = TypeVar("_Result")
@@ -116,7 +118,9 @@ class Balance(Response, frozen=True):
 class Position(Response, frozen=True):
     """The holding of one asset. `price` and `value` are None if no trade has given the asset a price.
 
-    `collateral` is the part of `quantity` that is locked for short positions.
+    `collateral` is the part of `quantity` that is locked for short positions. `average_price`, in the asset `quote`, is
+    that of `quantity` minus `net_deposits`. `pnl` is the gain from all trades in the asset, after fees. It is the sum
+    of `unrealized_pnl` and `realized_pnl`. Each of these is None if it is unknown.
     """
 
     asset: str
@@ -126,16 +130,25 @@ class Position(Response, frozen=True):
     value: Decimal | None
     collateral: Decimal = Decimal(0)
     available: Decimal | None = None
+    average_price: Decimal | None = None
+    quote: str | None = None
+    unrealized_pnl: Decimal | None = None
+    realized_pnl: Decimal | None = None
+    pnl: Decimal | None = None
 
 
 class Positions(Response, frozen=True):
-    """All holdings, cash included, valued in `currency`. `pnl` is `equity` minus `net_deposits`."""
+    """All holdings, cash included, valued in `currency`. `pnl` is `equity` minus `net_deposits`.
+
+    `closed_positions` are the assets that the participant has traded and no longer has.
+    """
 
     currency: str
     equity: Decimal
     net_deposits: Decimal
     pnl: Decimal
     positions: list[Position]
+    closed_positions: list[Position] = []
 
 
 class _Instruments(msgspec.Struct):
@@ -309,6 +322,22 @@ class AsyncClient:
     async def get_positions(self) -> Positions:
         """Return the participant's positions at the current marks, with its equity and PnL."""
         return await self._call("GET", "positions", Positions)
+
+    async def get_statement(self, first_day: date | str | None = None, last_day: date | str | None = None) -> Statement:
+        """Return every ledger entry from the first to the last trading day, newest first, between two balances.
+
+        Logs a warning, once per client, if retention has removed entries that may belong to those days.
+        """
+        query = {name: str(day) for name, day in (("first_day", first_day), ("last_day", last_day)) if day is not None}
+        read = partial(self._call, "GET", "statement", Statement, limit=str(messages.STATEMENT_TRANSACTIONS))
+        pages = [await read(**query)]
+        while (cursor := pages[-1].next) is not None:
+            pages.append(await read(**query, cursor=cursor))
+        if pages[-1].history_removed:
+            self._warn_once("get_statement: older entries may be missing, because the venue no longer has that history")
+        entries = [entry for page in pages for entry in page.entries]
+        opening = dict.fromkeys(pages[0].closing, Decimal(0)) | pages[-1].opening
+        return msgspec.structs.replace(pages[-1], opening=opening, entries=entries, closing=pages[0].closing)
 
     async def get_identity(self) -> MemberIdentity:
         """Return the token's participant, and whether the token may trade."""
@@ -613,6 +642,7 @@ class Client:
     list_fills = _block(AsyncClient.list_fills)
     get_balances = _block(AsyncClient.get_balances)
     get_positions = _block(AsyncClient.get_positions)
+    get_statement = _block(AsyncClient.get_statement)
     get_identity = _block(AsyncClient.get_identity)
     list_instruments = _block(AsyncClient.list_instruments)
     get_instrument = _block(AsyncClient.get_instrument)

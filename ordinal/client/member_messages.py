@@ -35,6 +35,12 @@ EventKind = Literal[
     "accepted", "rejected", "fill", "correction", "bust", "replaced", "canceled", "expired", "restated", "triggered",
     "reduced", "cancel_rejected", "replace_rejected", "settlement",
 ]  # fmt: skip
+EntryKind = Literal[
+    "trade", "fee", "bust", "correction", "settlement", "deposit", "withdrawal", "transfer", "reversal", "hold",
+    "release", "other",
+]  # fmt: skip
+STATEMENT_TRANSACTIONS = 200
+"""The largest `limit` of a page of a statement."""
 
 REMEDIES = {
     r"regex.*(quantity|price)`": 'allowed: decimal text such as "10.25", without a sign or an exponent',
@@ -264,6 +270,45 @@ class NewsList(Response, frozen=True):
 
     news: list[News]
     cursor: str | None
+
+
+class StatementEntry(Response, frozen=True):
+    """A change of one balance by the signed `amount`. The entries of one `transaction` took effect together.
+
+    `balance` is the total afterwards, of which holds and collateral have `locked`. A hold and its release have the
+    amount 0. `price` and `trade_id` are those of a trade, also for its fees. `reverses` is a reversed transaction.
+    """
+
+    transaction: int
+    time: datetime
+    kind: EntryKind
+    asset: str
+    amount: Decimal
+    balance: Decimal
+    locked: Decimal
+    symbol: str | None
+    price: Decimal | None
+    trade_id: str | None
+    memo: str | None
+    reverses: int | None
+
+
+class Statement(Response, frozen=True):
+    """Entries, newest first. In each asset, `opening` plus their amounts is `closing`.
+
+    Pass `next` as `cursor`, with the same days, for the older entries. It is null on the last page, whose `opening` is
+    that of the whole range, unless `history_removed` says that retention has removed entries which may belong to it.
+    The days begin at `start` and are over at `end`, in the venue's `time_zone`. Each is null if that day is not given.
+    """
+
+    start: datetime | None
+    end: datetime | None
+    time_zone: str
+    opening: dict[str, Decimal]
+    entries: list[StatementEntry]
+    closing: dict[str, Decimal]
+    next: str | None
+    history_removed: bool
 
 
 # --- WebSocket

@@ -1,5 +1,6 @@
 """The balances and positions of a sandbox's member API: a participant's deposits, and what its fills add up to."""
 
+from collections import Counter
 from collections.abc import Callable
 from decimal import Context, Decimal
 from pathlib import Path
@@ -7,9 +8,9 @@ from pathlib import Path
 import msgspec
 
 from ordinal.api.errors import ApiError
-from ordinal.exchange.records.amounts import EXACT_DECIMALS
+from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
 from ordinal.files import write_private_file
-from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked
+from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked, Holding
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.sandbox.proxy import Proxy
@@ -40,15 +41,25 @@ class SandboxValuer(Valuer):
         self._deposits[participant] = own | {asset: _EXACT.add(own.get(asset, 0), amount)}
         write_private_file(self._file, msgspec.json.encode(self._deposits).decode())
 
-    async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Balances:
+    async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Booked:
         """See Valuer. Nothing is reserved, because no order is checked against a balance."""
-        traded = self.proxy.driver.orders.holdings.sum_assets(participant, self._monitor.entities.last_settings)
+        positions = self.proxy.driver.orders.holdings.sum_positions(participant, self._monitor.entities.last_settings)
+        traded, holdings = Counter[str](), {}
+        for base, (cost, flows) in positions.items():
+            traded.update(flows)
+            price = None if cost.price is None else _format_exact(cost.price)
+            amounts = {asset: _format_exact(amount) for asset, amount in flows.items()}
+            holdings[base] = Holding(_format_exact(cost.quantity), price, cost.quote, amounts)
         deposits, balances = self._deposits.get(participant, {}), {}
         for asset in sorted({*traded, *deposits}):
             deposited = deposits.get(asset, Decimal(0))
             total = _format(_EXACT.add(deposited, _EXACT.scaleb(traded[asset], -EXACT_DECIMALS)))
             balances[asset] = Balance(total, "0", "0", total, "0", _format(deposited))
-        return Balances(participant, balances)
+        return Booked(Balances(participant, balances), {}, {}, None, holdings)
+
+
+def _format_exact(amount: Amount) -> str:
+    return _format(_EXACT.scaleb(int(amount), -EXACT_DECIMALS))
 
 
 def _format(amount: Decimal) -> str:

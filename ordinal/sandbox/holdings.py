@@ -2,7 +2,9 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 
+from ordinal.exchange.ledger.holdings import RESTATABLE_TRADES, Cost, Holding, Lot
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.entities import Instrument
 from ordinal.exchange.records.trading.fees import compute_fee
@@ -10,37 +12,66 @@ from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, Side
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
 
 
+@dataclass(slots=True)
+class _Traded:
+    """A participant's fills in one instrument. `fees` are by asset, and `lots` give the average price."""
+
+    bought: int = 0
+    paid: int = 0
+    fees: Counter[str] = field(default_factory=Counter)
+    lots: Holding = field(default_factory=Holding)
+
+    def add(self, report: Fill | FillAmended, lots: int, ticks: int, sign: int) -> None:
+        tick, tick_decimals, lot, lot_decimals = report.units
+        bought = sign * lots * lot if BOOK_SIDES[report.attributes.side] == Side.BUY else -sign * lots * lot
+        self.bought += to_exact(bought, lot_decimals)
+        self.paid += to_exact(bought * ticks * tick, lot_decimals + tick_decimals)
+        if (fee := report.fee) is not None:
+            amount = compute_fee(fee.rate, ticks, lots, report.units, fee.asset, fee.decimals).amount
+            self.fees[fee.asset] += sign * to_exact(int(amount), fee.decimals)
+
+
 class Holdings:
-    """Amounts are exact, as `to_exact` gives them. Each counter is by symbol, and `_fees` by asset."""
+    """Amounts are exact, as `to_exact` gives them."""
 
     def __init__(self) -> None:
-        self._bought: defaultdict[str, Counter[str]] = defaultdict(Counter)
-        self._paid: defaultdict[str, Counter[str]] = defaultdict(Counter)
-        self._fees: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        self._traded: defaultdict[str, defaultdict[str, _Traded]] = defaultdict(lambda: defaultdict(_Traded))
+        """By participant and symbol."""
 
     def book(self, report: Fill | FillAmended) -> None:
         """Apply a fill, a correction or a bust."""
+        traded = self._traded[report.participant][report.attributes.symbol]
+        before, recent = traded.bought, traded.lots.recent
         if isinstance(report, Fill):
-            self._add(report, report.last_qty, report.last_px, 1)
+            cause, ticks = report.cause, report.last_px
+            traded.add(report, report.last_qty, ticks, 1)
         else:
-            self._add(report, report.old_quantity, report.old_price, -1)
-            self._add(report, report.quantity, report.price, 1)
+            cause, ticks = report.trade_cause, report.price
+            traded.add(report, report.old_quantity, report.old_price, -1)
+            traded.add(report, report.quantity, ticks, 1)
+        tick, tick_decimals, _, _ = report.units
+        lot = Lot("", cause, report.trade_number, traded.bought - before, ticks * tick, tick_decimals, "")
+        is_second_side = bool(recent) and (recent[-1].cause, recent[-1].number) == (lot.cause, lot.number)
+        if is_second_side or isinstance(report, FillAmended):  # the two sides of a self-trade cancel out
+            traded.lots.restate(lot)
+            return
+        recent.append(lot)
+        if len(recent) == 2 * RESTATABLE_TRADES:
+            traded.lots.forget_older()
 
-    def _add(self, report: Fill | FillAmended, lots: int, ticks: int, sign: int) -> None:
-        tick, tick_decimals, lot, lot_decimals = report.units
-        participant, symbol = report.participant, report.attributes.symbol
-        bought = sign * lots * lot if BOOK_SIDES[report.attributes.side] == Side.BUY else -sign * lots * lot
-        self._bought[participant][symbol] += to_exact(bought, lot_decimals)
-        self._paid[participant][symbol] += to_exact(bought * ticks * tick, lot_decimals + tick_decimals)
-        if (fee := report.fee) is not None:
-            amount = compute_fee(fee.rate, ticks, lots, report.units, fee.asset, fee.decimals).amount
-            self._fees[participant][fee.asset] += sign * to_exact(int(amount), fee.decimals)
-
-    def sum_assets(self, participant: str, instruments: Mapping[str, Instrument]) -> Counter[str]:
-        """Return the amount of each asset that a participant has gained by trading."""
-        totals: Counter[str] = Counter()
-        for symbol, bought in self._bought.get(participant, Counter()).items():
-            totals[instruments[symbol].base_asset] += bought
-            totals[instruments[symbol].quote_asset] -= self._paid[participant][symbol]
-        totals.subtract(self._fees.get(participant, Counter()))
-        return totals
+    def sum_positions(
+        self, participant: str, instruments: Mapping[str, Instrument]
+    ) -> dict[str, tuple[Cost, Counter[str]]]:
+        """Return, by base asset, the cost of a participant's position and what its trades have added to each asset."""
+        positions: dict[str, tuple[Cost, Counter[str]]] = {}
+        for symbol, traded in self._traded.get(participant, {}).items():
+            base, quote = instruments[symbol].base_asset, instruments[symbol].quote_asset
+            found = traded.lots.earlier.add(traded.lots.recent)
+            cost, flows = Cost(found.quantity, found.price, quote), Counter({base: traded.bought})
+            flows[quote] -= traded.paid
+            flows.subtract(traded.fees)
+            if base in positions:  # the order of the trades in its several instruments is not known
+                flows.update(positions[base][1])
+                cost = Cost(flows[base])
+            positions[base] = cost, flows
+        return positions

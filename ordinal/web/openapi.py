@@ -32,6 +32,8 @@ _ERROR_CODES = (
     "not_found",
     "unknown_symbol",
     "unknown_order",
+    "history_removed",
+    "history_damaged",
     "overloaded",
     "internal_error",
     "not_ready",

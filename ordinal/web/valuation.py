@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from decimal import Context, Decimal, localcontext
+from decimal import ROUND_HALF_UP, Context, Decimal, localcontext
 from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
@@ -20,7 +20,8 @@ from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAU
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked
+from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked, Holding
+from ordinal.gateway.messages.value_texts import AVG_PX_DECIMALS
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicSeconds
@@ -64,6 +65,14 @@ class Prices(NamedTuple):
         """Round an amount of the currency to its scale, half to even."""
         rounded = _EXACT.quantize(value, Decimal(1).scaleb(-self.scale))
         return f"{rounded or abs(rounded):f}"  # never -0.00
+
+    def format_sum(self, amounts: Mapping[str, Decimal]) -> str | None:
+        """Return the rounded value of amounts by asset, or None if that needs a price which is unknown."""
+        needed = {asset: amount for asset, amount in amounts.items() if amount}
+        if not needed.keys() <= self.by_asset.keys():
+            return None
+        with localcontext(_EXACT):
+            return self.format_value(sum((it * self.by_asset[asset] for asset, it in needed.items()), Decimal(0)))
 
 
 class Standings(NamedTuple):
@@ -172,18 +181,54 @@ def sum_balances(participant: str, balances: Mapping[str, Balance], prices: Pric
     return Standing(0, participant, format_value(equity), format_value(deposits), format_value(pnl), unpriced)
 
 
-def value_balances(participant: str, balances: Mapping[str, Balance], prices: Prices) -> Valuation:
+def value_balances(
+    participant: str, balances: Mapping[str, Balance], holdings: Mapping[str, Holding], prices: Prices
+) -> Valuation:
     """Return a member's totals and positions."""
-    positions = []
+    positions, closed = [], []
     for asset, balance in balances.items():
         quantity, price = Decimal(balance.total), prices.by_asset.get(asset)
+        value = None if price is None else prices.format_sum({asset: quantity})
+        price_or_none = None if price is None else f"{price:f}"
+        parts = balance.collateral, balance.available
+        position = Position(asset, balance.total, balance.net_deposits, price_or_none, value, *parts)
+        if asset in holdings:
+            position = _add_pnl(position, holdings[asset], prices)
         if quantity or Decimal(balance.net_deposits):
-            value = None if price is None else prices.format_value(_EXACT.multiply(quantity, price))
-            price_or_none = None if price is None else f"{price:f}"
-            parts = balance.collateral, balance.available
-            positions.append(Position(asset, balance.total, balance.net_deposits, price_or_none, value, *parts))
+            positions.append(position)
+        elif position.pnl is not None:
+            closed.append(position)
     totals = sum_balances(participant, balances, prices)
-    return Valuation(participant, prices.currency, totals.equity, totals.net_deposits, totals.pnl, positions)
+    return Valuation(
+        participant, prices.currency, totals.equity, totals.net_deposits, totals.pnl, positions, closed_positions=closed
+    )
+
+
+def _add_pnl(position: Position, holding: Holding, prices: Prices) -> Position:
+    """Return a position with as much of its average price and PnL as is known."""
+    flows = None if holding.flows is None else {asset: Decimal(it) for asset, it in holding.flows.items()}
+    position = replace(position, pnl=None if flows is None else prices.format_sum(flows))
+    traded = _EXACT.subtract(Decimal(position.quantity), Decimal(position.net_deposits))
+    if traded != Decimal(holding.quantity):  # the asset has also paid for trades or fees, which have no price in it
+        return position
+    gain: dict[str, Decimal] = {}
+    if traded:
+        if holding.average_price is None or holding.quote is None:
+            return position
+        average = Decimal(holding.average_price)
+        gain = {position.asset: traded, holding.quote: _EXACT.multiply(traded, average).copy_negate()}
+        position = replace(position, average_price=_format_average(average), quote=holding.quote)
+    realized = None
+    if flows is not None:
+        rest = {asset: _EXACT.subtract(flows.get(asset, 0), gain.get(asset, 0)) for asset in flows.keys() | gain.keys()}
+        realized = prices.format_sum(rest)
+    return replace(position, unrealized_pnl=prices.format_sum(gain), realized_pnl=realized)
+
+
+def _format_average(price: Decimal) -> str:
+    """Round half up to the decimals of an order's average price, or to as many significant digits if that is finer."""
+    places = max(AVG_PX_DECIMALS, AVG_PX_DECIMALS - 1 - price.adjusted())
+    return f"{price.quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP, _EXACT).normalize(_EXACT):f}"
 
 
 def rank_by_pnl(members: Iterable[Standing]) -> list[Standing]:
@@ -232,11 +277,11 @@ class MonitorLedger:
 
         return await self.read(ask)
 
-    async def wait_for_balances(self, account: str, is_current: Callable[[Booked], bool]) -> Balances:
+    async def wait_for_balances(self, account: str, is_current: Callable[[Booked], bool]) -> Booked:
         """Return the first balances of an account that are current. Raises ApiError if every service stays behind."""
         is_behind = False
 
-        async def poll(service: LedgerClient) -> Balances:
+        async def poll(service: LedgerClient) -> Booked:
             nonlocal is_behind
             started = time.monotonic()
             while not is_current(booked := await service.get_booked(account)):
@@ -244,7 +289,7 @@ class MonitorLedger:
                     is_behind = True
                     raise ApiError("unreachable", "this service is behind")  # this code selects the next one
                 await asyncio.sleep(max(_SHORTEST_PAUSE_S, waited_s / 4))
-            return booked.balances
+            return booked
 
         try:
             return await self.read(poll)
@@ -289,15 +334,19 @@ class Valuer:
             raise ApiError("not_found", f"no participant {participant!a}; `admin participant list` shows them")
         return self.value(await self.read_balances(participant))
 
-    def value(self, found: Balances) -> Valuation:
+    def value(self, booked: Booked) -> Valuation:
         """Return the valuation of a participant's balances."""
-        return replace(value_balances(found.account, found.balances, self._get_prices()), overdrawn=found.overdrawn)
+        found = booked.balances
+        valuation = value_balances(found.account, found.balances, booked.holdings, self._get_prices())
+        return replace(valuation, overdrawn=found.overdrawn)
 
-    async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Balances:
+    async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Booked:
         """Return a participant's balances, once they satisfy any `is_current`. This needs no market data."""
-        if is_current is None or self._monitor.entities.rules < Rules.RELEASE_1_1:  # release 1.0 lacks `get_booked`
-            return await self.ledger.read(lambda ledger: read_member_balances(ledger, participant))
-        return await self.ledger.wait_for_balances(participant, is_current)
+        if self._monitor.entities.rules < Rules.RELEASE_1_1:  # release 1.0 lacks `get_booked`
+            return Booked(
+                await self.ledger.read(lambda ledger: read_member_balances(ledger, participant)), {}, {}, None
+            )
+        return await self.ledger.wait_for_balances(participant, is_current or (lambda booked: True))
 
     async def rank_members(self) -> Standings:
         """Return the ranking of all participants. Requests share one result, or one failure, for a short time."""

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Generic, NamedTuple, TypeVar
 
 from ordinal.exchange.fair_queue import PacedQueue
+from ordinal.exchange.ledger.holdings import Holding
 from ordinal.exchange.ledger.service.errors import (
     HistoryUnavailableError,
     InvalidRequestError,
@@ -227,6 +228,14 @@ class LedgerQueries:
             locked, net_deposits = collateral.get(asset, 0), int(stored.net_deposits.get(asset, 0))
             balances[asset] = Balance(int(total), int(held) - locked, reserved, line, net_deposits, locked)
         return balances
+
+    def holdings(self, account: str) -> Mapping[str, Holding]:
+        """Return an account's trades by base asset."""
+        return self._state.holdings.get(account, {})
+
+    def last_transaction(self, account: str) -> int:
+        """Return the id of an account's latest transaction with an entry, or 0."""
+        return self._require_account(account).last_id
 
     def overdrafts(self, account: str) -> dict[str, int]:
         """Return the minor units by which a credit-checked participant is beyond its lines, by asset."""

@@ -46,9 +46,9 @@ class LedgerView:
         transactions = list(map(decode_transaction, payloads[max(0, self.count - first) :]))
         last_id = self._last_id
         for transaction in transactions:
-            if transaction.id != (expected := next_transaction_id(last_id, transaction.operation)):
-                raise ReadGapError(f"{TRANSACTIONS}: got id {transaction.id}, expected {expected}")
-            last_id = expected
+            if transaction.id != last_id + 1 and transaction.id != next_transaction_id(last_id, transaction.operation):
+                raise ReadGapError(f"{TRANSACTIONS}: got id {transaction.id}, expected {last_id + 1}")
+            last_id = transaction.id
         self._last_id = last_id
         self.count += len(transactions)
         self._unapplied += transactions

@@ -262,7 +262,7 @@ class Transactor:
             return
         if (
             type(record) is TradeExecuted
-            and TRADE_FEE not in ledger.registry
+            and (TRADE_FEE not in ledger.state.functions or TRADE_FEE not in ledger.registry)  # the first is faster
             and (plain := build_plain_trade(ledger.state, record))
         ):
             entries, details = plain

@@ -52,7 +52,15 @@ class OrdersQuery(Request, frozen=True, tag="orders"):
     """Asks for the latest accepted orders."""
 
 
-LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery
+class BalancesQuery(Request, frozen=True, tag="balances"):
+    """Asks for an account's balances before `time`, by default the latest, or just after `transaction`."""
+
+    account: str
+    time: datetime | None
+    transaction: int | None = None
+
+
+LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery | BalancesQuery
 
 
 class LogQueryRunner:

@@ -18,9 +18,10 @@ from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import open_status_client
+from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
 from ordinal.exchange.record_text import UNIX_EPOCH, price_text, printable, quantity_text, time_text
 from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.partitions import CLEARING, PartitionKind
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import trade_tape
@@ -32,6 +33,7 @@ from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.child_query import answer_query
+from ordinal.gateway.ledger_api.statements import PastBalances, find_past_balances
 from ordinal.gateway.message_log.files import (
     ChunkKind,
     MessageLogEntry,
@@ -46,7 +48,7 @@ from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
 from ordinal.polling import PartitionPoller
 from ordinal.times import MICROSECOND_NS, UtcNs
-from ordinal.web.console.log_queries import BookQuery, LogQuery, MessagesQuery, TraceQuery
+from ordinal.web.console.log_queries import BalancesQuery, BookQuery, LogQuery, MessagesQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     MatchRow,
     MessageList,
@@ -140,6 +142,12 @@ class _SettledLog:
         last = next(self.log.records(partition, Position(max(end - 1, 0)), end), None)
         return None if last is None else time_text(last.sequencing_time)
 
+    def replay_balances(self, query: BalancesQuery) -> PastBalances:
+        time_ns = (
+            None if query.time is None else (query.time - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
+        )
+        return find_past_balances(self.log, query.account, self.ends[CLEARING], time_ns, query.transaction)
+
     def list_orders(self) -> OrderList:
         orders = [order for partition in self.symbol_partitions for order in self._read_orders(partition)]
         return OrderList(sorted(orders, key=lambda order: order.time)[::-1][:_LATEST_ORDERS])
@@ -221,7 +229,7 @@ def _open_log(config: ProcessConfig) -> _SettledLog:
     return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), log, ends)
 
 
-def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList | MessageList:
+def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList | MessageList | PastBalances:
     """Run a query in this process. Raises ApiError."""
     if isinstance(query, MessagesQuery):
         return _list_messages(config, query)
@@ -229,7 +237,11 @@ def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | Orde
         log = _open_log(config)
         if isinstance(query, TraceQuery):
             return log.trace(query)
+        if isinstance(query, BalancesQuery):
+            return log.replay_balances(query)
         return log.replay_book(query) if isinstance(query, BookQuery) else log.list_orders()
+    except HistoryUnavailableError as error:
+        raise ApiError(error.code, str(error)) from error
     except UsageError as error:
         raise ApiError("invalid_request", printable(str(error))) from error
     except UnreachableError as error:

@@ -64,7 +64,7 @@ _EVENTS: Mapping[type, EventKind] = {
 _NO_OPTIONS = OrderOptions()
 
 
-def _as_number(text: str) -> Decimal:
+def as_number(text: str) -> Decimal:
     """Keep a number as text. Its JSON is that of a Decimal, except that a small Decimal would get an exponent."""
     return cast(Decimal, text)
 
@@ -109,7 +109,7 @@ def present_order(partition: str, record: OrderState) -> Order:
         filled, leaves = record.cum_qty, record.leaves_qty
         reason = record.reason.name if type(record) is tape.OrderCanceled else ""
         if filled:
-            average = _as_number(average_price(record.notional, filled, units))
+            average = as_number(average_price(record.notional, filled, units))
     return Order(
         format_order_id(partition, record.order_position),
         record.cl_ord_id,
@@ -117,20 +117,20 @@ def present_order(partition: str, record: OrderState) -> Order:
         "buy" if attributes.side == Side.BUY else "sell",
         ORDER_TYPES.get(attributes.order_type),
         TIMES_IN_FORCE.get(attributes.time_in_force),
-        _as_number(texts.quantities[attributes.quantity]),
-        None if attributes.price is None else _as_number(texts.prices[attributes.price]),
-        _as_number(texts.prices[options.stop_price]) if options.stop_price else None,
+        as_number(texts.quantities[attributes.quantity]),
+        None if attributes.price is None else as_number(texts.prices[attributes.price]),
+        as_number(texts.prices[options.stop_price]) if options.stop_price else None,
         options.post_only,
         attributes.account,
         derive_status(record),
-        _as_number(texts.quantities[filled]),
-        _as_number(texts.quantities[leaves]),
+        as_number(texts.quantities[filled]),
+        as_number(texts.quantities[leaves]),
         average,
         reason or None,
         record.session,
         _present_time(record.transact_time),
-        _as_number(texts.quantities[options.max_floor]) if options.max_floor else None,
-        _as_number(texts.quantities[options.min_qty]) if options.min_qty else None,
+        as_number(texts.quantities[options.max_floor]) if options.max_floor else None,
+        as_number(texts.quantities[options.min_qty]) if options.min_qty else None,
         _present_time(options.expire_time) if options.expire_time else None,
         _present_date(options.expire_date) if options.expire_date else None,
         None if options.self_trade_mode is None else SELF_TRADE_MODES[options.self_trade_mode],
@@ -142,7 +142,7 @@ def present_order(partition: str, record: OrderState) -> Order:
 def _present_unread_order(partition: str, record: tape.OrderRejected) -> Order:
     """Return an order that has no ticks and lots, with the amounts that its reject repeats."""
     fields = (field.partition("=") for field in record.amounts.decode("latin-1").split("\x01"))
-    amounts = {tag: _as_number(value) for tag, _, value in fields}
+    amounts = {tag: as_number(value) for tag, _, value in fields}
     return Order(
         order_id=format_order_id(partition, record.order_position),
         client_order_id=record.cl_ord_id,
@@ -156,8 +156,8 @@ def _present_unread_order(partition: str, record: tape.OrderRejected) -> Order:
         post_only=False,
         account=record.account,
         status="rejected",
-        filled_quantity=_as_number("0"),
-        open_quantity=_as_number("0"),
+        filled_quantity=as_number("0"),
+        open_quantity=as_number("0"),
         average_price=None,
         reason=record.reject_reason.name,
         session=record.session,
@@ -177,7 +177,7 @@ def present_fill(partition: str, record: user_feed.Fill | user_feed.FillAmended)
     texts, fee, amount = UNIT_TEXTS[record.units], record.fee, None
     if fee is not None:
         units = int(fee.amount) if quantity else 0  # the record of a bust has the fee that is reversed
-        amount = _as_number("-" * (units < 0) + decimal_text(abs(units), fee.decimals).decode())
+        amount = as_number("-" * (units < 0) + decimal_text(abs(units), fee.decimals).decode())
     return Fill(
         kind=kind,
         exec_id=format_exec_id(partition, record.cause, record.ordinal),
@@ -186,8 +186,8 @@ def present_fill(partition: str, record: user_feed.Fill | user_feed.FillAmended)
         client_order_id=record.cl_ord_id,
         symbol=record.attributes.symbol,
         side="buy" if record.attributes.side == Side.BUY else "sell",
-        quantity=_as_number(texts.quantities[quantity]),
-        price=_as_number(texts.prices[price]),
+        quantity=as_number(texts.quantities[quantity]),
+        price=as_number(texts.prices[price]),
         liquidity=_LIQUIDITY[record.liquidity],
         fee=amount,
         fee_asset=None if fee is None else fee.asset,
@@ -210,7 +210,7 @@ def present_news(record: NewsDelivered) -> News:
 
 def present_settlement(record: tape.PositionSettled) -> Settlement:
     """Return a position that was paid out."""
-    position, price, payment = map(_as_number, (record.position, record.price, record.payment))
+    position, price, payment = map(as_number, (record.position, record.price, record.payment))
     return Settlement(record.symbol, position, price, payment, record.quote)
 
 

@@ -24,25 +24,29 @@ from ordinal.client.member_messages import (
     NewOrder,
     Order,
     Orders,
+    Statement,
     SymbolText,
 )
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.routes import ANYONE, Route, encode_slice
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
-from ordinal.gateway.ledger_api.responses import Balances
+from ordinal.gateway.ledger_api.responses import Balances, Booked
 from ordinal.web.member_api.booking import is_booked
 from ordinal.web.member_api.fills import read_fills
 from ordinal.web.member_api.members import present_member
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.presenter import OrderState, present_order
 from ordinal.web.member_api.reports import BATCH_RECORDS, format_cursor
+from ordinal.web.member_api.statement import StatementQuery, StatementReader
 from ordinal.web.valuation import Valuer
 
 READ_COST = 20
 """The number of requests that a list counts as."""
 _BALANCES_COST = 5
 """The same for balances and positions, which are short, and which a bot may read before each order."""
+_ENTRIES_PER_REQUEST = 2
+"""The entries of a statement that count as one more request."""
 
 
 class Context(NamedTuple):
@@ -51,6 +55,7 @@ class Context(NamedTuple):
     token: Token
     desk: OrderDesk
     valuer: Valuer
+    statements: StatementReader
     charge: Callable[[int], None]
     turns: PacedQueue
     """For work that is too long to do at once."""
@@ -60,7 +65,7 @@ class Context(NamedTuple):
         """Whose turns the request takes."""
         return name_holder(self.token)
 
-    async def read_balances(self) -> Balances:
+    async def read_balances(self) -> Booked:
         """Return the participant's balances, once the ledger has booked all the trades that were reported."""
         # Later trades are left out, or a member that trades all the time would never get an answer.
         reported = {partition: stream.trades for partition, stream in self.desk.reports.streams.items()}
@@ -160,7 +165,7 @@ async def list_fills(context: Context, parameters: _FillsQuery) -> Fills:
 
 async def get_own_balances(context: Context, parameters: Request) -> Balances:
     """Return the participant's balances. They include every fill that was reported before this request."""
-    return await context.read_balances()
+    return (await context.read_balances()).balances
 
 
 async def get_own_positions(context: Context, parameters: Request) -> Valuation:
@@ -169,6 +174,14 @@ async def get_own_positions(context: Context, parameters: Request) -> Valuation:
     They include every fill that was reported before this request.
     """
     return context.valuer.value(await context.read_balances())
+
+
+async def get_own_statement(context: Context, parameters: StatementQuery) -> Statement:
+    """List the changes of the participant's balances in a range of trading days, newest first, between two balances."""
+    participant = present_member(context.token).participant
+    statement = await context.statements.read(participant, parameters, context.read_balances)
+    context.charge(len(statement.entries) // _ENTRIES_PER_REQUEST)
+    return statement
 
 
 async def list_demo_tokens(tokens: Tokens, parameters: Request) -> DemoTokens:
@@ -189,12 +202,14 @@ MEMBER_ROUTES = (
     Route("GET", "/api/v1/fills", list_fills, "viewer", scoped=True),
     Route("GET", "/api/v1/balances", get_own_balances, "viewer", scoped=True),
     Route("GET", "/api/v1/positions", get_own_positions, "viewer", scoped=True),
+    Route("GET", "/api/v1/statement", get_own_statement, "viewer", scoped=True),
 )
 DEMO_TOKENS_ROUTE = Route("GET", "/api/v1/demo-tokens", list_demo_tokens, ANYONE)
 
 COSTS = {
     list_own_orders: READ_COST,
     list_fills: READ_COST,
+    get_own_statement: READ_COST,
     get_own_balances: _BALANCES_COST,
     get_own_positions: _BALANCES_COST,
 }

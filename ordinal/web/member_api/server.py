@@ -18,11 +18,13 @@ from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.tokens import authenticate, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicNs
+from ordinal.web.console.log_queries import LogQueryRunner
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.news import NEWS_ROUTE, NewsContext
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.routes import COSTS, DEMO_TOKENS_ROUTE, MEMBER_ROUTES, READ_COST, Context
+from ordinal.web.member_api.statement import StatementReader
 from ordinal.web.valuation import Valuer
 
 MEMBER_TOKEN_BYTES = 4 * 1024 * 1024
@@ -40,6 +42,9 @@ class MemberApi:
         self._monitor = monitor
         self._members = members
         self._valuer = valuer
+        self._statements = StatementReader(
+            valuer.ledger, LogQueryRunner(monitor.config), lambda: monitor.entities.calendar
+        )
         self._timeout_ms = timeout_ms
         self._turns = PacedQueue(_BACKLOG_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
         limits = RequestLimits(MEMBER_MESSAGE_BYTES, MEMBER_TOKEN_BYTES, timeout_ms)
@@ -71,7 +76,7 @@ class MemberApi:
         self, route: Route, access: TokenAccess, parameters: Iterable[tuple[str, str]], body: bytes
     ) -> bytes | CsvFile:
         desk = access.open_desk(COSTS.get(route.handler, 1))
-        context = Context(access.token, desk, self._valuer, access.charge, self._turns)
+        context = Context(access.token, desk, self._valuer, self._statements, access.charge, self._turns)
         return await _run_charged(access, desk, partial(route.call, context, parameters, body), route.method == "GET")
 
     async def _serve_news(self, route: Route, request: web.Request) -> web.StreamResponse:

@@ -73,6 +73,7 @@ def test_steps_show_in_events_balances_and_positions(venue: TemporaryVenue, bot:
     assert read_totals(bot) == {"BTC": "1", "USD": "59000"}
     positions = bot.get_positions()
     assert (positions.net_deposits, [it.quantity for it in positions.positions]) == (100_000, [1, 59_000])
+    assert [(it.average_price, it.realized_pnl) for it in positions.positions] == [(41_000, 0), (None, None)]
     venue.run_step("A", "restate", quantity=3)
     assert bot.replace(order.order_id, quantity=5).open_quantity == 4
     venue.run_step(order.order_id, "cancel")

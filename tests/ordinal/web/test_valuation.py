@@ -100,7 +100,7 @@ def test_deposits_are_not_pnl_and_an_asset_without_a_price_counts_as_zero() -> N
         "ALFA": balance("90", "100"), "GONE": balance("0", "0"), "NEW": balance("5", "5"),
         "USD": balance("110.00", "0.00"),
     }  # fmt: skip
-    assert value_balances("ACME", balances, prices) == Valuation(
+    assert value_balances("ACME", balances, {}, prices) == Valuation(
         "ACME", "USD", "1010.45", "1000.50", "9.95",
         [
             Position("ALFA", "90", "100", "10.005", "900.45", "0", "90"),
@@ -143,9 +143,9 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
 
 def test_valuation_and_ranking_commands(venue: RunningVenue) -> None:
     assert administer(venue, "valuation", "ACME").splitlines() == [
-        "asset  quantity  net_deposits  price   value",
-        "BETA         40             0  10.10  404.00",
-        "USD      604.00       1000.00      1  604.00",
+        "asset  quantity  net_deposits  price   value  average_price   pnl",
+        "BETA         40             0  10.10  404.00            9.9  8.00",
+        "USD      604.00       1000.00      1  604.00              -     -",
         "equity 1008.00, net deposits 1000.00, PnL 8.00 USD",
     ]
     assert json.loads(administer(venue, "ranking", "--search", "bol", "--json")) == {

@@ -2,7 +2,7 @@
 
 const TOKEN_CODES = ["unauthorized", "forbidden"];
 const OPERATOR_PATH = /^(operator|admin)\//;
-const MEMBER_PATH = /^(member|orders|fills|balances|positions)\b/;
+const MEMBER_PATH = /^(member|orders|fills|balances|positions|statement)\b/;
 const VERDICT_STATUSES = [400, 409, 422]; // these depend on the request itself
 const ADMISSION_CODES = ["THROTTLED", "GATE_CLOSED", "NOT_ENTITLED"]; // but these depend on the moment
 const TIMEOUT_MS = 5000;
@@ -85,15 +85,15 @@ async function request(path, options) {
 }
 
 /** GET a path below /api/v1/ and return its JSON. Throws ApiError, or the signal's reason once it is aborted. */
-export async function get(path, query, signal) {
+export async function get(path, query, signal, timeoutMs = TIMEOUT_MS) {
   const isOperators = OPERATOR_PATH.test(path);
   // The monitor limits the time of operator queries, some of which are slow.
-  const limit = () => (isOperators ? signal : AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]));
+  const limit = () => (isOperators ? signal : AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]));
   try {
     return await inTurn(() => request(`${path}?${new URLSearchParams(query)}`, { signal: limit() }));
   } catch (error) {
     signal.throwIfAborted();
-    if (error.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal));
+    if (error.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal, timeoutMs));
     if (isOperators && TOKEN_CODES.includes(error.code))
       dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
     throw error;

@@ -102,6 +102,8 @@ async function showLeaderboardLink() {
 
 function showUser() {
   patch(document.getElementById("user"), memberToken.get() || operatorToken.get() ? "Signed in" : "Sign in");
+  const isMember = Boolean(memberToken.get()) && !operatorToken.get();
+  for (const link of document.querySelectorAll("nav [data-operator]")) link.hidden = isMember;
 }
 
 function focusSearch(event) {

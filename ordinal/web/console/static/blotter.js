@@ -5,8 +5,10 @@ import { closeButton, openDialog } from "./dialog.js";
 import { el, patch } from "./dom.js";
 import { grouped, listAmounts, subtract, timeOfDay, toLabel } from "./format.js";
 import { KEPT_FILLS } from "./member.js";
+import { announceFill } from "./notices.js";
 import { openSignIn } from "./sign-in.js";
-import { decimalInput, describeOrder, describeReject } from "./ticket.js";
+import { Statement } from "./statement.js";
+import { decimalInput, describeOrder, describeReject, formatAverage } from "./ticket.js";
 import {
   actionButton,
   amount,
@@ -63,10 +65,12 @@ const SETTLEMENT_COLUMNS = [
 let tab = "orders"; // kept when the user leaves the view
 
 /** Return the panel. `report` shows the outcome of a request beside the ticket. */
-export function showBlotter(member, report) {
+export function showBlotter(member, report, signal) {
   const [tabs, tools, body] = [el("div", { role: "group", "aria-label": "Show" }), el("div.tools"), scroller()];
   const filter = searchBox("Filter by symbol");
   const node = el("section.panel.blotter", { "aria-label": "Blotter" }, el("header", tabs, tools, filter), body);
+  const statement = new Statement(signal);
+  node.append(statement.node);
 
   function render() {
     const titles = {
@@ -74,6 +78,7 @@ export function showBlotter(member, report) {
       fills: "Fills",
       positions: "Positions",
       ...((member.settlements.length > 0 || tab === "settlements") && { settlements: "Settlements" }),
+      statement: "Statement",
     };
     const tabButton = ([value, title]) =>
       el("button.tab", { "data-action": "tab", value, "aria-pressed": String(value === tab) }, title);
@@ -86,8 +91,12 @@ export function showBlotter(member, report) {
       pnl && el("span.pnl", el("span.muted", "PnL "), profit(pnl), ` ${currency}`),
       member.mayTrade && member.orders.size > 0 && actionButton("cancelAll", "Cancel all"),
     );
-    patch(body, member.participant ? listRows(member, filter.value.trim().toLowerCase()) : invite(member));
-    filter.hidden = !member.participant;
+    const hasStatement = tab === "statement" && Boolean(member.participant);
+    statement.setShown(hasStatement);
+    [body.hidden, filter.hidden] = [hasStatement, hasStatement || !member.participant];
+    if (!body.hidden) {
+      patch(body, member.participant ? listRows(member, filter.value.trim().toLowerCase()) : invite(member));
+    }
     body.classList.toggle("outdated", Boolean(member.participant) && !member.isLive);
   }
 
@@ -114,6 +123,7 @@ export function showBlotter(member, report) {
   });
   filter.addEventListener("input", render);
   member.addEventListener("change", render);
+  member.addEventListener("fill", ({ detail }) => announceFill(detail));
   member.addEventListener("settlement", ({ detail }) => report(describeSettlement(detail)));
   render();
   return node;
@@ -145,7 +155,7 @@ function listRows({ orders, fills, settlements, valuation, mayTrade }, filter) {
       [...orders.values()].reverse(),
     ],
     fills: () => [FILL_COLUMNS, applyAmendments(fills)],
-    positions: () => [positionColumns(valuation), valuation.positions],
+    positions: () => [positionColumns(valuation), [...valuation.positions, ...(valuation.closed_positions ?? [])]],
     settlements: () => [SETTLEMENT_COLUMNS, settlements],
   }[tab]();
   const rows = all.filter((row) => (row.symbol ?? row.asset).toLowerCase().includes(filter));
@@ -164,9 +174,17 @@ function positionColumns({ currency, positions }) {
     ["Net traded", (row) => profit(subtract(row.quantity, row.net_deposits)), "number"],
     ["Balance", (row) => amount(row.quantity), "aside.number"],
     ...(positions.some((row) => Number(row.collateral)) ? COLLATERAL_COLUMNS : []),
+    ["Average price", (row) => describeAverage(row, currency), "number"],
     ["Mark", (row) => grouped(row.price), "number"],
     [`Value (${currency})`, (row) => amount(row.value), "number"],
+    ["Unrealized", (row) => profit(row.unrealized_pnl), "number"],
+    ["PnL", (row) => profit(row.pnl), "number"],
   ];
+}
+
+function describeAverage({ average_price: average, quote, price }, currency) {
+  if (average == null) return null;
+  return quote === currency ? formatAverage(average, price) : `${grouped(average)} ${quote}`;
 }
 
 /** Return one row per fill, with its latest correction. A busted one keeps its quantity, to be struck out. */

@@ -9,7 +9,7 @@ const VALUATION_MS = 2000;
 const BOOKING_MS = 300; // the ledger books a trade shortly after its fill
 const REDRAW_MS = 50;
 
-/** Dispatches "change", and "settlement" for a payout. It only reads, so a reconnect cannot send an order. */
+/** Dispatches "change", "fill", and "settlement" for a payout. It only reads, so a reconnect cannot send an order. */
 export class Member extends EventTarget {
   participant = null;
   displayName = null;
@@ -27,6 +27,8 @@ export class Member extends EventTarget {
   valuation = null;
   /** The orders of the latest events, newest first. */
   #orderEvents = [];
+  /** The ExecID of the latest fill, or null without one. It is undefined before the first snapshot. */
+  #latestFill;
   #signal;
   #redraw = null;
   #booking = null;
@@ -63,7 +65,7 @@ export class Member extends EventTarget {
       if (error.status !== 401 && error.status !== 403) return;
       this.problem = error.status === 401 ? "The venue does not know this token." : error.message;
       [this.participant, this.orders, this.fills, this.valuation] = [null, new Map(), [], null];
-      this.settlements = [];
+      [this.settlements, this.#latestFill] = [[], undefined];
       memberToken.clear();
       dispatchEvent(new Event("userchange"));
       rejected.abort();
@@ -89,6 +91,10 @@ export class Member extends EventTarget {
     const { orders, cursor } = await get("orders", {}, signal);
     const { fills, settlements } = await get("fills", { cursor, limit: KEPT_FILLS }, signal);
     [this.fills, this.settlements] = [fills, settlements];
+    const known = fills.findIndex((fill) => fill.exec_id === this.#latestFill);
+    const missed = this.#latestFill === undefined ? [] : fills.slice(0, known < 0 ? undefined : known);
+    missed.toReversed().forEach((fill) => this.#noteFill(fill));
+    this.#latestFill = fills[0]?.exec_id ?? null;
     this.orders = new Map(orders.map((order) => [order.order_id, order]));
     this.#changed();
     await readStream(cursor, (message) => this.#receive(message, signal), signal);
@@ -101,6 +107,7 @@ export class Member extends EventTarget {
     else if (order) this.orders.delete(order.order_id);
     if (order) this.#orderEvents = [order, ...this.#orderEvents.slice(0, KEPT_FILLS - 1)];
     if (fill) this.fills = [fill, ...this.fills.slice(0, KEPT_FILLS - 1)];
+    if (fill) this.#noteFill(fill);
     if (settlement) {
       this.settlements = [settlement, ...this.settlements.slice(0, KEPT_FILLS - 1)];
       this.dispatchEvent(new CustomEvent("settlement", { detail: settlement }));
@@ -118,6 +125,11 @@ export class Member extends EventTarget {
       );
     }
     this.#changed();
+  }
+
+  #noteFill(fill) {
+    this.#latestFill = fill.exec_id;
+    this.dispatchEvent(new CustomEvent("fill", { detail: fill }));
   }
 
   async #value(signal) {

@@ -25,6 +25,15 @@ export function parseDecimal(text, step) {
   return fraction ? `${units}.${fraction}` : units;
 }
 
+/** Like `parseDecimal`, but return text that is no number as it is. */
+export function tidyDecimal(text, step) {
+  try {
+    return parseDecimal(text, step);
+  } catch {
+    return text;
+  }
+}
+
 function toAscii(text) {
   const toDigit = (character) => {
     const value = ZEROS.map((zero) => character.codePointAt(0) - zero).find((it) => it >= 0 && it <= 9);

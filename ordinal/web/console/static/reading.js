@@ -1,21 +1,13 @@
 // A click must not act on something that changed before the user could read it (decision 166).
 
-import { patch } from "./dom.js";
+import { announce } from "./notices.js";
 
 /** The time that a user needs to notice a change and to hold back a click. */
 export const READ_MS = 1000;
-const NOTICE_MS = 6000;
+/** After an order, its button stays locked for this long, even if the venue answers sooner. */
+export const DOUBLE_CLICK_MS = 600;
 const ROW_BUTTONS = "tr [data-action], button.instrument";
-const TOLERANCE_PX = 8; // a column may change its width a little with every update
-let noticeTimer;
-
-/** Tell the user why a click did not do what it usually does. Null removes the notice. */
-export function explainClick(text) {
-  const node = document.getElementById("click-notice");
-  patch(node, text);
-  clearTimeout(noticeTimer);
-  noticeTimer = setTimeout(() => patch(node), NOTICE_MS);
-}
+export const TOLERANCE_PX = 8; // a column may change its width a little with every update
 
 /** Disable each button of a list in `root` for READ_MS after it has moved, changed, or taken the place of another. */
 export function guardRowButtons(root) {
@@ -63,7 +55,8 @@ export function guardRowButtons(root) {
     if (event.detail < 2) explainMove();
   }
 
-  const explainMove = () => explainClick("Nothing was sent: the list changed just before your click. Check the row.");
+  const explainMove = () =>
+    announce("Nothing was sent: the list changed just before your click. Check the row.", "error");
   new MutationObserver(check).observe(root, { subtree: true, childList: true, characterData: true, attributes: true });
   root.addEventListener("click", onClick, { capture: true });
   root.addEventListener("pointerdown", ({ target }) => (pressed = target.closest(ROW_BUTTONS)));

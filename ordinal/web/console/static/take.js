@@ -37,6 +37,7 @@ export async function takePrice({ symbol, side, price, quantity }) {
     return null;
   }
   const terms = { symbol, side, quantity, price, type: "limit", time_in_force: "ioc" };
+  terms.self_trade_prevention = "cancel_newest"; // a tap beside one's own order must not trade with it
   try {
     const body = JSON.stringify({ client_order_id: `web-${randomId()}`, ...terms });
     const order = await sendUntilAnswered("POST", "orders", body);

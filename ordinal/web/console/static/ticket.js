@@ -5,7 +5,9 @@ import { ApiError, memberToken, randomId, sendUntilAnswered, sleep } from "./api
 import { describeNeed } from "./contract.js";
 import { el, patch } from "./dom.js";
 import { decimalsOf, formatLike, grouped, toLabel } from "./format.js";
-import { READ_MS, explainClick } from "./reading.js";
+import { announce } from "./notices.js";
+import { parseDecimal, tidyDecimal } from "./numbers.js";
+import { DOUBLE_CLICK_MS, READ_MS } from "./reading.js";
 import { getDemoTokens, openSignIn } from "./sign-in.js";
 import { actionButton, field, form, onAction, panel, select, textInput } from "./widgets.js";
 
@@ -18,15 +20,25 @@ const CANCEL_REASONS = {
   CONTRACT_CLOSED: "Trading in the contract has ended",
 };
 const DEFAULT_LOTS = 10;
-const DOUBLE_CLICK_MS = 600; // the ticket stays locked for this long, even if the venue answers sooner
 const UNANSWERED_KEY = "ordinal-unanswered-order"; // in sessionStorage, so that it survives a reload
 
+/** An input for a price or a quantity. An initial `value` from the venue has the decimals of the tick or lot size. */
 export function decimalInput(name, value) {
-  const title = "A number such as 10 or 9.95";
-  const input = textInput({ name, value, title, required: "", inputmode: "decimal", pattern: "[0-9]+(\\.[0-9]+)?" });
-  // Some phones' keypads have only a comma. After any other digit, it could also separate thousands.
-  input.addEventListener("change", () => (input.value = input.value.replace(/^(0,|\.)(?=[0-9]+$)/, "0.")));
+  const title = "A number such as 10 or 9.95, without thousands separators";
+  const input = textInput({ name, value, title, required: "", inputmode: "decimal" });
+  setStep(input, value);
   return input;
+}
+
+/** Set the tick or lot size. The input's form tidies what `parseDecimal` accepts, and the pattern stops the rest. */
+function setStep(input, step) {
+  if (step) input.dataset.step = step;
+  const notThousands = step && decimalsOf(step) < 3 ? "(?!0*[1-9][0-9]*\\.[0-9]{3}$)" : "";
+  input.pattern = `${notThousands}[0-9]+(\\.[0-9]+)?`;
+}
+
+function readDecimal(input) {
+  return tidyDecimal(input.value, input.dataset.step);
 }
 
 export class Ticket {
@@ -79,7 +91,7 @@ export class Ticket {
     this.#form.addEventListener("input", ({ target }) => this.#onEdit(target));
     // The browser's own hint soon disappears, and the previous order's report would then pass for this one's.
     for (const input of [inputs.quantity, inputs.price]) {
-      input.addEventListener("invalid", () => this.report("Nothing was sent: write numbers like 1000 or 9.95."));
+      input.addEventListener("invalid", () => this.#readNumber(input));
     }
     this.#form.addEventListener("focusout", () => setTimeout(() => this.#render()));
     for (const type of ["pointerenter", "pointerleave"]) {
@@ -121,7 +133,9 @@ export class Ticket {
 
   /** Follow the market's instrument. Until the user sets a price, it is the best one of the other side. */
   showInstrument(instrument) {
-    const { symbol, quantity } = this.#inputs;
+    const { symbol, quantity, price } = this.#inputs;
+    setStep(quantity, instrument.lot);
+    setStep(price, instrument.tick);
     if (instrument.symbol !== this.#instrument?.symbol) {
       symbol.value = instrument.symbol;
       const size = Math.min(DEFAULT_LOTS * instrument.lot, instrument.max_position ?? Infinity);
@@ -140,6 +154,32 @@ export class Ticket {
     if (isRead) this.#unread = null;
     this.#inputs.type.value = "limit";
     this.#render();
+  }
+
+  /** The quantity as decimal text. If it is no number, the ticket says why, and this is null. */
+  readQuantity() {
+    return this.#readNumber(this.#inputs.quantity);
+  }
+
+  /** Return whether there is a token for an order. In a demo, this signs in. */
+  ensureToken() {
+    if (this.#needsToken) openSignIn();
+    else if (!memberToken.get()) this.#member.signIn(this.#demoMember.token);
+    return Boolean(memberToken.get());
+  }
+
+  /** The quantity as it would be sent, if it is valid. */
+  get quantity() {
+    return readDecimal(this.#inputs.quantity);
+  }
+
+  #readNumber(input) {
+    try {
+      return parseDecimal(input.value, input.dataset.step);
+    } catch (error) {
+      this.report(`Nothing was sent. ${error.message}`);
+      return null;
+    }
   }
 
   /** Show the outcome of a cancel or an amendment. */
@@ -185,7 +225,7 @@ export class Ticket {
     const [best, levels, sign] = this.#side === "buy" ? ["ask", "asks", 1] : ["bid", "bids", -1];
     if (!this.#isMarket) return this.#instrument?.[best]?.price;
     const book = this.#instrument?.[levels] ?? [];
-    let rest = Number(this.#inputs.quantity.value);
+    let rest = Number(this.quantity);
     const last = book.find((level) => (rest -= level.quantity) <= 0) ?? book.at(-1) ?? this.#instrument?.[best];
     // In an auction, a bound that falls short of the indicative price would not trade.
     const indicative = this.#instrument?.indication?.price;
@@ -229,9 +269,9 @@ export class Ticket {
 
   /** A market order is sent as a limit order at its bound. */
   #read() {
-    const { symbol, quantity, price, timeInForce } = this.#inputs;
-    const terms = { symbol: symbol.value.trim(), side: this.#side, quantity: quantity.value, type: "limit" };
-    return { ...terms, price: price.value, time_in_force: timeInForce.value };
+    const { symbol, price, timeInForce } = this.#inputs;
+    const terms = { symbol: symbol.value.trim(), side: this.#side, quantity: this.quantity, type: "limit" };
+    return { ...terms, price: readDecimal(price), time_in_force: timeInForce.value };
   }
 
   /** Return the order to send. If the price has just become worse, it has the earlier one, and a `note` says so. */
@@ -289,9 +329,8 @@ export class Ticket {
 
   async #submit() {
     const obstacle = this.#findObstacle();
-    if (obstacle) return explainClick(`Nothing was sent: ${obstacle}`);
-    explainClick(null);
-    if (!memberToken.get()) this.#member.signIn(this.#demoMember.token);
+    if (obstacle) return announce(`Nothing was sent: ${obstacle}`, "error");
+    if (!this.ensureToken()) return;
     const isRetry = this.#unanswered !== null;
     const { order: terms, note } = isRetry ? {} : this.#readSafely();
     const order = this.#unanswered ?? { client_order_id: `web-${randomId()}`, ...terms };
@@ -338,7 +377,7 @@ export function describeReject(error, request, isFinal = error.isFinal) {
 }
 
 /** The venue omits the trailing zeros of an average. */
-function formatAverage(average, example) {
+export function formatAverage(average, example) {
   return example && decimalsOf(average) < decimalsOf(example) ? formatLike(Number(average), example) : grouped(average);
 }
 

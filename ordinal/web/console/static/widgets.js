@@ -2,6 +2,7 @@
 
 import { el } from "./dom.js";
 import { grouped, toLabel } from "./format.js";
+import { tidyDecimal } from "./numbers.js";
 
 export const HEALTH_SEVERITIES = { ok: "ok", degraded: "warning", failed: "error", down: "error" };
 const MARKS = { ok: "●", warning: "▲", error: "■", idle: "○" };
@@ -160,9 +161,13 @@ export function viewLink(view, query, ...children) {
   return el("a", { href: `#/${view}?${new URLSearchParams(query)}` }, children);
 }
 
-/** A form that calls `submit` instead of loading a page. */
+/** A form that calls `submit` instead of loading a page. It rewrites a decimal input such as "9,5" as "9.5". */
 export function form(submit, ...children) {
   const node = el("form", children);
+  const tidy = (input) => input.inputMode === "decimal" && (input.value = tidyDecimal(input.value, input.dataset.step));
+  node.addEventListener("change", ({ target }) => tidy(target));
+  // On some phones, a tap on a button leaves the focus in the input, which then has not changed yet.
+  node.addEventListener("click", ({ target }) => target.closest("button") && [...node.elements].forEach(tidy));
   node.addEventListener("submit", (event) => {
     event.preventDefault();
     submit();

@@ -97,7 +97,9 @@ async def page(chromium: str, failed_requests: list[str]) -> AsyncIterator[Page]
 
 async def expect_rows(page: Page, selector: str, *rows: str) -> None:
     """Wait until the selected rows have these texts. In `rows`, a space separates cells and `*` matches any text."""
-    patterns = [re.compile("^" + r"\s+".join(map(re.escape, row.split())).replace(r"\*", ".*") + "$") for row in rows]
+    patterns = [
+        re.compile("^" + r"\s+".join(map(re.escape, row.split())).replace(r"\*", ".*") + "\t?$") for row in rows
+    ]
     await expect(page.locator(selector)).to_have_text(patterns, use_inner_text=True)
 
 
@@ -312,12 +314,12 @@ async def test_member_trades_and_operator_halts_and_busts(
     await page.get_by_role("button", name="Amend").click()
     await page.locator("dialog").get_by_label("Price").fill("19.50")
     await page.keyboard.press("Enter")
-    await expect_rows(page, ".bids .level", "19.5020 20 20 1")
+    await expect_rows(page, ".bids .level", "19.50 20 20 20")
     await page.get_by_role("button", name="Cancel sym-").click()
     await expect(report).to_have_text("Canceled: Buy 50 ALFA at 19.50")
     await expect(page.locator(".bids")).to_have_text("No bids")
     await page.get_by_role("button", name="Positions").click()
-    await expect_rows(page, rows, "ALFA +30 30 20.00 600.00")
+    await expect_rows(page, rows, "ALFA +30 30 20.00 20.00 600.00 0.00 0.00")
 
     await sign_in(page, traded, "operator", "operator")
     assert (await confirm(page, "Halt ALFA")).startswith("ALFA halted")
@@ -378,7 +380,7 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     await page.get_by_role("button", name="Retry").click()
     await expect(page.locator(".report")).to_have_text("Accepted: Buy 3 DLTA at 4.90.")
     await expect_rows(page, ".blotter tr:has-text('DLTA')", "DLTA Buy 3 4.90 0 * Amend Cancel")
-    await expect_rows(page, ".level:has(.own)", "4.903 3 * 1")
+    await expect_rows(page, ".level:has(.own)", "4.90 3 * 3")
     failed_requests.clear()
 
 
@@ -472,7 +474,7 @@ async def find_center(target: Locator) -> tuple[float, float]:
 async def test_ticket_keeps_the_price_that_the_user_aims_at(page: Page, offers: Offers, device: str) -> None:
     await (offers.button.hover() if device == "mouse" else page.get_by_label("Quantity").focus())
     await offers.bolt.cancel(offers.best_id)
-    await expect_rows(page, ".asks .level", "9,000 10 10 1")
+    await expect_rows(page, ".asks .level", "9,000 10 10")
     await (offers.button.click() if device == "mouse" else page.keyboard.press("Enter"))
     await expect(page.locator(".report")).to_have_text(f"Accepted: Buy 10 {offers.symbol} at 740.")
     await expect(page.locator(".moved")).to_contain_text("The market is now at 9,000.")
@@ -496,11 +498,11 @@ async def test_price_that_has_just_become_worse_is_not_sent(
 
 async def test_price_of_another_side_cannot_be_sent_at_once(page: Page, offers: Offers) -> None:
     await offers.bolt.buy(offers.symbol, 10, 1)
-    await expect_rows(page, ".bids .level", "1 10 10 1")
+    await expect_rows(page, ".bids .level", "1 10 10")
     await stop_time(page)
     await page.get_by_label("Sell", exact=True).check()
     await page.mouse.click(*await find_center(offers.button))
-    await expect(page.locator("#click-notice")).to_contain_text("Nothing was sent: the price has only just appeared")
+    await expect(page.locator("#notices")).to_contain_text("Nothing was sent: the price has only just appeared")
     await expect(page.locator(".report")).to_be_empty()
     await page.clock.resume()
     await offers.button.click()
@@ -535,7 +537,7 @@ async def test_market_order_joins_an_auction_at_its_bound(page: Page, traded: Tr
 
 async def test_price_follows_the_side_unless_it_was_typed(page: Page, offers: Offers) -> None:
     await offers.bolt.buy(offers.symbol, 10, 700)
-    await expect_rows(page, ".bids .level", "700 10 10 1")
+    await expect_rows(page, ".bids .level", "700 10 10")
     await page.get_by_label("Type").select_option(label="Market")
     await page.get_by_label("Price", exact=True).focus()
     await page.keyboard.press("Tab")
@@ -557,11 +559,97 @@ async def test_ladder_gives_the_price_that_was_under_the_pointer(page: Page, off
     await page.get_by_role("button", name="Use ask price 740").hover()
     await stop_time(page)
     await offers.bolt.cancel(offers.best_id)
-    await expect_rows(page, ".asks .level", "9,000 10 10 1")
+    await expect_rows(page, ".asks .level", "9,000 10 10")
     await page.mouse.down()
     await page.mouse.up()
     await expect(offers.button).to_have_text(f"Buy 10 {offers.symbol} at 740")
-    await expect(page.locator("#click-notice")).to_contain_text("That row changed just before your click")
+    await expect(page.locator("#notices")).to_contain_text("That row changed just before your click")
+
+
+async def turn_on_one_click(page: Page) -> None:
+    await page.get_by_label("One-click trading").check()
+    await expect(page.get_by_role("columnheader", name="Yours")).to_be_visible()
+
+
+async def test_one_click_is_off_by_default_and_then_takes_a_price_without_resting(page: Page, offers: Offers) -> None:
+    symbol, notices = offers.symbol, page.locator("#notices p")
+    await page.get_by_role("button", name="Use ask price 9000").click()
+    await expect(offers.button).to_have_text(f"Buy 10 {symbol} at 9,000")
+    await turn_on_one_click(page)
+    await page.get_by_label("Quantity").fill("1,000")
+    await stop_time(page)
+    await page.get_by_role("button", name="now at 740").click()
+    await expect(page.locator(".report")).to_have_text(
+        "Nothing was sent. 1,000 can be read in two ways. Write 1000 or 1."
+    )
+    await page.get_by_label("Quantity").fill("15")
+    await page.get_by_role("button", name="Buy 15 now at 740").dblclick()
+    for text in (f"Bought 10 {symbol} at 740", "Only 10 of 15 traded: no more was left at 740."):
+        await expect(notices.filter(has_text=text)).to_have_count(1)
+    await page.clock.resume()
+    await expect(page.locator(".bids")).to_have_text("No bids")
+    assert len(await offers.bolt.list_fills(symbol)) == 1
+    await page.get_by_role("button", name=re.compile("^BETA")).click()
+    await expect(page.get_by_label("One-click trading")).not_to_be_checked()
+
+
+async def test_one_click_takes_the_price_that_could_be_read(page: Page, offers: Offers) -> None:
+    await turn_on_one_click(page)
+    place = await find_center(page.get_by_role("button", name="Buy 10 now at 740"))
+    await stop_time(page)
+    await offers.bolt.cancel(offers.best_id)
+    await expect(page.locator(".asks .level")).to_have_count(1)
+    await page.mouse.click(*place)
+    await expect(page.locator("#notices")).to_have_text("Nothing traded: nothing is left at 740.")
+    await page.clock.run_for(2000)
+    await offers.bolt.buy(offers.symbol, 10, 1)
+    await page.get_by_role("button", name="Sell 10 now at 1").click()
+    await expect(page.locator("#notices")).to_contain_text("Nothing was sent: the price has only just changed.")
+    assert await offers.bolt.list_fills(offers.symbol) == []
+
+
+async def test_click_on_an_own_order_cancels_it_and_never_trades(
+    page: Page, traded: TradedVenue, offers: Offers
+) -> None:
+    await turn_on_one_click(page)
+    async with AsyncClient(traded.url, "acme") as acme:
+        own = await acme.buy(offers.symbol, 3, 700)
+        await expect(page.locator(".bids .own")).to_have_text("3")
+        await stop_time(page)
+        await page.get_by_role("button", name="Sell 10 now at 700").click()
+        await expect(page.locator("#notices")).to_contain_text("Nothing traded: the order would have met your own.")
+        place = await find_center(page.get_by_role("button", name="Cancel your 3 at 700"))
+        await page.clock.run_for(2000)
+        await offers.bolt.buy(offers.symbol, 5, 710)  # this takes the row
+        await expect(page.locator(".bids .level")).to_have_count(2)
+        await page.mouse.click(*place)
+        await expect(page.locator("#notices")).to_contain_text(f"Canceled: Buy 3 {offers.symbol} at 700")
+        assert ((await acme.get_order(own.order_id)).status, await acme.list_fills(offers.symbol)) == ("canceled", [])
+
+
+async def test_member_on_a_phone_trades_from_the_first_screen_and_reads_its_statement(
+    page: Page, traded: TradedVenue
+) -> None:
+    await page.set_viewport_size({"width": 375, "height": 667})
+    await sign_in(page, traded, "ACME", "market?symbol=DLTA")
+    tabs = page.locator(".top nav a:visible").filter(has_not_text="Leaderboard")
+    await expect(tabs).to_have_text(["Market", "Pipeline"])
+    button, report = page.locator(".ticket button.primary"), page.locator(".report")
+    await expect(button).to_be_in_viewport(ratio=1)
+    for typed, advice in (("1,250", "1250 or 1.25"), ("1.000", "1000 or 1")):
+        await enter_terms(page, "2", typed)
+        await button.click()
+        await expect(report).to_have_text(f"Nothing was sent. {typed} can be read in two ways. Write {advice}.")
+    await enter_terms(page, "2", "9,5")
+    async with AsyncClient(traded.url, "bolt") as bolt:
+        await bolt.sell("DLTA", 2, "9.5")
+    await button.click()
+    await expect(page.locator("#notices")).to_contain_text("Bought 2 DLTA at 9.50")
+    await page.get_by_role("button", name="Statement").click()
+    await expect(page.locator(".statement tr", has_text="Trade").filter(has_text="19.00 USD")).to_have_count(1)
+    await page.get_by_label("To", exact=True).fill("2001-01-01")
+    await page.get_by_role("button", name="Show", exact=True).click()
+    await expect(page.locator(".statement")).to_contain_text("No entries")
 
 
 async def test_cancel_button_that_has_just_moved_does_nothing(page: Page, traded: TradedVenue, offers: Offers) -> None:
@@ -577,7 +665,7 @@ async def test_cancel_button_that_has_just_moved_does_nothing(page: Page, traded
         while await rows.count() == 2:
             await page.clock.run_for(50)  # the blotter is drawn by a timer
         await page.mouse.click(*place)
-        await expect(page.locator("#click-notice")).to_contain_text("Nothing was sent: the list changed")
+        await expect(page.locator("#notices")).to_contain_text("Nothing was sent: the list changed")
         assert (await acme.get_order(older.order_id)).status == "new"
     await page.clock.resume()
     await page.get_by_role("button", name=f"Cancel {older.order_id}").click()
@@ -636,7 +724,7 @@ async def test_contract_is_listed_sold_short_and_settled(page: Page, traded: Tra
     await expect(need).to_have_text("The price can be at most 1.")
     await enter_terms(phone, "1,000", "0.40")
     await phone.keyboard.press("Enter")
-    await expect(phone.get_by_text("Nothing was sent: write numbers like 1000 or 9.95.")).to_be_visible()
+    await expect(phone.get_by_text("Nothing was sent. 1,000 can be read in two ways. Write 1000 or 1.")).to_be_visible()
     for typed in (".40", "0,40"):
         await enter_terms(phone, "100", typed)
         await phone.keyboard.press("Tab")
@@ -751,7 +839,7 @@ async def test_venue_without_market_data_or_ledger(page: Page, tmp_path: Path, f
         await enter_terms(page, "5", "10.00")
         await page.get_by_role("button", name="Buy 5 ALFA at 10.00").click()
         await expect_rows(page, ".blotter tbody tr", "ALFA Buy 5 10.00 0 * Amend Cancel")
-        await page.get_by_role("link", name="Ledger").click()
+        await page.goto(f"http://127.0.0.1:{venue.http_port}/#/ledger")  # a member has no such tab
         await expect(page.locator("main")).to_contain_text("This venue has no ledger")
         await page.get_by_role("link", name="Pipeline").click()
         await expect(page.locator(".stage h3")).to_have_text(

@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from itertools import count, islice
 from typing import Any
+from unittest.mock import patch
 
 import aiohttp
 import pytest
@@ -75,6 +76,22 @@ def test_a_trade_appears_in_events_fills_book_and_positions(url: str, bolt_clien
     assert bolt_client.get_balances()["GAMA"].held == 0
     assert bolt_client.cancel_all("GAMA") == 2
     wait_for(lambda: bolt_client.get_book("GAMA").asks, [])
+
+
+async def test_a_statement_joins_its_pages_and_a_position_has_its_average(url: str) -> None:
+    await list_instrument(url, "PAGE")
+    async with AsyncClient(url, "acme") as acme, AsyncClient(url, "bolt") as bolt:
+        await acme.sell("PAGE", 3, 10, display_quantity=1)
+        await acme.sell("PAGE", 1, 12)
+        await bolt.buy("PAGE", 4, 12)
+        with patch("ordinal.client.member_messages.STATEMENT_TRANSACTIONS", 3):
+            statement = await bolt.get_statement("2020-01-01")
+        assert [it.price for it in statement.entries if it.asset == "PAGE"] == [12, 10, 10, 10]
+        assert (set(statement.opening.values()), statement.next) == ({0}, None)
+        assert statement.closing == {asset: it.total for asset, it in (await bolt.get_balances()).items()}
+        assert [it.average_price for it in (await bolt.get_positions()).positions if it.asset == "PAGE"] == [10.5]
+        with pytest.raises(ApiError, match="first_day: 2021-01-01 is after last_day, 2020-01-01"):
+            await bolt.get_statement("2021-01-01", "2020-01-01")
 
 
 async def list_instrument(url: str, symbol: str) -> None:

@@ -7,7 +7,8 @@ import { describeTerms, instrumentStatus } from "../contract.js";
 import { el, patch } from "../dom.js";
 import { subscribe } from "../feed.js";
 import { dateAndTime, formatLike, grouped, timeOfDay, toLabel } from "../format.js";
-import { ladder, onPriceClick } from "../ladder.js";
+import { LadderClicks } from "../ladder-clicks.js";
+import { ladder } from "../ladder.js";
 import { pagedList } from "../list.js";
 import { Member } from "../member.js";
 import { Ticket } from "../ticket.js";
@@ -26,7 +27,7 @@ import {
 const INTERVALS_S = { "1s": 1, "5s": 5, "1m": 60, "5m": 300, "1h": 3600 };
 const CHART_MS = 1000; // how often trades refresh the chart; every console of a class does so
 const FEED_DEPTH = 20;
-const LADDER_ROW_PX = 22;
+const LADDER_FRAME_PX = 58; // the headings and the spread
 const MIN_5S_CANDLES = 24; // with fewer, the chart opens at 1s
 // These are kept when the user leaves the view.
 let chosenInterval = null;
@@ -35,7 +36,7 @@ let chosenSymbol = null;
 export function showMarket(root, query, signal) {
   const member = new Member(signal);
   const ticket = new Ticket(member);
-  const blotter = showBlotter(member, (content) => ticket.report(content));
+  const blotter = showBlotter(member, (content) => ticket.report(content), signal);
   const opening = new AbortController();
   const untilOpen = AbortSignal.any([signal, opening.signal]);
   const linked = query.get("symbol");
@@ -84,6 +85,7 @@ class MarketScreen {
   #chartedAt = 0;
   #ticket;
   #member;
+  #clicks;
   #parts = {
     sort: select("sort", { symbol: "A–Z", trades: "Busiest" }),
     statistics: el("div"),
@@ -101,6 +103,7 @@ class MarketScreen {
   constructor(root, instrument, { member, ticket, blotter }, signal) {
     const parts = this.#parts;
     [this.#ticket, this.#member] = [ticket, member];
+    this.#clicks = new LadderClicks(parts.ladder, ticket, () => this.#render());
     const list = pagedList(
       {
         name: "instruments",
@@ -126,7 +129,7 @@ class MarketScreen {
         el("div.toolbar", parts.candle, parts.intervals),
         el("div.canvas", parts.plot, parts.overlay),
       ),
-      panel("book", "Order book", parts.ladder, parts.feed),
+      panel("book", "Order book", [parts.ladder, this.#clicks.node], parts.feed),
       ticket.node,
       blotter,
       panel("trades", "Time and sales", parts.trades),
@@ -145,7 +148,7 @@ class MarketScreen {
       this.#render();
     });
     const keepSymbol = () => (chosenSymbol = this.#instrument.symbol);
-    onPriceClick(parts.ladder, (price, isRead) => ticket.setPrice(price, isRead));
+    ticket.node.addEventListener("input", () => this.#render()); // one click takes the ticket's quantity
     for (const type of ["focusin", "pointerenter"]) ticket.node.addEventListener(type, keepSymbol);
     [parts.list, parts.ladder].forEach(moveWithArrows);
     member.addEventListener("change", () => this.#render());
@@ -241,12 +244,17 @@ class MarketScreen {
       ),
     );
     patch(parts.feed, feedStatus(this.#feed));
-    const depth = Math.min(FEED_DEPTH, Math.floor((parts.ladder.clientHeight / LADDER_ROW_PX - 2.6) / 2));
-    const own = [...this.#member.orders.values()].filter(({ symbol }) => symbol === current.symbol);
-    patch(parts.ladder, book ? ladder(book, depth, own) : notice("Loading…", this.#feed?.error));
+    const isOutdated = Boolean(book && (book.stale || !this.#feed.connected));
+    const { symbol } = current;
+    const { participant, mayTrade, orders } = this.#member;
+    const own = participant && [...orders.values()].filter((order) => order.symbol === symbol);
+    this.#clicks.show({ symbol, mayTrade, isOutdated });
+    const trading = { symbol, quantity: this.#clicks.isOn && this.#ticket.quantity, orders: own, mayTrade };
+    const rowPx = parseFloat(getComputedStyle(parts.ladder).getPropertyValue("--row"));
+    const depth = Math.min(FEED_DEPTH, Math.floor((parts.ladder.clientHeight - LADDER_FRAME_PX) / rowPx / 2));
+    patch(parts.ladder, book ? ladder(book, depth, trading) : notice("Loading…", this.#feed?.error));
     patch(parts.trades, book ? tradeTable(book.trades) : notice("Loading…"));
-    for (const part of [parts.ladder, parts.trades])
-      part.classList.toggle("outdated", Boolean(book && (book.stale || !this.#feed.connected)));
+    for (const part of [parts.ladder, parts.trades]) part.classList.toggle("outdated", isOutdated);
   }
 }
 

@@ -1,0 +1,122 @@
+"""What each account's trades in an asset have paid and received, and their average price (decision 210). Sans-I/O.
+
+An average depends on the order of the trades, so a bust cannot simply be subtracted from it. The latest trades are
+therefore kept, and the average is computed from them when it is asked for.
+"""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount, pack_amount
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
+from ordinal.exchange.records.ledger.trades import TradeCorrected, TradeExecuted
+from ordinal.exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Entry, Transaction
+
+RESTATABLE_TRADES = 10
+"""A holding keeps at least this many trades, and fewer than twice as many. Changing it changes the snapshots."""
+
+
+class Lot(msgspec.Struct, array_like=True, gc=False):
+    """One side of a trade. `quantity` is negative for a sale. See TradeExecuted for the rest."""
+
+    stream: str
+    cause: int
+    number: int
+    quantity: Amount
+    price: Amount
+    price_decimals: int
+    quote: str
+
+
+class Cost(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A net traded quantity. `price` is its exact average price in `quote`, or None if that is unknown."""
+
+    quantity: Amount = 0
+    price: Amount | None = None
+    quote: str = ""
+
+    def add(self, lots: Iterable[Lot]) -> "Cost":
+        """Return the cost after more trades. One that only reduces the position leaves the average as it is."""
+        position, average, quote = int(self.quantity), None if self.price is None else int(self.price), self.quote
+        for lot in lots:
+            before, change = position, int(lot.quantity)
+            position, price = before + change, int(lot.price) * 10 ** (EXACT_DECIMALS - lot.price_decimals)
+            if not position:
+                average = None
+            elif before * position <= 0:  # it opens or reverses the position
+                average, quote = price, lot.quote
+            elif before * change > 0 and average is not None:
+                average = (average * before + price * change) // position if lot.quote == quote else None
+        return Cost(pack_amount(position), None if average is None else pack_amount(average), quote)
+
+
+class Holding(msgspec.Struct, array_like=True, gc=False):
+    """An account's trades in one base asset, in minor units: the `recent` ones, and the cost of those before.
+
+    `flows` has the sum of their entries by asset, with fees and settlements. It is None if some were not counted.
+    """
+
+    flows: dict[str, Amount] | None = msgspec.field(default_factory=dict)
+    earlier: Cost = Cost()
+    recent: list[Lot] = []
+
+    def forget_older(self) -> None:
+        """Keep only the latest RESTATABLE_TRADES, and the cost of the others."""
+        self.earlier = self.earlier.add(self.recent[:-RESTATABLE_TRADES])
+        del self.recent[:-RESTATABLE_TRADES]
+
+    def restate(self, change: Lot) -> None:
+        """Add to a trade's quantity, and replace its price. If it is not recent, the average becomes unknown."""
+        for lot in self.recent:
+            if (lot.stream, lot.cause, lot.number) == (change.stream, change.cause, change.number):
+                lot.quantity = pack_amount(int(lot.quantity) + int(change.quantity))
+                lot.price, lot.price_decimals = change.price, change.price_decimals
+                return
+        self.earlier = Cost(pack_amount(int(self.earlier.quantity) + int(change.quantity)))
+
+
+Holdings = dict[str, dict[str, Holding]]
+"""By account and base asset."""
+
+
+def record_trade(holdings: Holdings, transaction: Transaction) -> None:
+    """Count a booked trade, bust or correction. This runs for every trade, so it avoids calls."""
+    trade, entries = transaction.operation, transaction.entries
+    assert isinstance(trade, TradeExecuted)
+    base, is_own = entries[0].asset, trade.buyer == trade.seller
+    for side, account in enumerate((trade.buyer,) if is_own else (trade.buyer, trade.seller)):
+        try:
+            holding = holdings[account][base]
+        except KeyError:
+            holding = holdings.setdefault(account, {})[base] = Holding()
+        if (flows := holding.flows) is not None:
+            for entry in entries:
+                if entry.account == account:
+                    flow = int(flows.get(entry.asset, 0)) + int(entry.amount)
+                    flows[entry.asset] = flow if abs(flow) <= MAX_INT else pack_amount(flow)
+        if is_own:
+            break  # a self-trade changes no position
+        quantity = entries[side].amount
+        if type(trade) is TradeCorrected:  # that entry reverses the old quantity
+            quantity = pack_amount(int(quantity) + int(entries[ENTRIES_BEFORE_FEES + side].amount))
+        lot = Lot(
+            transaction.source, trade.cause, trade.number, quantity, trade.price, trade.price_decimals, trade.quote
+        )
+        if type(trade) is not TradeExecuted:
+            holding.restate(lot)
+            continue
+        holding.recent.append(lot)
+        if len(holding.recent) == 2 * RESTATABLE_TRADES:
+            holding.forget_older()
+
+
+def record_settlement(holdings: Holdings, contract: str, entries: Iterable[Entry]) -> None:
+    """Count the conversion of positions to cash, which closes them."""
+    for entry in entries:
+        if entry.account not in RESERVED_ACCOUNTS:
+            holding = holdings.setdefault(entry.account, {}).setdefault(contract, Holding())
+            holding.earlier, holding.recent = Cost(), []
+            if (flows := holding.flows) is not None:
+                flows[entry.asset] = pack_amount(int(flows.get(entry.asset, 0)) + int(entry.amount))
