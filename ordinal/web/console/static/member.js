@@ -25,6 +25,8 @@ export class Member extends EventTarget {
   settlements = [];
   /** The positions and PnL, or the ApiError of the request for them. */
   valuation = null;
+  /** The ticket's latest client_order_id. If that order has signed in, its fills are in the first snapshot. */
+  sentOrder = null;
   /** The orders of the latest events, newest first. */
   #orderEvents = [];
   /** The ExecID of the latest fill, or null without one. It is undefined before the first snapshot. */
@@ -92,8 +94,9 @@ export class Member extends EventTarget {
     const { fills, settlements } = await get("fills", { cursor, limit: KEPT_FILLS }, signal);
     [this.fills, this.settlements] = [fills, settlements];
     const known = fills.findIndex((fill) => fill.exec_id === this.#latestFill);
-    const missed = this.#latestFill === undefined ? [] : fills.slice(0, known < 0 ? undefined : known);
-    missed.toReversed().forEach((fill) => this.#noteFill(fill));
+    const isNew = (fill, index) =>
+      this.#latestFill === undefined ? fill.client_order_id === this.sentOrder : known < 0 || index < known;
+    fills.filter(isNew).reverse().forEach((fill) => this.#noteFill(fill));
     this.#latestFill = fills[0]?.exec_id ?? null;
     this.orders = new Map(orders.map((order) => [order.order_id, order]));
     this.#changed();

@@ -334,6 +334,7 @@ export class Ticket {
     const isRetry = this.#unanswered !== null;
     const { order: terms, note } = isRetry ? {} : this.#readSafely();
     const order = this.#unanswered ?? { client_order_id: `web-${randomId()}`, ...terms };
+    this.#member.sentOrder = order.client_order_id;
     sessionStorage.setItem(UNANSWERED_KEY, JSON.stringify({ token: memberToken.get(), order }));
     const lock = sleep(DOUBLE_CLICK_MS);
     this.#isSending = true;

@@ -631,10 +631,9 @@ async def test_member_on_a_phone_trades_from_the_first_screen_and_reads_its_stat
     page: Page, traded: TradedVenue
 ) -> None:
     await page.set_viewport_size({"width": 375, "height": 667})
-    await sign_in(page, traded, "ACME", "market?symbol=DLTA")
-    tabs = page.locator(".top nav a:visible").filter(has_not_text="Leaderboard")
-    await expect(tabs).to_have_text(["Market", "Pipeline"])
+    await page.goto(f"{traded.url}/#/market?symbol=DLTA")  # the first order signs in
     button, report = page.locator(".ticket button.primary"), page.locator(".report")
+    await expect(button).to_have_text(re.compile("^Buy"))
     await expect(button).to_be_in_viewport(ratio=1)
     for typed, advice in (("1,250", "1250 or 1.25"), ("1.000", "1000 or 1")):
         await enter_terms(page, "2", typed)
@@ -645,6 +644,8 @@ async def test_member_on_a_phone_trades_from_the_first_screen_and_reads_its_stat
         await bolt.sell("DLTA", 2, "9.5")
     await button.click()
     await expect(page.locator("#notices")).to_contain_text("Bought 2 DLTA at 9.50")
+    tabs = page.locator(".top nav a:visible").filter(has_not_text="Leaderboard")
+    await expect(tabs).to_have_text(["Market", "Pipeline"])
     await page.get_by_role("button", name="Statement").click()
     await expect(page.locator(".statement tr", has_text="Trade").filter(has_text="19.00 USD")).to_have_count(1)
     await page.get_by_label("To", exact=True).fill("2001-01-01")
