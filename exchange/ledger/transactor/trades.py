@@ -63,8 +63,9 @@ def book_market_record(builder: TransactionBuilder, partition: str, record: Mark
 
 def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecuted) -> None:
     _define_missing_assets(builder, trade)
-    builder.open_if_missing(trade.buyer)
-    builder.open_if_missing(trade.seller)
+    for account in (trade.buyer, trade.seller):
+        if account not in builder.state.accounts:  # this saves two calls for each side
+            builder.open_if_missing(account)
     _exchange_assets(builder, trade)
     if trade.base in builder.state.max_prices:
         _spend_cash_budgets(builder, partition, trade)
