@@ -120,8 +120,8 @@ async def test_public_port_serves_only_market_data_and_the_member_api(venue: Run
             assert response.headers["Access-Control-Allow-Origin"] == "https://app.test"
             names = [path.removeprefix("/api/v1/") for path in (await response.json())["paths"]]
         assert names == [
-            "instruments", "book", "trades", "candles", "leaderboard", "member", "orders", "orders/{order_id}", "fills",
-            "balances", "positions", "statement", "demo-tokens", "stream", "member/stream",
+            "instruments", "book", "trades", "candles", "member", "orders", "orders/{order_id}", "fills", "balances",
+            "positions", "statement", "news", "join", "demo-tokens", "leaderboard", "stream", "member/stream",
         ]  # fmt: skip
         async with session.get("/api/v1/orders") as response:
             assert response.status == 401

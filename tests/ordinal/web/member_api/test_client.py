@@ -116,7 +116,7 @@ async def test_anyone_lists_more_trades_than_the_feed_keeps(
         async for _ in anyone.follow_book("BUSY"):
             if [each.volume for each in await anyone.list_candles("BUSY", "1d")] == [509]:
                 break
-        trades = await anyone.list_trades("BUSY", start=first.time.date())
+        trades = await anyone.list_trades("BUSY", start="0001-01-01", end=first.time.date())
         assert [(it.id, it.time, it.price) for it in trades] == [(it.trade_id, it.time, it.price) for it in fills[1:]]
         assert await anyone.list_trades("BUSY", start=first.time + timedelta(microseconds=1)) == []
         assert (await anyone.list_trades("BUSY", limit=3), caplog.messages) == (trades[-3:], [])
@@ -209,6 +209,7 @@ async def test_every_list_makes_a_data_frame(url: str) -> None:
             "close": (await acme.list_candles("ROWS"),),
             "tick": (await acme.list_instruments(),),
             "quantity": ((await acme.get_positions()).positions,),
+            "amount": ((await acme.get_statement()).entries,),
         }
         await acme.cancel_all("ROWS")
     for column, results in lists.items():
