@@ -1,24 +1,28 @@
 """Part `member_api`: order latency over WebSocket against FIX, and the monitor's memory with many members.
 
 The venue is the demo in the layout `standard`, with market data and clearing.
+BASELINE repeats the orders at another commit, in alternating turns.
 """
 
 import asyncio
 import json
 import resource
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from itertools import count
 from pathlib import Path
 from statistics import quantiles
+from typing import NamedTuple
 
 import aiohttp
 import uvloop
 
-from bench.machine import read_cpu_us, read_resident_mib
+from bench.machine import ROOT, read_cpu_us, read_resident_mib
 from bench.options import Options
 from bench.targets import start_venue
+from bench.venues import check_out
 from docs.generators.figures import Cell, Table
 from ordinal.client.member_messages import STREAM_PATH
 from ordinal.gateway.http.tokens import hash_token
@@ -36,6 +40,14 @@ _LIMITS = "\n[limits]\ntick_interval_ms = 1000\nrecords_per_s = 1_000_000\nmessa
 _ids: Iterator[int] = count()
 
 
+class _Api(NamedTuple):
+    """A running venue, a client of its member API, and the ID of the process that serves that."""
+
+    venue: RunningVenue
+    http: aiohttp.ClientSession
+    monitor: int
+
+
 def measure(options: Options, scratch: Path) -> list[Table]:
     """Return both sets of figures. Raise VenueError if an order is rejected."""
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -45,18 +57,26 @@ def measure(options: Options, scratch: Path) -> list[Table]:
 
 async def _measure(options: Options, scratch: Path) -> list[Table]:
     names = [f"M{number}" for number in range(options.resize(MEMBERS) - 1)]
+    trees = {"": ROOT}
+    if options.baseline:
+        trees[f" at {options.baseline}"] = check_out(options.baseline, scratch / "baseline")
     async with AsyncExitStack() as stack:
-        venue = await start_venue(stack, _write_config(scratch, names))
-        await asyncio.to_thread(venue.wait_for_banner)
-        http = aiohttp.ClientSession(f"http://{venue.host}:{venue.http_port}", connector=aiohttp.TCPConnector(limit=0))
-        await stack.enter_async_context(http)
-        monitor = venue.pids()[venue.find("monitor")]
-        latency = await _measure_latency(venue, http, monitor, options.resize(ORDERS, _TURN))
-        memory = await _measure_memory(venue, http, monitor, names, options.resize(UNREAD_ORDERS))
+        apis = {}
+        for suffix, tree in trees.items():
+            apis[suffix] = await _start(stack, _write_config(scratch / f"venue-{len(apis)}", names), tree)
+        latency = await _measure_latency(apis, options.resize(ORDERS, _TURN))
+        memory = await _measure_memory(*apis[""], names, options.resize(UNREAD_ORDERS))
     return [
         Table("One order at a time", ["Protocol", "p50, ms", "p99, ms", "The API's CPU time per order, µs"], latency),
         Table("Memory of the process that serves the API", ["State", "MiB"], memory),
     ]
+
+
+async def _start(stack: AsyncExitStack, config: Path, tree: Path) -> _Api:
+    venue = await start_venue(stack, config, tree)
+    await asyncio.to_thread(venue.wait_for_banner)
+    http = aiohttp.ClientSession(f"http://{venue.host}:{venue.http_port}", connector=aiohttp.TCPConnector(limit=0))
+    return _Api(venue, await stack.enter_async_context(http), venue.pids()[venue.find("monitor")])
 
 
 def _write_config(directory: Path, names: list[str]) -> Path:
@@ -111,27 +131,26 @@ async def _read_reports(client: FixClient, cl_ord_id: str) -> None:
             raise VenueError(f"rejected or disconnected: {data!r}")
 
 
-async def _measure_latency(
-    venue: RunningVenue, http: aiohttp.ClientSession, monitor: int, orders: int
-) -> list[list[Cell]]:
-    """Send one order at a time, and alternate the protocols. Every second order trades with the one before it."""
-    fix = await venue.logged_on("CRUX-1")
-    await fix.frames(1)
-    async with _connect(http, "bolt") as socket:
-        senders = {
-            "FIX": lambda side: _enter_by_fix(fix, side),
-            "WebSocket": lambda side: _enter_by_websocket(socket, side),
-        }
+async def _measure_latency(apis: dict[str, _Api], orders: int) -> list[list[Cell]]:
+    """Send one order at a time, and alternate the venues and protocols. Every second order trades with the last."""
+    async with AsyncExitStack() as stack:
+        senders: dict[str, tuple[int, Callable[[str], Awaitable[float]]]] = {}
+        for suffix, (venue, http, monitor) in apis.items():
+            fix = await venue.logged_on("CRUX-1")
+            stack.callback(fix.close)
+            await fix.frames(1)
+            socket = await stack.enter_async_context(_connect(http, "bolt"))
+            senders[f"FIX{suffix}"] = monitor, partial(_enter_by_fix, fix)
+            senders[f"WebSocket{suffix}"] = monitor, partial(_enter_by_websocket, socket)
         times: dict[str, list[float]] = {name: [] for name in senders}
         cpu_us = dict.fromkeys(senders, 0)
         for turn in range(1 + orders // _TURN):
-            for name, send in senders.items():
+            for name, (monitor, send) in senders.items():
                 before = read_cpu_us({name: monitor})[name]
                 for number in range(_TURN):
                     await asyncio.sleep(_PAUSE_S)
                     times[name].append(await send("sell" if number % 2 else "buy"))
                 cpu_us[name] += read_cpu_us({name: monitor})[name] - before if turn else 0  # turn 0 warms up
-    fix.close()
     cuts = {name: quantiles(values[_TURN:], n=100) for name, values in times.items()}
     return [[name, cuts[name][49] / 1000, cuts[name][98] / 1000, cpu_us[name] / orders] for name in senders]
 

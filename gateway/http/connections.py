@@ -222,6 +222,12 @@ def renew_connection(request: web.BaseRequest, is_protected: bool, token: Token 
         connection.charge_to(token)
 
 
+def gather_output(request: web.BaseRequest) -> None:
+    """Send all that is written to a request's connection until the loop's next iteration in one system call."""
+    assert isinstance(request.protocol, _HttpProtocol)
+    request.protocol.connection.gather_output()
+
+
 def get_share(request: web.BaseRequest) -> Share:
     """Return the share of a request's connection, for work that the request's own task does not do."""
     assert isinstance(request.protocol, _HttpProtocol)

@@ -19,7 +19,8 @@ from ordinal.gateway.http.connections import IS_INVITED, ConnectionTable, HttpCo
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.tokens import Tokens, read_secret
-from ordinal.gateway.transport.turns import Stopwatch, get_turns
+from ordinal.gateway.transport.turns import get_turns
+from ordinal.times import MonotonicNs
 
 _RETRY_S = 0.02
 _SHUTDOWN_S = 1.0
@@ -108,12 +109,13 @@ class HttpListener:
 
     def _admit(self, server: web.Server, accepted: socket.socket, peer: tuple[str, int] | str) -> None:
         """Accepting needs no turn, because all addresses share the backlog. It does cost the peer its place."""
-        stopwatch = Stopwatch()
+        cpu_began_ns = time.thread_time_ns()
         address = peer[0] if isinstance(peer, tuple) else ""  # the clients of a Unix socket have no address
         connection = HttpConnection(server, accepted, address, self._tls, self._table)
         self._table.admit(connection)
         connection.open()
-        get_turns().charge(connection.origin, stopwatch.read())
+        cpu_ns = time.thread_time_ns() - cpu_began_ns
+        get_turns().charge(connection.origin, cpu_ns, cpu_ns, MonotonicNs(time.monotonic_ns()), is_start=False)
 
 
 async def _handle_request(

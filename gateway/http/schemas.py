@@ -2,8 +2,9 @@
 
 import re
 import reprlib
-from collections.abc import Iterable, Mapping
-from typing import TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache
+from typing import Any, TypeVar, cast
 
 import msgspec
 
@@ -16,6 +17,8 @@ Remedies = Mapping[str, str]
 _Schema = TypeVar("_Schema")
 _MAX_REASON_LENGTH = 300
 _PATTERN_MISMATCH = re.compile(r"Expected `str` matching regex .*(?= - at `)")
+_find_decoder: Callable[[Any], msgspec.json.Decoder[Any]] = cache(msgspec.json.Decoder)
+"""msgspec would otherwise analyse a union again for each request."""
 
 
 def collect_parameters(parameters: Iterable[tuple[str, str]]) -> dict[str, str]:
@@ -39,7 +42,7 @@ def decode_parameters(parameters: Iterable[tuple[str, str]], schema: type[_Schem
 def decode_body(body: bytes, schema: type[_Schema], remedies: Remedies) -> _Schema:
     """Decode and validate JSON. Raise ApiError, with the place of the problem, if it does not match the schema."""
     try:
-        return msgspec.json.decode(body, type=schema)
+        return cast(_Schema, _find_decoder(schema).decode(body))
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         code = "invalid_request" if isinstance(error, msgspec.ValidationError) else "malformed_json"
         raise ApiError(code, explain_error(error, remedies)) from error

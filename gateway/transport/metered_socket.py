@@ -49,6 +49,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self._slice = bytearray()
         self._held_bytes = 0
         """The size of the input that waits for a turn. The socket is not read meanwhile."""
+        self._gathered: list[bytes] | None = None
+        """The output since `gather_output`."""
         self._is_paused = False
         self._is_metered = True
         self._is_lingering = False
@@ -150,6 +152,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
 
     def close(self) -> None:
         """Close the connection once its output is sent."""
+        self._write_gathered()
         if self._raw is None:
             self.abort()
         elif not self.is_closing():
@@ -162,6 +165,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
 
     def linger(self) -> None:
         """End the output, and discard input until the peer closes, so that no reset destroys the last output."""
+        self._write_gathered()
         if self._raw is not None and not (self.is_closing() or self._is_lingering):
             self._end_tls()
             self._is_lingering = self._is_metered = True
@@ -268,7 +272,21 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
 
     # --- output
 
+    def gather_output(self) -> None:
+        """Join all writes until the loop's next iteration. A system call costs more than a short message does."""
+        if self._gathered is None:
+            self._gathered = []
+            asyncio.get_running_loop().call_soon(self._write_gathered)
+
+    def _write_gathered(self) -> None:
+        gathered, self._gathered = self._gathered, None
+        if gathered:
+            self.write(b"".join(gathered))
+
     def write(self, data: bytes | bytearray | memoryview) -> None:
+        if self._gathered is not None:
+            self._gathered.append(bytes(data))
+            return
         if self._raw is None or self._is_lingering or self.is_closing():
             return
         if self._tls is None:

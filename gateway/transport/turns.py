@@ -13,7 +13,7 @@ import itertools
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from ordinal.exchange.telemetry.log import logger
@@ -48,26 +48,6 @@ log = logger()
 _Result = TypeVar("_Result")
 
 
-class Cost(NamedTuple):
-    """The CPU time of some work, which decides who goes first, and the time for which it held the loop."""
-
-    cpu_ns: int
-    held_ns: int
-
-
-class Stopwatch:
-    """Measures the work from its creation."""
-
-    def __init__(self) -> None:
-        self._cpu_ns, self._began_ns = time.thread_time_ns(), time.monotonic_ns()
-
-    def read(self, overhead_ns: int = 0) -> Cost:
-        """Return the cost so far, plus `overhead_ns`."""
-        cpu_ns = time.thread_time_ns() - self._cpu_ns
-        held_ns = min(time.monotonic_ns() - self._began_ns, cpu_ns + _PREEMPTION_NS)
-        return Cost(cpu_ns + overhead_ns, held_ns + overhead_ns)
-
-
 class _Entrant:
     """A peer or a connection. `place` grows with the time that it uses, and the lowest goes first."""
 
@@ -92,7 +72,8 @@ class _CpuQueue(Generic[_Waiting]):
 
     def catch_up(self, entrant: _Waiting) -> None:
         """Limit what an entrant has saved up while it was idle."""
-        entrant.place = max(entrant.place, self._fair_place - _HEAD_START_NS)
+        if entrant.place < (earliest := self._fair_place - _HEAD_START_NS):
+            entrant.place = earliest
 
     def move(self, entrant: _Waiting, other: "_CpuQueue[_Waiting]") -> None:
         """Give an entrant a place in another queue that is as far from the fair one."""
@@ -122,8 +103,8 @@ class _CpuQueue(Generic[_Waiting]):
             # Slower than the places of the busy ones, so that they lose their head start. It must not stand still,
             # or a flood of new ones would always be ahead of them.
             self._fair_place += cost_ns // (2 * len(self._waiting) + 2)
-        else:
-            self._fair_place = max(self._fair_place, entrant.place)
+        elif entrant.place > self._fair_place:
+            self._fair_place = entrant.place
 
 
 class Peer(_Entrant):
@@ -200,16 +181,20 @@ class Turns:
                 self._lanes.append(peer.lane)
                 self._request_round()
 
-    def charge(self, peer: Peer, cost: Cost, is_start: bool = False) -> None:
-        """Count time that was spent on a peer. `is_start` says that a task has used it for its turn."""
-        peer.lane.waiting.charge(peer, cost.cpu_ns)
-        self._charged_in_round_ns += cost.cpu_ns
+    def charge(self, peer: Peer, cpu_ns: int, held_ns: int, now: MonotonicNs, is_start: bool) -> None:
+        """Count work for a peer: its CPU time, which decides who goes first, and the time for which it held the loop.
+
+        `is_start` says that a task has used it for its turn.
+        """
+        lane = peer.lane
+        lane.waiting.charge(peer, cpu_ns)
+        self._charged_in_round_ns += cpu_ns
         if is_start:
-            self._left_to_start_ns -= cost.cpu_ns
+            self._left_to_start_ns -= cpu_ns
             self._request_round()
-        if (now := MonotonicNs(time.monotonic_ns())) >= self._second_ends_ns:
+        if now >= self._second_ends_ns:
             self._end_second(now)
-        self._used_in_second[peer.name, peer.lane.port] += cost.held_ns
+        self._used_in_second[peer.name, lane.port] += held_ns
 
     def extend_turn(self, cost_ns: int) -> None:
         """Take the time that a turn has used from the round."""
@@ -222,9 +207,10 @@ class Turns:
             asyncio.get_running_loop().call_soon(self._run_round)
 
     def _run_round(self) -> None:
-        other_work_ns = time.thread_time_ns() - self._round_began_ns - self._charged_in_round_ns
+        began_ns = time.thread_time_ns()
+        other_work_ns = began_ns - self._round_began_ns - self._charged_in_round_ns
         self._left_ns = self._left_to_start_ns = min(max(other_work_ns, _ROUND_NS), _LONGEST_ROUND_NS)
-        began_ns, self._charged_in_round_ns = time.thread_time_ns(), 0
+        self._charged_in_round_ns = 0
         paused: list[Lane] = []
         has_served = False
         while self._lanes and self._left_ns > 0:
@@ -250,7 +236,7 @@ class Turns:
         self._has_next_round = False
         if self._wake_up is not None:
             self._wake_up.cancel()
-        wait_ns = min((lane.wait_ns() for lane in paused), default=None)
+        wait_ns = min(lane.wait_ns() for lane in paused) if paused else None
         self._wake_up = None if wait_ns is None else loop.call_later(wait_ns / SECOND_NS + 0.001, self._request_round)
 
     def _serve(self, lane: Lane) -> None:
@@ -345,13 +331,13 @@ class Share(_Entrant):
         turns = self._turns
         if turns.is_measuring:
             return work(*arguments)
-        turns.is_measuring, stopwatch = True, Stopwatch()
+        turns.is_measuring, cpu_began_ns, began = True, time.thread_time_ns(), MonotonicNs(time.monotonic_ns())
         try:
             return work(*arguments)
         finally:
             turns.is_measuring = False
             del arguments  # a thrown exception refers to this frame through its traceback
-            self._charge(stopwatch.read())
+            self._charge(time.thread_time_ns() - cpu_began_ns, began)
 
     def close(self) -> None:
         """Drop the waiting work, and wake the waiting task."""
@@ -371,27 +357,31 @@ class Share(_Entrant):
             self._granted.set_result(None)
 
     def _run(self, work: Callable[[], object]) -> None:
-        self._has_turn, stopwatch = True, Stopwatch()
+        self._has_turn, cpu_began_ns, began = True, time.thread_time_ns(), MonotonicNs(time.monotonic_ns())
         was_measuring, self._turns.is_measuring = self._turns.is_measuring, True
         try:
             work()
         finally:
             self._turns.is_measuring = was_measuring
-        cost = stopwatch.read(_OVERHEAD_NS)
-        self._turns.extend_turn(cost.cpu_ns)
+        cpu_ns = time.thread_time_ns() - cpu_began_ns + _OVERHEAD_NS
+        self._turns.extend_turn(cpu_ns)
         if not was_measuring:
-            self._charge(cost)
-        self.setup_turns = max(self.setup_turns - 1, 0)
+            self._charge(cpu_ns, MonotonicNs(began - _OVERHEAD_NS))
+        if self.setup_turns:
+            self.setup_turns -= 1
 
-    def _charge(self, cost: Cost) -> None:
+    def _charge(self, cpu_ns: int, began: MonotonicNs) -> None:
+        """Charge for work that has just ended. This runs several times for each request, so it avoids calls."""
+        now, longest_ns = MonotonicNs(time.monotonic_ns()), cpu_ns + _PREEMPTION_NS
+        held_ns = now - began if now - began < longest_ns else longest_ns
         peer, place, starter, self._starter = self.peer, self.place, self._starter, None
-        peer.waiting.charge(self, cost.cpu_ns)
+        peer.waiting.charge(self, cpu_ns)
         if self.setup_turns:
             self.place = place
         if starter is not None and peer.lane is not self._turns.authenticated:
             peer = starter  # or a member could use its own turns to run up the debt of the anonymous peers
-        peer.lane.allowance.charge(cost.held_ns, MonotonicNs(time.monotonic_ns()))
-        self._turns.charge(peer, cost, is_start=starter is not None)
+        peer.lane.allowance.charge(held_ns, now)
+        self._turns.charge(peer, cpu_ns, held_ns, now, starter is not None)
 
     def _catch_up(self) -> None:
         if not self.setup_turns:

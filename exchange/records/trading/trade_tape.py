@@ -547,8 +547,12 @@ TapePayload = (
 decode_tape: Callable[[bytes], TapePayload] = msgspec.msgpack.Decoder(TapePayload).decode
 """Decode and validate a tape record. Raises one of DECODE_ERRORS if it is malformed."""
 
+_WITH_REQUESTER = (OrderCanceled, OrderReplaced)
+_REQUEST_SOURCES = (Requester, Response, OrderAccepted, StatusReport)
+"""Constants, because a union would be built again in each call."""
+
 
 def find_request(record: TapeRecord) -> Requester | Response | OrderAccepted | StatusReport | None:
     """Return what identifies the member's request that a record answers, or None if the record is unsolicited."""
-    source = record.requester if isinstance(record, OrderCanceled | OrderReplaced) else record
-    return source if isinstance(source, Requester | Response | OrderAccepted | StatusReport) else None
+    source = record.requester if isinstance(record, _WITH_REQUESTER) else record
+    return source if isinstance(source, _REQUEST_SOURCES) else None

@@ -6,7 +6,7 @@ It has no queue. Its backlog is a position in each user stream, so a slow reader
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import ExitStack, nullcontext, suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.gateway.http.application import attempt_secret, to_api_error
-from ordinal.gateway.http.connections import get_share, renew_connection
+from ordinal.gateway.http.connections import gather_output, get_share, renew_connection
 from ordinal.gateway.http.schemas import decode_body
 from ordinal.gateway.http.tokens import check_role, name_holder
 from ordinal.web.member_api.members import TokenAccess, present_member
@@ -74,6 +74,7 @@ class MemberConnection:
         timeout_ms: int,
     ) -> None:
         self._request = request
+        self._share = get_share(request)
         self._authenticate = authenticate
         self._turns = turns
         self._timeout_s = timeout_ms / 1000
@@ -132,7 +133,7 @@ class MemberConnection:
             self._ended.set_result(error)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(get_share(self._request).meter(work))
+        task = asyncio.create_task(self._share.meter(work))
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
 
@@ -263,14 +264,20 @@ class MemberConnection:
         except HistoryRemovedError:
             problem = "cursor: the venue no longer has the events that follow it"
             raise ApiError("history_removed", f"{problem}; start again from GET /api/v1/orders") from None
-        holder, is_backlog = name_holder(self._access.token), len(payloads) == BATCH_RECORDS
         for offset in range(0, len(payloads), _TURN_RECORDS):
             if offset:
                 await asyncio.sleep(0)
             # Without turns, a member's many sockets would use up the share of all tokens, including the operator's.
-            await get_share(self._request).wait_for_turn()
-            async with self._turns.take_turn(holder) if is_backlog else nullcontext():
-                frames = _encode_events(partition, payloads[offset : offset + _TURN_RECORDS], dict(self._positions))
+            await self._share.wait_for_turn()
+            encode = partial(
+                _encode_events, partition, payloads[offset : offset + _TURN_RECORDS], dict(self._positions)
+            )
+            if len(payloads) == BATCH_RECORDS:  # a backlog
+                async with self._turns.take_turn(name_holder(self._access.token)):
+                    frames = encode()
+            else:
+                frames = encode()
+            gather_output(self._request)  # the reply to the request that caused these events usually joins them
             for frame in frames:
                 self._positions[partition] += 1
                 if frame is not None:

@@ -215,9 +215,9 @@ class OrderDesk:
         while (known := self.reports.find_outcome(cl_ord_id, symbol)) is None:
             if cl_ord_id in attempts:
                 self._change_in_doubt = _ChangeInDoubt(remedy)
-            await self._session.wait_until_ready()
-            if (known := self.reports.find_outcome(cl_ord_id, symbol)) is not None:
-                break
+            if not self._session.is_ready:
+                await self._session.wait_until_ready()
+                continue  # the outcome may have arrived meanwhile
             attempt = attempts.get(cl_ord_id)
             if attempt is not None and attempt.terms != terms:
                 raise _build_conflict(cl_ord_id)
@@ -236,9 +236,9 @@ class OrderDesk:
         """Forget an attempt that has left no doubt, even if its request has timed out since."""
         is_resolved = done.exception() is not None and not attempt.is_resend
         for partition, response in [] if done.exception() else done.result():
-            if _uses_id(response):
+            if uses_id := _uses_id(response):
                 self.reports.streams[partition].note_terms(cl_ord_id, attempt.terms)
-            is_resolved = _uses_id(response) or not attempt.is_resend
+            is_resolved = uses_id or not attempt.is_resend
         if is_resolved and self._attempts.get(cl_ord_id) is attempt:
             del self._attempts[cl_ord_id]
 
@@ -276,16 +276,17 @@ class OrderDesk:
         assert isinstance(record, tape.OrderChange)
         if record.ends_event:
             return present_order(partition, record)
-        if stream.find_result(record).leaves_qty:  # the rest of the event may come in a later batch
+        if (result := stream.find_result(record)).leaves_qty:  # the rest of the event may come in a later batch
             await self.catch_up(partition)
-        return present_order(partition, stream.find_result(record))
+            result = stream.find_result(record)
+        return present_order(partition, result)
 
 
 def _uses_id(response: tape.Report) -> bool:
     """Return whether a response is the outcome of a new ClOrdID. A status is not, nor is every reject."""
-    if isinstance(response, tape.OrderRejected | tape.ReplaceRejected):
+    if type(response) is tape.OrderRejected or type(response) is tape.ReplaceRejected:
         return Reject(response.reject_reason).consumes_cl_ord_id
-    return isinstance(response, tape.OrderAccepted | tape.OrderReplaced)
+    return type(response) is tape.OrderAccepted or type(response) is tape.OrderReplaced
 
 
 def _require_attributes(found: FoundOrder) -> OrderAttributes:

@@ -1,8 +1,9 @@
 """Converts the records of user streams to the JSON of the member API. Sans-I/O."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, Literal, cast
 
 from ordinal.client.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
@@ -61,14 +62,14 @@ _EVENTS: Mapping[type, EventKind] = {
     user_feed.FillAmended: "correction",
 }
 """The records that are events of orders. The others answer status requests and mass requests."""
+_REPORTS_WITH_STATUS = (tape.StatusReport, user_feed.FillAmended)
+_BUY = Side.BUY  # looking up an enum member is slow
 _NO_OPTIONS = OrderOptions()
+as_number = cast(Callable[[str], Decimal], str)
+"""Keeps a number as text. Its JSON is that of a Decimal, except that a small Decimal would get an exponent."""
 
 
-def as_number(text: str) -> Decimal:
-    """Keep a number as text. Its JSON is that of a Decimal, except that a small Decimal would get an exponent."""
-    return cast(Decimal, text)
-
-
+@lru_cache(maxsize=16)  # the reports of one event, and their reply, have the same time
 def _present_time(time: UtcNs) -> datetime:
     return UNIX_EPOCH + timedelta(0, 0, time // MICROSECOND_NS)
 
@@ -87,7 +88,7 @@ def derive_status(record: OrderState) -> OrderStatus:
         status = "expired"
     elif isinstance(record, tape.OrderRejected):
         status = "rejected"
-    elif isinstance(record, tape.StatusReport | user_feed.FillAmended):
+    elif isinstance(record, _REPORTS_WITH_STATUS):
         status = _STATUSES[record.ord_status]
     elif record.leaves_qty:
         status = "partially_filled" if record.cum_qty else "new"
@@ -114,7 +115,7 @@ def present_order(partition: str, record: OrderState) -> Order:
         format_order_id(partition, record.order_position),
         record.cl_ord_id,
         attributes.symbol,
-        "buy" if attributes.side == Side.BUY else "sell",
+        "buy" if attributes.side == _BUY else "sell",
         ORDER_TYPES.get(attributes.order_type),
         TIMES_IN_FORCE.get(attributes.time_in_force),
         as_number(texts.quantities[attributes.quantity]),
@@ -185,7 +186,7 @@ def present_fill(partition: str, record: user_feed.Fill | user_feed.FillAmended)
         order_id=format_order_id(partition, record.order_position),
         client_order_id=record.cl_ord_id,
         symbol=record.attributes.symbol,
-        side="buy" if record.attributes.side == Side.BUY else "sell",
+        side="buy" if record.attributes.side == _BUY else "sell",
         quantity=as_number(texts.quantities[quantity]),
         price=as_number(texts.prices[price]),
         liquidity=_LIQUIDITY[record.liquidity],

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from ordinal.api.errors import ApiError
 from ordinal.exchange.record_text import printable
@@ -20,6 +20,7 @@ from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.initiator import Initiator
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
+from ordinal.gateway.transport.tunnel import Tunnel
 from ordinal.web.member_api.gateways import Gateways
 from ordinal.web.member_api.reject_texts import translate
 from ordinal.web.member_api.reports import MemberReports
@@ -28,6 +29,10 @@ from ordinal.web.member_api.requests import encode_list_request, generate_id
 MEMBER_PENDING_REQUESTS = 1_000
 """Unanswered requests of one token. A further one is rejected."""
 _RETRY_S = 0.2
+_READ_INTERVAL_S = 0.1
+"""No request waits for the gateway's reports, so they are read in batches (architecture, rule 16)."""
+_LARGE_BATCH = 100
+"""After this many messages, the next read is not delayed, so that the gateway's output does not pile up."""
 _HEART_BT_INT = 10
 _WATCHED_HEART_BT_INT = 2
 """With cancel on disconnect, the gateway must soon notice a monitor that hangs."""
@@ -61,7 +66,7 @@ class TokenSession:
         self._is_disabled = is_disabled
         self._initiator: Initiator | None = None
         self._connection: asyncio.Task[None] | None = None
-        self._transport: asyncio.WriteTransport | None = None
+        self._transport: asyncio.Transport | None = None
         self._watched_sockets = 0
         """The open WebSockets with cancel on disconnect. While there is one, so has the session's connection."""
         self._changed = asyncio.Event()
@@ -72,6 +77,11 @@ class TokenSession:
         """With a MsgSeqNum, it tells a response from one to an earlier connection. None until the first response."""
         self._requests: dict[int, _Request] = {}
         reports.sessions[comp_id] = self._on_response
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the session is logged on."""
+        return self._sequence_index is not None
 
     @property
     def cancels_on_disconnect(self) -> bool:
@@ -108,7 +118,7 @@ class TokenSession:
             await self._changed.wait()
 
     def send(self, message: Message) -> asyncio.Future[Responses]:
-        """Send a request, directly after `wait_until_ready`. The future must not be cancelled. Raises ApiError."""
+        """Send a request, while the session is ready. The future must not be cancelled. Raises ApiError."""
         assert self._initiator is not None
         if len(self._requests) >= MEMBER_PENDING_REQUESTS:
             raise ApiError("overloaded", f"the token has {MEMBER_PENDING_REQUESTS} unanswered requests; retry later")
@@ -147,7 +157,7 @@ class TokenSession:
             try:
                 initiator.attach(link.reader, link.writer)
                 password = self._secret if link.is_first_release else TOKEN_HASH_PREFIX + hash_token(self._secret)
-                self._transport, cancels = link.writer.transport, self.cancels_on_disconnect
+                self._transport, cancels = cast(asyncio.Transport, link.writer.transport), self.cancels_on_disconnect
                 reason = await initiator.run(
                     _WATCHED_HEART_BT_INT if cancels else _HEART_BT_INT,
                     password=password.encode(errors="surrogateescape"),
@@ -169,6 +179,9 @@ class TokenSession:
 
     async def _on_events(self, events: Sequence[Event], _: SequenceState) -> None:
         assert self._initiator is not None
+        # A paused tunnel would cause more messages, not fewer.
+        if self.is_ready and len(events) < _LARGE_BATCH and not isinstance(self._transport, Tunnel | None):
+            _pause_reading(self._transport)
         for event in events:
             if type(event) is LoggedOn:
                 self._first_request_id = generate_id()
@@ -200,6 +213,18 @@ class TokenSession:
             if not isinstance(record, tape.MassResponse) or len(request.responses) == len(record.targets):
                 del self._requests[source.msg_seq_num]
                 request.done.set_result(request.responses)
+
+
+def _pause_reading(transport: asyncio.Transport) -> None:
+    """Stop reading for _READ_INTERVAL_S, unless the transport is paused already."""
+
+    def resume() -> None:
+        if not transport.is_closing():
+            transport.resume_reading()
+
+    if not transport.is_closing() and transport.is_reading():
+        transport.pause_reading()
+        asyncio.get_running_loop().call_later(_READ_INTERVAL_S, resume)
 
 
 def _precedes_response(record: tape.Report) -> bool:

@@ -4,6 +4,7 @@ import { ApiError, memberToken, randomId, send, sendUntilAnswered } from "./api.
 import { closeButton, openDialog } from "./dialog.js";
 import { el, patch } from "./dom.js";
 import { grouped, listAmounts, subtract, timeOfDay, toLabel } from "./format.js";
+import { describeInstructions } from "./instructions.js";
 import { KEPT_FILLS } from "./member.js";
 import { announceFill } from "./notices.js";
 import { openSignIn } from "./sign-in.js";
@@ -202,9 +203,10 @@ function strikeIfBusted(fill, text) {
   return fill.kind === "bust" ? el("s", grouped(text)) : grouped(text);
 }
 
-function describeType({ type, time_in_force: time, stop_price, status: state }) {
+function describeType(order) {
+  const { type, time_in_force: time, stop_price, status: state } = order;
   const terms = [toLabel(type), time.length === 3 && time !== "day" ? time.toUpperCase() : time.replaceAll("_", " ")];
-  return [...terms, stop_price && `stop ${stop_price}`, state === "pending_new" && "pending"]
+  return [...terms, stop_price && `stop ${stop_price}`, ...describeInstructions(order), state === "pending_new" && "pending"]
     .filter(Boolean)
     .join(", ");
 }

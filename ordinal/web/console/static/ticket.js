@@ -5,6 +5,7 @@ import { ApiError, memberToken, randomId, sendUntilAnswered, sleep } from "./api
 import { describeNeed } from "./contract.js";
 import { el, patch } from "./dom.js";
 import { decimalsOf, formatLike, grouped, toLabel } from "./format.js";
+import { Instructions } from "./instructions.js";
 import { announce } from "./notices.js";
 import { parseDecimal, tidyDecimal } from "./numbers.js";
 import { DOUBLE_CLICK_MS, READ_MS } from "./reading.js";
@@ -12,10 +13,11 @@ import { getDemoTokens, openSignIn } from "./sign-in.js";
 import { actionButton, field, form, onAction, panel, select, textInput } from "./widgets.js";
 
 const TYPES = { limit: "Limit", market: "Market" };
-const TIMES_IN_FORCE = { day: "Day", gtc: "GTC", ioc: "IOC", fok: "FOK" };
+const TIMES_IN_FORCE = { day: "Day", gtc: "GTC", gtd: "GTD", ioc: "IOC", fok: "FOK" };
 const CANCEL_REASONS = {
   IMMEDIATE_REMAINDER: "Nothing more was available at the price",
   FILL_OR_KILL: "The whole quantity was not available",
+  MIN_QTY_NOT_MET: "Less than the minimum was available",
   SELF_TRADE: "It would have traded with your own order",
   CONTRACT_CLOSED: "Trading in the contract has ended",
 };
@@ -61,6 +63,7 @@ export class Ticket {
     timeInForce: select("time_in_force", TIMES_IN_FORCE),
   };
   #symbolField = field("Symbol", this.#inputs.symbol, "wide");
+  #instructions = new Instructions();
   #fields;
   #form;
   #owner = el("span.muted");
@@ -84,6 +87,7 @@ export class Ticket {
       field("Price", inputs.price),
       field("Type", inputs.type),
       field("Time in force", inputs.timeInForce),
+      this.#instructions.node,
     );
     const below = [this.#need, this.#button, this.#dismiss, this.#report, this.#moved];
     this.#form = form(() => this.#submit(), this.#fields, below);
@@ -138,6 +142,7 @@ export class Ticket {
     setStep(price, instrument.tick);
     if (instrument.symbol !== this.#instrument?.symbol) {
       symbol.value = instrument.symbol;
+      this.#instructions.clear();
       const size = Math.min(DEFAULT_LOTS * instrument.lot, instrument.max_position ?? Infinity);
       quantity.value = size.toFixed(decimalsOf(instrument.lot));
       this.#clearPrice();
@@ -234,7 +239,8 @@ export class Ticket {
 
   #onEdit(input) {
     const { price, quantity, type, timeInForce } = this.#inputs;
-    if (input === timeInForce) this.#isTimeInForceChosen = true;
+    if (input.name === "expire_time" && input.value) timeInForce.value = "gtd";
+    if (input === timeInForce || timeInForce.value === "gtd") this.#isTimeInForceChosen = true;
     if (input === type && this.#isMarket && timeInForce.value !== "fok") this.#isTimeInForceChosen = false;
     const isAnotherOrder = input.name === "side" || input === type || (input === quantity && this.#isMarket);
     if (input === price) [this.#followsMarket, this.#unread] = [false, null];
@@ -271,7 +277,8 @@ export class Ticket {
   #read() {
     const { symbol, price, timeInForce } = this.#inputs;
     const terms = { symbol: symbol.value.trim(), side: this.#side, quantity: this.quantity, type: "limit" };
-    return { ...terms, price: readDecimal(price), time_in_force: timeInForce.value };
+    const instructions = this.#instructions.read(this.#instrument?.lot);
+    return { ...terms, price: readDecimal(price), time_in_force: timeInForce.value, ...instructions };
   }
 
   /** Return the order to send. If the price has just become worse, it has the earlier one, and a `note` says so. */
@@ -313,6 +320,7 @@ export class Ticket {
     if (!this.#isTimeInForceChosen && timeInForce.value !== this.#defaultTimeInForce) {
       timeInForce.value = this.#defaultTimeInForce;
     }
+    this.#instructions.requireExpiry(timeInForce.value === "gtd");
     const need = this.#instrument && describeNeed(this.#read(), this.#instrument, this.#member);
     patch(this.#need, need);
     this.#need.hidden = !need;

@@ -519,6 +519,17 @@ async def test_market_order_can_be_fill_or_kill(page: Page, offers: Offers) -> N
     )
 
 
+async def test_ticket_sends_more_terms(page: Page, traded: TradedVenue, offers: Offers) -> None:
+    await enter_terms(page, "10", "700")
+    await page.get_by_text("More terms").click()
+    await page.get_by_label("Iceberg shows").fill("2")
+    await page.get_by_label("Good till").fill("2150-06-15T12:00")
+    await offers.button.click()
+    await expect(page.locator(".blotter")).to_contain_text(re.compile("Limit, GTD, till .*2150.*, shows 2"))
+    async with AsyncClient(traded.url, "acme") as acme:
+        assert await acme.cancel_all(offers.symbol) == 1
+
+
 async def test_market_order_joins_an_auction_at_its_bound(page: Page, traded: TradedVenue, offers: Offers) -> None:
     async def set_phase(phase: str) -> None:
         body, headers = {"phase": phase, "symbols": [offers.symbol]}, {"Authorization": "Bearer demo"}
