@@ -139,7 +139,12 @@ def printable(text: str) -> str:
 
 def escape_cell(text: str) -> str:
     """Make a CSV cell inert: escape control characters, and put an apostrophe before a possible formula."""
-    return _FORMULA_START.sub(r"\1'", printable(text))
+    return escape_formulas(printable(text))
+
+
+def escape_formulas(text: str) -> str:
+    """Put an apostrophe before each possible formula in a CSV cell that has no control characters."""
+    return _FORMULA_START.sub(r"\1'", text)
 
 
 def value_text(name: str, value: object) -> str:

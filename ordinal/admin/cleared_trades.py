@@ -28,6 +28,7 @@ from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.times import MICROSECOND_NS
 
 _PAGE_RECORDS = 1_000
@@ -54,7 +55,9 @@ async def list_cleared_trades(context: Context, parameters: _TradesQuery) -> Cle
         async with context.share_reader(CLEARING) as peer:
             batch = await peer.read_batch(CLEARING, TRADES_PREFIX + partition, parameters.cursor, _PAGE_RECORDS)
     except HistoryRemovedError as error:
-        raise ApiError("history_removed", f"cursor: {error}; use `ordinal export` for the days that remain") from error
+        raise ApiError(
+            "history_removed", f"cursor: {reason_of(error)}; use `ordinal export` for earlier trades"
+        ) from error
     records = [decode_market_record(payload) for payload in batch.payloads[:_PAGE_RECORDS]]
     return ClearedTrades(
         trades=[_present_trade(partition, it) for it in records if isinstance(it, TradeExecuted)],

@@ -250,7 +250,7 @@ def parse_case(source: str, name: str = "case") -> Case:
     try:
         values = tomllib.loads(source, parse_float=str)  # as text, so that 0.1 stays exact
     except tomllib.TOMLDecodeError as error:
-        raise UsageError(f"{name}: not valid TOML: {error}") from error
+        raise UsageError(f"{name}: not valid TOML: {reason_of(error)}") from error
     errors = ConfigErrors(name)
     contracts = _read_entries(Contract, "contract", values, errors)
     news = _read_entries(NewsItem, "news", values, errors)

@@ -8,6 +8,7 @@ import io
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 
+from ordinal.exchange.record_text import escape_formulas
 from ordinal.game.blotter import Blotter
 from ordinal.game.case import CENT, CURRENCY, SIGNAL, Case, Contract
 from ordinal.game.draws import Draws
@@ -24,8 +25,6 @@ from ordinal.game.messages import (
 )
 from ordinal.game.observer import Observer
 from ordinal.game.state import GameRecord, Round
-
-_FORMULA_SIGNS = ("=", "+", "-", "@")
 
 
 def assign_ranks(pnls: Mapping[str, Decimal]) -> dict[str, int]:
@@ -134,18 +133,12 @@ def format_csv(results: Results) -> str:
     by_round = [f"round_{it.round}_{column}" for it in results.rounds for column in ("pnl", "volume", "rank")]
     writer.writerow(["rank", "name", "participant", "pnl", "volume", *by_round, "flag"])
     for player in results.players:
-        totals = [player.rank, _escape_formula(player.name), player.participant, player.pnl, player.volume]
+        totals = [player.rank, escape_formulas(player.name), player.participant, player.pnl, player.volume]
         rounds = [value for it in player.rounds for value in (it.pnl, it.volume, it.rank)]
-        writer.writerow([*totals, *rounds, "; ".join(map(_describe_flag, player.flags))])
+        writer.writerow([*totals, *rounds, escape_formulas("; ".join(map(_describe_flag, player.flags)))])
     return "\N{BYTE ORDER MARK}" + text.getvalue()
-
-
-def _escape_formula(name: str) -> str:
-    """Keep a spreadsheet from running a name that a player has chosen. Some also start a cell at each semicolon."""
-    cells = name.split(";")
-    return ";".join(f"'{cell}" if cell.lstrip(' "').startswith(_FORMULA_SIGNS) else cell for cell in cells)
 
 
 def _describe_flag(flag: Flag) -> str:
     period = "whole game" if flag.round is None else f"round {flag.round}"
-    return f"{period}: gained {flag.amount} from {' and '.join(map(_escape_formula, flag.counterparties))}"
+    return f"{period}: gained {flag.amount} from {' and '.join(flag.counterparties)}"

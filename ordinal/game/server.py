@@ -25,6 +25,7 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.game import addresses
 from ordinal.game.conductor import Conductor, create_record
 from ordinal.game.directory import GameDirectory
@@ -115,8 +116,8 @@ class GameServer:
                     self._problem = ""
                     await asyncio.sleep(_TRADES_INTERVAL_S)
             except ApiError as error:
-                if self._problem != str(error):
-                    self._problem = str(error)
+                if self._problem != reason_of(error):
+                    self._problem = reason_of(error)
                     log.warning("game not updated", reason=self._problem)
                 await asyncio.sleep(_TRADES_INTERVAL_S)
 
