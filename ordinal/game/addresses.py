@@ -50,8 +50,8 @@ def _find_default_address() -> str | None:
     return None
 
 
-def create_invitation(origin: str, code: str) -> Invitation:
-    """Return the address of the players' page, with a link and a QR code that also have the join code."""
-    link = f"{origin}{PLAYER_PAGE}#code={code}"
+def create_invitation(origin: str, fragment: str) -> Invitation:
+    """Return the address of the players' page, with a link and a QR code that also have a URL fragment."""
+    link = f"{origin}{PLAYER_PAGE}#{fragment}"
     rows = ["".join("1" if is_dark else "0" for is_dark in row) for row in segno.make_qr(link, mask=0).matrix]
     return Invitation(origin + PLAYER_PAGE, link, rows)

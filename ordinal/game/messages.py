@@ -102,7 +102,7 @@ class TeacherState(Response, frozen=True):
 
 
 class Invitation(Response, frozen=True):
-    """The address of the players' page on the local network, and a link with the code.
+    """The address of the players' page on the local network, and a link with the code or a player's token.
 
     `qr` is that link as a QR code without its quiet zone: one text for each row, in which "1" is a dark module.
     """
@@ -113,9 +113,10 @@ class Invitation(Response, frozen=True):
 
 
 class PlayerToken(Response, frozen=True):
-    """A player's new token."""
+    """A player's new token, and an invitation whose link signs a device in with it."""
 
     token: str
+    invitation: Invitation
 
 
 class RoundScore(Response, frozen=True):

@@ -72,7 +72,7 @@ async def get_game(context: Context, parameters: Request) -> GameState:
 
 async def get_invitation(context: Context, parameters: _ByCode) -> Invitation:
     """Return the players' address, and a QR code that also has `code`. This does not check the code."""
-    return create_invitation(context.find_origin(), parameters.code)
+    return create_invitation(context.find_origin(), f"code={parameters.code}")
 
 
 async def get_player(context: Context, parameters: Request) -> PlayerState:
@@ -159,7 +159,8 @@ async def remove_player(context: Context, parameters: _ByPlayer) -> TeacherState
 
 async def replace_player_token(context: Context, parameters: _ByPlayer) -> PlayerToken:
     """Revoke a player's token, and return a new one, as for a player whose phone has failed."""
-    return PlayerToken(await context.floor.replace_token(await _find_player(context, parameters)))
+    token = await context.floor.replace_token(await _find_player(context, parameters))
+    return PlayerToken(token, create_invitation(context.find_origin(), f"token={token}"))
 
 
 async def get_results(context: Context, parameters: _ByGame) -> Results:

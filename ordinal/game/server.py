@@ -125,12 +125,14 @@ class GameServer:
         def identify(request: web.Request) -> Token:
             return authenticate(monitor.tokens, request.headers.get("Authorization", ""))
 
+        def locate(request: web.Request) -> Context:
+            return context._replace(find_origin=partial(self._find_origin, request))
+
         async def serve_open(route: Route, request: web.Request) -> web.StreamResponse:
-            located = context._replace(find_origin=partial(self._find_origin, request))
-            return await send_result(request, await route.call(located, list_parameters(request)), timeout_ms)
+            return await send_result(request, await route.call(locate(request), list_parameters(request)), timeout_ms)
 
         limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
-        guard = TokenGuard(lambda token, _: context._replace(participant=token.participant), limits)
+        guard = TokenGuard(lambda token, request: locate(request)._replace(participant=token.participant), limits)
         guard.add_routes(application, GUARDED_ROUTES, identify)
         add_open_routes(application, OPEN_ROUTES, serve_open)
         application.add_routes(web.get(page, partial(serve_file, _STATIC / f"{page[1:]}.html")) for page in _PAGES)

@@ -5,11 +5,13 @@ const OPERATOR_PATH = /^(operator|admin)\//;
 const MEMBER_PATH = /^(member|orders|fills|balances|positions|statement)\b/;
 const VERDICT_STATUSES = [400, 409, 422]; // these depend on the request itself
 const ADMISSION_CODES = ["THROTTLED", "GATE_CLOSED", "NOT_ENTITLED"]; // but these depend on the moment
+const TEACHER_PATH = /^game\/(?!player\?|invitation)/;
 const TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
 const UNEXECUTED_CODES = ["not_ready", "overloaded"];
 const REPEAT_MS = 15_000; // how long after a click its request may be sent again (decision 173)
 const ATTEMPT_MS = 15_000; // longer than the venue lets a request wait
+const SAVE_MS = 60_000; // a browser may first ask where to save a file
 const MAX_READS = 4; // a browser has six connections to a host, and an order must find a free one
 
 /** A failed request. `status` is 0 if the venue did not respond. */
@@ -52,7 +54,8 @@ export function randomId() {
 /** Return the header with the token for a path. A public read needs none, but is then not metered by address. */
 function authorize(path, method = "GET") {
   const hasUse = MEMBER_PATH.test(path) || method === "GET";
-  const token = OPERATOR_PATH.test(path) ? operatorToken.get() : hasUse && memberToken.get();
+  const isOperators = OPERATOR_PATH.test(path) || TEACHER_PATH.test(path);
+  const token = isOperators ? operatorToken.get() : hasUse && memberToken.get();
   return token ? { Authorization: `Bearer ${token}` } : {};
 }
 
@@ -71,12 +74,12 @@ async function inTurn(read) {
   }
 }
 
-async function request(path, options) {
+async function request(path, options, read = (response) => response.json()) {
   const headers = { ...authorize(path, options.method), ...options.headers };
   let response, body;
   try {
     response = await fetch(`api/v1/${path}`, { ...options, headers });
-    body = await response.json();
+    body = await (response.ok ? read(response) : response.json());
   } catch {
     throw new ApiError(0, "unreachable", "The venue does not respond.");
   }
@@ -98,6 +101,14 @@ export async function get(path, query, signal, timeoutMs = TIMEOUT_MS) {
       dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
     throw error;
   }
+}
+
+/** GET a path below /api/v1/, and save the response as a file. Throws ApiError. */
+export async function download(path, query, name) {
+  const file = await request(`${path}?${new URLSearchParams(query)}`, {}, (response) => response.blob());
+  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(file), download: name });
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), SAVE_MS);
 }
 
 /** Send a request that changes something, and return its JSON. `body` is text. Throws ApiError. */

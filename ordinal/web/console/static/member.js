@@ -35,9 +35,10 @@ export class Member extends EventTarget {
   #redraw = null;
   #booking = null;
 
-  constructor(signal) {
+  /** Without `isValued`, it does not request the positions and PnL. */
+  constructor(signal, { isValued = true } = {}) {
     super();
-    this.#signal = signal;
+    [this.#signal, this.isValued] = [signal, isValued];
     if (memberToken.get()) this.#follow();
   }
 
@@ -103,9 +104,10 @@ export class Member extends EventTarget {
     await readStream(cursor, (message) => this.#receive(message, signal), signal);
   }
 
-  #receive({ type, order, fill, settlement }, signal) {
+  #receive(message, signal) {
+    const { type, order, fill, settlement } = message;
     if (type === "authenticated") this.isLive = true;
-    if (type === "news") dispatchEvent(new Event("news"));
+    if (type === "news") dispatchEvent(new CustomEvent("news", { detail: message }));
     if (order && Number(order.open_quantity)) this.orders.set(order.order_id, order);
     else if (order) this.orders.delete(order.order_id);
     if (order) this.#orderEvents = [order, ...this.#orderEvents.slice(0, KEPT_FILLS - 1)];
@@ -136,6 +138,7 @@ export class Member extends EventTarget {
   }
 
   async #value(signal) {
+    if (!this.isValued) return;
     if (this.valuation?.status === 404) return; // the venue has no ledger, or no market data
     try {
       this.valuation = await get("positions", {}, signal);

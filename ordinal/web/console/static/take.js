@@ -26,27 +26,35 @@ export class ShownPrices {
   }
 }
 
+/** Like `enterOrder`, but immediate-or-cancel, and `price` may be null. `side` is the user's: "buy" takes an ask. */
+export async function takePrice({ symbol, side, price, quantity }, explain) {
+  if (price !== null) return enterOrder({ symbol, side, quantity, price, time_in_force: "ioc" }, explain);
+  announce("Nothing was sent: the price has only just changed. Read it, and tap again.", "error");
+  return null;
+}
+
 /**
- * Send an immediate-or-cancel limit order, and return it, or null if it failed or `price` is null.
+ * Send a limit order, and return it, or null if it failed. `explain` turns the ApiError of a reject into text.
  *
- * `side` is the user's: "buy" takes an ask. This announces every outcome except fills, which the member's stream has.
+ * This announces a reject and a canceled remainder, but no fills, which the member's stream has.
  */
-export async function takePrice({ symbol, side, price, quantity }) {
-  if (price === null) {
-    announce("Nothing was sent: the price has only just changed. Read it, and tap again.", "error");
-    return null;
-  }
-  const terms = { symbol, side, quantity, price, type: "limit", time_in_force: "ioc" };
-  terms.self_trade_prevention = "cancel_newest"; // a tap beside one's own order must not trade with it
+export async function enterOrder(terms, explain = (error) => error.message) {
+  const { symbol, side, quantity } = terms;
+  const self_trade_prevention = "cancel_newest"; // a tap beside one's own order must not trade with it
   try {
-    const body = JSON.stringify({ client_order_id: `web-${randomId()}`, ...terms });
+    const body = JSON.stringify({
+      client_order_id: `web-${randomId()}`,
+      type: "limit",
+      self_trade_prevention,
+      ...terms,
+    });
     const order = await sendUntilAnswered("POST", "orders", body);
     if (order.status !== "filled" && !Number(order.open_quantity)) announce(describeRemainder(order));
     return order;
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     const doubt = `Your order to ${side} ${grouped(quantity)} ${symbol} was not confirmed. Check your fills.`;
-    announce(error.isFinal ? `Order rejected: ${error.message}` : doubt, "error");
+    announce(error.isFinal ? `Order rejected: ${explain(error)}` : doubt, "error");
     return null;
   }
 }

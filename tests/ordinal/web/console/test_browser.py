@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import re
-import shutil
 import signal
 from collections.abc import AsyncIterator, Iterator
 from itertools import count
@@ -20,19 +19,16 @@ from ordinal.gateway.http.tokens import hash_token
 from ordinal.supervisor.data_directory import replace_sign_in_code
 from ordinal.testing import TemporaryVenue
 from ordinal.web.client_wheel import build_wheel
+from tests.kit.browser import FLAGS, expect_rows, find_chromium, watch_page
 from tests.kit.configs import write_demo
 from tests.kit.operations import DEMO_TOKEN, add_credentials, admin
 from tests.kit.running_venue import running_venue
-from tests.kit.waiting import DEADLINE_S
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader
 from tests.ordinal.web.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 
 pytestmark = pytest.mark.long
-expect.set_options(timeout=DEADLINE_S * 1000)
 
-_FLAGS = ["--disable-gpu", "--disable-quic"]
 _OPERATOR_TABS = ("members", "trades", "ranking", "news", "commands")
-_NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
 _SELECTS = ("Settlement", "Access", "Pay")
 _JARS = count()
 _WATCH_CANVAS_TEXT = """() => {
@@ -56,11 +52,7 @@ class Offers(NamedTuple):
 
 @pytest.fixture(scope="module")
 def chromium() -> str:
-    path = shutil.which("chromium")
-    if path is None:
-        report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
-        report("Chromium is not installed (Debian: apt-get install chromium)")
-    return path
+    return find_chromium()
 
 
 @pytest.fixture(scope="module")
@@ -81,26 +73,15 @@ async def page(chromium: str, failed_requests: list[str]) -> AsyncIterator[Page]
     problems: list[str] = []
     origins: set[str] = set()
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=chromium, args=_FLAGS)
+        browser = await playwright.chromium.launch(executable_path=chromium, args=FLAGS)
         page = await browser.new_page(viewport={"width": 1440, "height": 860})
-        page.set_default_timeout(DEADLINE_S * 1000)
-        page.on("console", lambda it: (failed_requests if _NETWORK_ERROR.match(it.text) else problems).append(it.text))
-        page.on("pageerror", lambda error: problems.append(error.stack or error.message))
-        page.on("dialog", lambda dialog: problems.append(dialog.message))
+        watch_page(page, problems, failed_requests)
         for event in ("request", "websocket"):
             page.on(event, lambda request: origins.add(request.url.split("/")[2]))
         yield page
         own = page.url.split("/")[2]
         await browser.close()
     assert (problems, failed_requests, origins) == ([], [], {own})
-
-
-async def expect_rows(page: Page, selector: str, *rows: str) -> None:
-    """Wait until the selected rows have these texts. In `rows`, a space separates cells and `*` matches any text."""
-    patterns = [
-        re.compile("^" + r"\s+".join(map(re.escape, row.split())).replace(r"\*", ".*") + "\t?$") for row in rows
-    ]
-    await expect(page.locator(selector)).to_have_text(patterns, use_inner_text=True)
 
 
 async def sign_in(page: Page, traded: TradedVenue, name: str, view: str = "pipeline") -> None:

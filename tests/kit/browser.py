@@ -1,0 +1,40 @@
+"""Headless Chromium, for the tests of the console and of the game's screens."""
+
+import os
+import re
+import shutil
+
+import pytest
+from playwright.async_api import Page, expect
+
+from tests.kit.waiting import DEADLINE_S
+
+expect.set_options(timeout=DEADLINE_S * 1000)
+
+FLAGS = ["--disable-gpu", "--disable-quic"]
+_NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
+
+
+def find_chromium() -> str:
+    """Return the path of Chromium. Without one, skip the test or, in CI, fail it."""
+    path = shutil.which("chromium")
+    if path is None:
+        report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
+        report("Chromium is not installed (Debian: apt-get install chromium)")
+    return path
+
+
+def watch_page(page: Page, problems: list[str], failed_requests: list[str]) -> None:
+    """Collect a page's script errors, CSP violations and dialogs, and separately its failed requests."""
+    page.set_default_timeout(DEADLINE_S * 1000)
+    page.on("console", lambda it: (failed_requests if _NETWORK_ERROR.match(it.text) else problems).append(it.text))
+    page.on("pageerror", lambda error: problems.append(error.stack or error.message))
+    page.on("dialog", lambda dialog: problems.append(dialog.message))
+
+
+async def expect_rows(page: Page, selector: str, *rows: str) -> None:
+    """Wait until the selected rows have these texts. In `rows`, a space separates cells and `*` matches any text."""
+    patterns = [
+        re.compile("^" + r"\s+".join(map(re.escape, row.split())).replace(r"\*", ".*") + "\t?$") for row in rows
+    ]
+    await expect(page.locator(selector)).to_have_text(patterns, use_inner_text=True)
