@@ -265,3 +265,23 @@ def test_balances_include_fees(venue: TemporaryVenue, bot: Client) -> None:
     venue.reset(instruments=[alfa], rules=[{"steps": ["fill", {"do": "correct", "quantity": 3}]}])
     bot.sell("ALFA", 10, 100, short_sale="yes")
     assert (read_totals(bot), bot.list_fills()[0].fee) == ({"ALFA": "-3", "USD": "297"}, 3)
+
+
+def test_the_other_steps_end_or_delay_an_order(venue: TemporaryVenue, bot: Client) -> None:
+    steps = (
+        ["expire"],
+        ["done_for_day"],
+        ["accept", "reject"],
+        ["cancel", "fill"],
+        ["accept", {"do": "delay", "seconds": 3_600}, "fill"],
+    )
+    venue.set_rules([{"nth": number, "steps": each} for number, each in enumerate(steps, 1)])
+    orders = [bot.buy("BTC/USD", 1, 1) for _ in steps]
+    assert [bot.get_order(it.order_id).status for it in orders] == [
+        "expired",
+        "canceled",
+        "canceled",
+        "canceled",
+        "new",
+    ]
+    assert (bot.list_fills(), read_totals(bot)) == ([], {"BTC": "1", "USD": "-1"})

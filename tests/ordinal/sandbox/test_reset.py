@@ -373,3 +373,17 @@ async def test_sessions_differ_in_a_sub_id_or_location(sandbox: RunningSandbox, 
     await clients[1].send("H", "11=X", header=f"{tag}=TRADER|")
     assert await clients[1].read(3, 34, reply_tag) == ["2 B", "3 B", "4 TRADER"]
     assert [it["session"] for it in sandbox.call("GET", "/orders")["orders"]] == ["OMS.2"]
+
+
+async def test_a_restart_keeps_the_numbers_the_orders_and_the_rules(sandbox: RunningSandbox) -> None:
+    trader = await sandbox.start(rule('"accept"', more="nth = 1") + rule('"reject"'))
+    await trader.order()
+    await trader.read(1)
+    restarting = asyncio.create_task(asyncio.to_thread(sandbox.call, "POST", "/restart"))
+    assert await trader.read(1, 35, 34) == ["5 3"]
+    await trader.say("35=5|58=Bye")
+    await restarting
+    sandbox.step("fill")
+    trader = Trader(await sandbox.log_on(number=4))
+    await trader.order("Y")
+    assert await trader.read(2, 34, 11, 150) == ["5 X F", "6 Y 8"]
