@@ -254,6 +254,8 @@ async def test_news_joining_and_the_tokens_of_the_console_work(venue: TemporaryV
         async with connect_admin(venue.url, "demo") as admin:
             await admin.open_joining({}, "ABCDEF")
         joined = await (await http.post("/api/v1/join", json={"code": "abcdef", "name": "Ana"})).json()
+        refused = await (await http.get("/api/v1/statement", raise_for_status=False)).json()
+        assert refused["message"].startswith("the sandbox has no ledger")
         offered = await (await http.get("/api/v1/demo-tokens")).json()
     assert [it["token"] for it in offered["tokens"]] == ["acme", "bolt"]
     with Client(venue.url, joined["token"]) as ana:
