@@ -90,7 +90,9 @@ class SandboxMembers(Members):
         """Serve any request of the sandbox's HTTP port. One with a token is first prepared for."""
         authorization = request.headers.get("Authorization", "")
         if request.path == "/api/v1/statement":
-            raise ApiError("not_found", "the sandbox has no ledger, and so no statement; use the fills and the balances")
+            raise ApiError(
+                "not_found", "the sandbox has no ledger, and so no statement; use the fills and the balances"
+            )
         if request.path == DEMO_TOKENS_ROUTE.path:  # the console offers these for its ticket
             for secret in DEMO_MEMBERS:
                 await self.admit(secret)
