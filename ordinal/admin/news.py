@@ -25,7 +25,7 @@ from ordinal.exchange.records.trading import news
 from ordinal.exchange.records.trading.news import NewsPublished, news_stream, select_news_partition
 from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import SEQUENCED, ReadRun, StreamClientError
+from ordinal.exchange.streams.api import SEQUENCED, ReadRun
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.sessions.journal_reader import read_retained
 
@@ -58,7 +58,7 @@ class _Arrivals:
         return cut
 
     def on_records(self, run: ReadRun) -> None:
-        if run.stream.endswith(news.STREAM):
+        if run.stream.endswith(news.MAILBOX_SUFFIX):
             self.awaited.difference_update(news.decode_delivered(payload).id for payload in run.payloads)
 
     def on_level(self, end: End) -> None:
@@ -115,11 +115,7 @@ class NewsPublisher:
         if (await fold.update(peer)).rules < Rules.RELEASE_1_1:
             _settle(batch[0], ApiError("conflict", f"news: {NEEDS_RELEASE_1_1}"))
             return
-        try:
-            await peer.claim(partition, news.STREAM)
-        except StreamClientError as error:
-            remedy = "a sequencer that release 1.0 has started does not allow news, so restart the venue"
-            raise ApiError("conflict", f"news: {error}; {remedy}") from error
+        await peer.claim(partition, news.STREAM)
         await self._read_keys(peer, partition)
         copies = _count_copies(batch[0], fold.state)
         while self._waiting and copies < _BATCH_COPIES:

@@ -34,7 +34,6 @@ from ordinal.exchange.records.trading import (
     clock,
     market_data,
     moved_orders,
-    news,
     operator_commands,
     plans,
     reference_data,
@@ -146,7 +145,6 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
     emergency = operator_commands.emergency_stream(OPERATOR)
     operator_streams = (
         moved_orders.STREAM,
-        news.STREAM,
         operator_commands.STREAM,
         emergency,
         f"{emergency}/*",

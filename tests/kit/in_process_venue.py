@@ -78,7 +78,7 @@ def access(market_data: bool = False) -> list[Access]:
     rows = []
     for name in SYMBOL_PARTITIONS:
         rows += [
-            Access("operator", name, (), ("refdata", "operator", "news", "clock", "_time")),
+            Access("operator", name, (), ("refdata", "operator", "emergency/*", "clock", "_time")),
             Access("matcher", name, ("*",), ("heartbeat", "tape")),
             Access("partitioner", name, ("*",), ()),
             Access("marketdata", name, ("*",), ("market-data",)),

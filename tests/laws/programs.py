@@ -258,7 +258,7 @@ def news_program(seed: int, length: int) -> list[Record]:
             sequence.put("refdata", encode(late.pop(0)))
         recipients = choice.choice((None, ("ACME",), ("ACME", "BOLT", "NONE")))
         stream, record = choice.choice((
-            ("news", NewsPublished(f"{number:x}", "雨", "a\nb", recipients, "user-1", "jane", "")),
+            ("emergency/operator/news", NewsPublished(f"{number:x}", "雨", "a\nb", recipients, "user-1", "jane", "")),
             ("emergency/operator", InstrumentHalted("ALFA", "jane", f"reason {number} (by ann)")),
             ("operator", InstrumentResumed("ALFA", "jane", "")),
         ))  # fmt: skip

@@ -179,6 +179,9 @@ async def continue_history(venue: RunningVenue, history: History) -> None:
     _, refused = call(operations, treasury, {"reference": "wire-8", "operation": payout})
     assert refused["code"] == "account_overdrawn", refused
 
+    run(venue, "admin", "news", "Hello", "--to", "CRUX")  # the access tables may still be those of release 1.0
+    await crux.until("|148=Hello|")
+
     assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
     audit = run(venue, "audit", "--verify", str(history.digests))
     assert "NOT PROVED" not in audit
@@ -256,7 +259,6 @@ async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None
         venue.kill("gateway-1")
         check_member_api(venue, history, venue.http_port)
         await continue_history(venue, history)
-        assert "so restart the venue" in venue.run("admin", "news", "Hello").stderr
 
         install(tmp_path, old_release)
         decisions = records(venue, "command", "operator")
@@ -290,9 +292,6 @@ async def test_cluster_is_upgraded_node_by_node(old_release: Path, tmp_path: Pat
             os.kill(nodes["n3"], signal.SIGCONT)
         restart_node(venue, nodes["n3"])
         await continue_history(venue, history)
-        venue.output("admin", "news", "Hello")
-        url = f"http://{venue.host}:{venue.http_port + 2}/api/v1/news"
-        wait_for(lambda: [it["headline"] for it in call(url, history.tokens["member"])[1].get("news", ())], ["Hello"])
 
 
 async def test_cluster_is_upgraded_all_at_once(old_release: Path, tmp_path: Path) -> None:

@@ -1,8 +1,8 @@
 """Records of the operator's news (decision 211).
 
-The operator writes each item to the `news` stream of one symbol partition. That partition's user partitioner copies it
-to the news stream of each recipient, and an item for all also to the public news stream. News never enters a user
-stream, so no drop copy reads it.
+The operator writes each item to the stream `emergency/operator/news` of one symbol partition. That partition's user
+partitioner copies it to the news stream of each recipient, and an item for all also to the public news stream. News
+never enters a user stream, so no drop copy reads it.
 """
 
 from collections.abc import Callable, Iterable
@@ -11,9 +11,11 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.operator_commands import NEWS_STREAM
 from ordinal.times import UtcNs
 
-STREAM = "news"
+STREAM = NEWS_STREAM
+MAILBOX_SUFFIX = "/news"
 
 
 class NewsPublished(Payload, frozen=True, tag=Kind.NEWS_PUBLISHED.value):
@@ -54,7 +56,7 @@ def select_news_partition(partitions: Iterable[str]) -> str:
 
 def name_mailbox(participant: str) -> str:
     """Return what takes the place of a participant, or of ALL_PARTICIPANTS, in the name of its news stream."""
-    return f"{participant}/{STREAM}"
+    return participant + MAILBOX_SUFFIX
 
 
 def news_stream(symbol_partition: str, participant: str) -> str:

@@ -18,6 +18,8 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 STREAM = "operator"
 EMERGENCY_STREAMS = "emergency/"
 """The prefix of the streams for kill switches and halts. Each writer has its own, and so waits for no other."""
+NEWS_STREAM = f"{EMERGENCY_STREAMS}operator/news"
+"""Holds news, and no commands. Servers that release 1.0 has configured let the operator write only such new streams."""
 
 DECIMAL_PATTERN = r"\A[0-9]{1,40}(\.[0-9]{1,40})?\Z"
 _DecimalText = Annotated[str, msgspec.Meta(pattern=DECIMAL_PATTERN)]
@@ -178,7 +180,7 @@ def emergency_stream(writer: str) -> str:
 
 def is_command_stream(stream: str) -> bool:
     """Return whether a stream of a symbol partition holds operator commands."""
-    return stream == STREAM or stream.startswith(EMERGENCY_STREAMS)
+    return stream == STREAM or (stream.startswith(EMERGENCY_STREAMS) and stream != NEWS_STREAM)
 
 
 def decode_operator_command(payload: bytes) -> OperatorCommand | None:

@@ -23,7 +23,7 @@ def translate(version: Version, msg_type: bytes, body: bytes) -> tuple[bytes, by
 
 async def publish(running: Venue, headline: str, *participants: str) -> None:
     item = NewsPublished("1f", headline, "", participants or None, "user-1", "jane", "")
-    await running.command("sym-1", "news", [encode(item)])
+    await running.command("sym-1", "emergency/operator/news", [encode(item)])
 
 
 @pytest.mark.parametrize(

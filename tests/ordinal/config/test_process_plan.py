@@ -70,7 +70,7 @@ def test_the_operator_writes_reference_data_and_commands_and_the_observer_nothin
     assert [row for row in access_table(demo_venue()) if row.process in ("operator", "observer")] == [
         Access(process, partition, ("*",), ("_time", *writes) if process == "operator" else ())
         for partition, writes in (
-            *((name, ("emergency/operator", "emergency/operator/*", "moved-orders", "news", "operator", "refdata"))
+            *((name, ("emergency/operator", "emergency/operator/*", "moved-orders", "operator", "refdata"))
               for name in ("sym-1", "sym-2")),
             ("user-1", ()), ("user-2", ()),
             ("command", ("damage", "operator", "requests", "venue")), ("state", ()), ("session", ()),

@@ -22,9 +22,10 @@ export function newsList(items, describe) {
   return items.length ? items.map(article) : notice("No news");
 }
 
-/** Run `load` repeatedly, and whenever the member's event stream has an item. */
+/** Run `load` repeatedly, after a sign-in, and whenever the member's event stream has an item. */
 function follow(load, onError, signal) {
-  addEventListener("news", () => attempt(load, onError, signal), { signal });
+  for (const name of ["news", "tokenchange", "userchange"])
+    addEventListener(name, () => attempt(load, onError, signal), { signal });
   poll(load, onError, POLL_MS, signal);
 }
 
@@ -43,6 +44,7 @@ export function watchNews(link, signal) {
   async function check() {
     const token = memberToken.get();
     const { news } = await get("news", { limit: ANNOUNCED_ITEMS }, signal);
+    if (token !== memberToken.get()) return;
     link.hidden = !news.length;
     const isFirst = seen.token !== token;
     if (isFirst) seen = { token, ids: new Set() };
