@@ -208,7 +208,9 @@ class MarketDataDecoder:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Warn readers that the skipped record may have changed a book."""
+        """Warn readers that the skipped record may have changed a book. A command does so only through the tape."""
+        if is_command_stream(stream):
+            return ()
         return ((self._destination, encode(InputSkipped(position))),)
 
     def snapshot(self) -> Iterator[Part]:
