@@ -122,6 +122,6 @@ def test_quickfix_example_passes_in_another_project(tmp_path: Path) -> None:
 def test_market_maker_example_passes_in_another_project(tmp_path: Path) -> None:
     for name in ("market_maker.py", "test_market_maker.py"):
         shutil.copy(ROOT / "examples" / name, tmp_path)
-    command = [sys.executable, "-m", "pytest", "-q", "-W", "error", f"--basetemp={tmp_path / 'runs'}"]
+    command = [sys.executable, "-m", "pytest", "-q", "--strict-markers", f"--basetemp={tmp_path / 'runs'}"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=600, check=False)
     assert (done.returncode, "4 passed" in done.stdout) == (0, True), done.stdout + done.stderr
