@@ -163,7 +163,10 @@ export class TradingPanel {
         { "data-action": "preset", value, "aria-pressed": String(!isOther && value === this.#preset) },
         value,
       );
-    patch(orders, listOrders(own, contract.symbol));
+    patch(
+      orders,
+      member.isLive || own.length ? listOrders(own, contract.symbol) : el("p.muted", "Loading your orders…"),
+    );
     orders.classList.toggle("outdated", !member.isLive);
     patch(presets, QUANTITIES.filter((it) => it <= contract.max_position).map(preset));
     const columns = SIDES.map((side) =>
