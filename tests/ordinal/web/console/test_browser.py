@@ -257,7 +257,8 @@ async def test_every_view_fits_a_phone(page: Page, traded: TradedVenue) -> None:
     await sign_in(page, traded, "operator")
     for view in views:
         await page.goto(f"{traded.url}/#/{view}")
-        await expect(page.locator(f".view.{view.partition('?')[0]} tbody tr").first).to_be_visible()
+        content = "[aria-label='Latest news']" if view.endswith("news") else "tbody tr"
+        await expect(page.locator(f".view.{view.partition('?')[0]} {content}").first).to_be_visible()
         too_wide = await page.locator("html, nav, .panel, .scroll").evaluate_all(
             "nodes => nodes.filter(node => node.scrollWidth > node.clientWidth + 1).map(node => node.className)"
         )
