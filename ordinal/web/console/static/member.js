@@ -6,7 +6,7 @@ export const KEPT_FILLS = 100;
 const SILENCE_MS = 12_000; // the server sends a heartbeat every five seconds
 const RETRY_MS = 1000;
 const VALUATION_MS = 2000;
-const BOOKING_MS = 300; // the ledger books a trade shortly after its fill
+const BOOKING_MS = 300; // the fills of a burst share one read of the positions
 const REDRAW_MS = 50;
 
 /** Dispatches "change", "fill", and "settlement" for a payout. It only reads, so a reconnect cannot send an order. */
