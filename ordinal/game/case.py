@@ -20,10 +20,14 @@ SIGNAL = "{signal}"
 
 _SHIPPED = Path(__file__).with_name("cases")
 _LARGEST_PRICE = 10**6
+_MOST_SIGNALS = 5
+"""In one item. With more, its headline or its text could become too long for the venue's news."""
 _MOST_ENTRIES = {"contract": 4, "news": 50, "bot": 10}
 
 _Price = Annotated[Decimal, Meta(description=f"a number from 0 to {_LARGEST_PRICE}, with up to two decimals")]
-_Line = Annotated[str, matching(r"[^\x00-\x1f\x7f-\x9f]{1,100}", "1 to 100 characters on one line, in quotes")]
+_Line = Annotated[
+    str, matching(r"(?=.*\S)[^\x00-\x1f\x7f-\x9f]{1,100}", "1 to 100 characters on one line, in quotes, not all spaces")
+]
 _Text = Annotated[str, matching(r"[^\x00-\x09\x0b-\x1f\x7f-\x9f]{0,900}", "up to 900 characters, in quotes")]
 _Symbol = Annotated[str, matching("[A-Z][A-Z0-9]{0,15}", 'up to 16 capitals and digits, such as "JAR"')]
 _Seconds = Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")]
@@ -120,6 +124,8 @@ class NewsItem(Table, frozen=True, kw_only=True):
 
     def find_problems(self) -> Iterator[Problem]:
         is_shown = SIGNAL in self.headline + self.text
+        if (self.headline + self.text).count(SIGNAL) > _MOST_SIGNALS:
+            yield Problem("headline", f"has {SIGNAL} too often; allowed: {_MOST_SIGNALS} times, together with text")
         if self.has_signal and not is_shown:
             yield Problem("headline", f"does not show the signal; write {SIGNAL} in it, or in text")
         if is_shown and not self.has_signal:

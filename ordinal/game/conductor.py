@@ -120,7 +120,12 @@ class Conductor:
             await self._add_bots()
             if self.round.serial == 1 and self.round.stage == "listing":
                 await self._floor.open_joining(self.join_code, self.case.settings.cash)
-            await self._align()
+            try:
+                await self._align()
+            except ApiError as error:
+                if not self.record.has_started:
+                    raise
+                self._report_problem(error)  # `run` retries, and the teacher may need the venue to remove the cause
             if not self.record.has_started and self._directory.read_next_case().source != self.record.case:
                 await self._settle_round()
                 await self._begin_game()
@@ -134,11 +139,14 @@ class Conductor:
                 async with self._busy:
                     await self._tick()
             except (ApiError, OSError) as error:
-                if self.problem != reason_of(error):
-                    self.problem = reason_of(error)
-                    log.warning("game delayed", reason=self.problem)
+                self._report_problem(error)
             else:
                 self.problem = ""
+
+    def _report_problem(self, error: Exception) -> None:
+        if self.problem != reason_of(error):
+            self.problem = reason_of(error)
+            log.warning("game delayed", reason=self.problem)
 
     async def close(self) -> None:
         """Store the clock, and disconnect the bots."""
@@ -240,12 +248,7 @@ class Conductor:
             case "listing":
                 await self._list_round()
             case "running":
-                await self._send_due_news()  # first, so that nobody can trade before everybody has a signal
-                self._closes_at = datetime.now(UTC) + timedelta(milliseconds=self.remaining_ms)
-                self._running_since = time.monotonic()
-                self.round.starts.append((datetime.now(UTC), self.round.elapsed_ms))
-                await self._save()
-                await self._floor.start_trading(symbols, self._closes_at)
+                await self._run_round(symbols)
             case "paused":
                 await self._floor.stop_trading(symbols, "Paused by the teacher")
             case "closing":
@@ -264,6 +267,15 @@ class Conductor:
             await self._floor.list_contract(self.round.name_symbol(contract), contract, "The round has not started")
         self.round.stage = "waiting"
         await self._save()
+
+    async def _run_round(self, symbols: list[str]) -> None:
+        await self._send_due_news()  # first, so that nobody can trade before everybody has a signal
+        now, started = datetime.now(UTC), time.monotonic()
+        self._closes_at = now + timedelta(milliseconds=self.remaining_ms)
+        self.round.starts.append((now, self.round.elapsed_ms))
+        await self._save()
+        await self._floor.start_trading(symbols, self._closes_at)
+        self._running_since = started  # only now, so that a failed attempt takes no time from the players
 
     async def _close_round(self, symbols: list[str]) -> None:
         """Pay the results. A round that has not run has no trades, and keeps its results secret."""

@@ -119,35 +119,42 @@ class Floor:
 
     async def reset_cash(self, amounts: Mapping[str, int]) -> None:
         """Give each participant exactly this much cash, once the ledger has paid out its positions."""
+        problem = ""
         for _ in range(_LEDGER_POLLS):
-            if await self._ledger.call(lambda ledger: _move_cash(ledger, amounts)):
+            if not (problem := await self._ledger.call(lambda ledger: _move_cash(ledger, amounts))):
                 return
             await asyncio.sleep(_LEDGER_POLL_S)
-        raise ApiError("not_ready", "the ledger has not yet paid out the last round")
+        raise ApiError("not_ready", problem)
 
     async def send_news(self, key: str, headline: str, text: str, participant: str | None = None) -> None:
         """Send an item to one participant or to all, unless that was done with this `key` already."""
         await self._admin.with_key(key).publish_news(headline, text, None if participant is None else [participant])
 
 
-async def _move_cash(ledger: LedgerClient, amounts: Mapping[str, int]) -> bool:
-    """Deposit or withdraw what each participant lacks or has too much. Return whether all have their amounts now."""
-    operations: list[Operation] = []
+async def _move_cash(ledger: LedgerClient, amounts: Mapping[str, int]) -> str:
+    """Deposit or withdraw what each participant lacks or has too much. Return what is still to do, or "" if nothing.
+
+    Only a call that moves nothing returns "". An operation from before a crash may be booked after the balances were
+    read, and the next call then finds that.
+    """
+    operations: dict[str, Operation] = {}
     for participant, amount in amounts.items():
-        totals = {
-            it: Decimal(each.total) for it, each in (await read_member_balances(ledger, participant)).balances.items()
-        }
+        balances = (await read_member_balances(ledger, participant)).balances
+        totals = {asset: Decimal(balance.total) for asset, balance in balances.items()}
         excess = totals.pop(CURRENCY, Decimal(0)) - amount
-        if any(totals.values()):
-            return False
+        if assets := [asset for asset, total in totals.items() if total]:
+            return f"the ledger has not yet paid out the last round: {participant} still has {assets[0]}"
         if excess > 0:
-            operations.append(Withdrawal(participant, f"{excess:f}", CURRENCY))
+            operations[participant] = Withdrawal(participant, f"{excess:f}", CURRENCY)
         elif excess < 0:
-            operations.append(Deposit(participant, f"{-excess:f}", CURRENCY))
+            operations[participant] = Deposit(participant, f"{-excess:f}", CURRENCY)
     if not operations:
-        return True
-    outcomes = await ledger.submit_batch(Submission(it, memo="cash for a new round") for it in operations)
-    return all(outcome.status == "ok" for outcome in outcomes)
+        return ""
+    outcomes = await ledger.submit_batch(Submission(it, memo="cash for a new round") for it in operations.values())
+    for participant, outcome in zip(operations, outcomes, strict=True):
+        if outcome.status != "ok":
+            return f"the ledger cannot reset the cash of {participant}: {outcome.status}"
+    return "the players' cash keeps changing"
 
 
 async def _allow_no_change(command: Awaitable[object]) -> None:

@@ -74,6 +74,8 @@ def test_shipped_cases_have_a_lesson_and_no_results() -> None:
             CASE + '[[bot]]\nkind = "maker"\nspread = 1\ncontract = "X"',
             'bot 1.contract: "X" is not allowed; allowed: JAR',
         ),
+        (CASE + '[[news]]\nheadline = " "', 'news 1.headline: " " is not allowed'),
+        (CASE + NEWS.replace("{signal}", 6 * "{signal}") + "error = 5", "news 1.headline: has {signal} too often"),
         (CASE + "[news]\n", "news: not a list of tables; start each with the line [[news]]"),
         (CASE + "colour = 1", "contract 1.colour: no such key"),
         ("seed = 42\n" + CASE, "seed: 42 is not allowed; allowed: 16 or more characters in quotes"),

@@ -200,6 +200,30 @@ def test_game_continues_after_a_kill_and_ends_by_its_clock(tmp_path: Path) -> No
 
 
 @pytest.mark.long
+def test_game_that_cannot_list_its_next_round_says_why_and_still_restarts(tmp_path: Path) -> None:
+    with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
+
+        def run_ledger(command: str) -> None:
+            arguments = str(tmp_path / "data" / "game.toml"), command, ada.participant, "--data", str(tmp_path / "data")
+            done = ordinal("ledger", *arguments)
+            assert done.returncode == 0, done.stderr
+
+        ada, li = game.join("Ada"), game.join("Li")
+        game.command("start", 1)
+        trade(ada, li, "JAR-1", 4, "60")
+        game.command("end-round", 1)
+        run_ledger("freeze")
+        assert_fails("not_ready", game.command, "next-round", 1)
+        game.kill()
+        game.restart()
+        assert f"cash of {ada.participant}" in wait_until(lambda: game.call("game/teacher")["problem"])
+        run_ledger("unfreeze")
+        wait_for(lambda: game.call("game/teacher")["problem"], None)
+        assert game.command("start", 2)["phase"] == "running"
+        assert ada.client.get_balances()["USD"].total == 1000
+
+
+@pytest.mark.long
 def test_house_quotes_and_moves_its_price_with_the_trades(tmp_path: Path) -> None:
     with RunningGame(tmp_path / "data", CASES / "yes-or-no.toml") as game:
         ada = game.join("Ada")
