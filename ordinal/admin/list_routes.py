@@ -1,10 +1,10 @@
 """The routes of the operator API that only read. Docstrings appear in the OpenAPI document."""
 
 import asyncio
-from typing import Annotated
+from typing import Annotated, TypeVar
 
-from msgspec import Meta
-from msgspec.structs import asdict, replace
+from msgspec import UNSET, Meta
+from msgspec.structs import asdict, force_setattr, replace
 
 from ordinal.admin.cleared_trades import list_cleared_trades
 from ordinal.admin.context import (
@@ -18,6 +18,7 @@ from ordinal.admin.context import (
     find_session,
 )
 from ordinal.admin.operator_peer import TIMEOUT_S
+from ordinal.admin.plan import RELEASE_1_1_KEYS
 from ordinal.admin.replays import ListCommands, ListOrders
 from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import (
@@ -36,9 +37,12 @@ from ordinal.client.admin_messages import (
 )
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.trading.entities import Instrument, Participant
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.sessions.journal_reader import read_numbers
+
+_Entry = TypeVar("_Entry", InstrumentEntry, ParticipantEntry)
 
 
 class _OrdersQuery(Request, frozen=True):
@@ -62,19 +66,28 @@ async def dump_config(context: Context, parameters: Request) -> VenueEntities:
     return VenueEntities(held.instruments, held.participants, held.accounts, held.sessions, held.assets, calendar)
 
 
+def _create_entry(model: type[_Entry], entity: Instrument | Participant) -> _Entry:
+    """Return the entry of a list. Its JSON omits the new keys that are unused, because clients of 1.0 reject them."""
+    entry = model(**asdict(entity))
+    for name in RELEASE_1_1_KEYS[type(entity)]:
+        if getattr(entry, name) is None:
+            force_setattr(entry, name, UNSET)  # only now, because the entry's own checks expect None
+    return entry
+
+
 async def list_instrument_settings(context: Context, parameters: Search) -> InstrumentList:
     """List the instruments. `search` matches a symbol or a name."""
     state = await context.read_state()
     instruments = (record.instrument for record in state.instruments.values())
     page, total = parameters.select(instruments, lambda it: (it.symbol, it.name or ""))
-    return InstrumentList([InstrumentEntry(**asdict(it)) for it in page], [*state.delisted], total)
+    return InstrumentList([_create_entry(InstrumentEntry, it) for it in page], [*state.delisted], total)
 
 
 async def list_participants(context: Context, parameters: Search) -> Participants:
     """List the participants. `search` matches a name or a display name."""
     participants = (record.participant for record in (await context.read_state()).participants.values())
     page, total = parameters.select(participants, lambda it: (it.name, it.display_name or ""))
-    return Participants([ParticipantEntry(**asdict(it)) for it in page], total)
+    return Participants([_create_entry(ParticipantEntry, it) for it in page], total)
 
 
 async def get_instrument_settings(context: Context, parameters: BySymbol) -> InstrumentEntry:

@@ -56,6 +56,12 @@ from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_R
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.times import SECOND_NS, UtcNs, UtcSeconds
 
+RELEASE_1_1_KEYS: Mapping[type, tuple[str, ...]] = {
+    Instrument: ("max_price", "max_position", "description", "closes_at"),
+    Participant: ("self_trade_prevention", "display_name"),
+}
+"""The keys that release 1.0 does not know. The default of each is None."""
+
 _ABSENT = "none"
 _NO_PASSWORD = "missing; a new session needs one, or its hash in [passwords] (ordinal hash-password makes one)"
 _NEED_HALT = ("partition", "tick", "lot")
@@ -241,7 +247,7 @@ class _Planner:
     def _set_instrument(self, new: Instrument, now: UtcSeconds) -> None:
         key, old = f"instrument[{new.symbol}]", self._state.last_settings.get(new.symbol)
         record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
-        for name in ("max_price", "max_position", "description", "closes_at"):
+        for name in RELEASE_1_1_KEYS[Instrument]:
             if getattr(new, name) is not None:
                 self._require_release_1_1(f"{key}.{name}")
         self._plan.notes += _describe_closing(old, new, now)
@@ -316,7 +322,7 @@ class _Planner:
     def _set_participant(self, new: Participant) -> None:
         key, record = f"participant[{new.name}]", self._state.participants.get(new.name)
         old = None if record is None else record.participant
-        for name in ("self_trade_prevention", "display_name"):
+        for name in RELEASE_1_1_KEYS[Participant]:
             if getattr(new, name) is not None:
                 self._require_release_1_1(f"{key}.{name}")
         if old is not None:

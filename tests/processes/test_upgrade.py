@@ -303,3 +303,12 @@ async def test_cluster_is_upgraded_all_at_once(old_release: Path, tmp_path: Path
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
         run(venue, "process", "operator")
         await continue_history(venue, history)
+
+
+def test_clients_of_the_old_release_work_with_this_one(old_release: Path, tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:
+        venue.wait_until_healthy()
+        program = Path(__file__).with_name("old_clients.py")
+        command = [sys.executable, "-P", str(program), f"http://{venue.host}:{venue.http_port}", venue.ledger_url]
+        done = subprocess.run(command, env=environment(old_release), capture_output=True, text=True, check=False)
+        assert (done.returncode, done.stdout) == (0, "[]\n"), done.stderr

@@ -1,0 +1,150 @@
+"""Calls every method of release 1.0.0's Python clients. Run it with that release's sources, and the venue's two URLs.
+
+It prints the methods that it has not called.
+"""
+
+import asyncio
+import inspect
+import sys
+from collections.abc import Awaitable
+from datetime import UTC, datetime
+from typing import Any
+
+from ordinal.client import (
+    Account,
+    Activate,
+    ApiError,
+    Apply,
+    CorrectTrade,
+    Deposit,
+    Instrument,
+    Participant,
+    PlaceHold,
+    Quarantine,
+    Session,
+    SetPhase,
+    Token,
+    connect,
+    connect_admin,
+)
+from ordinal.client.member import AsyncClient
+
+
+class Recorder:
+    """Passes calls on to a client, and notes which of its methods remain."""
+
+    def __init__(self, client: object) -> None:
+        self._client = client
+        self.uncalled = {name for name, _ in inspect.getmembers(client, inspect.ismethod) if not name.startswith("_")}
+
+    def __getattr__(self, name: str) -> Any:
+        self.uncalled.discard(name)
+        return getattr(self._client, name)
+
+
+async def expect_error(call: Awaitable[object], *codes: str) -> None:
+    try:
+        await call
+    except ApiError as error:
+        assert error.code in codes, error
+    else:
+        raise AssertionError(f"no error; expected one of {codes}")
+
+
+async def change_entities(admin: Recorder) -> None:
+    await admin.set_instrument(Instrument(symbol="RAIN", tick="0.01", lot="1", largest_order="10", cash_settled=True))
+    await admin.with_key("key").set_instrument(Instrument(symbol="EPSI", tick="0.01", lot="1", largest_order="10"))
+    await admin.set_participant(Participant(name="DUNE"), only_new=True)
+    await admin.set_account(Account(name="A1", participant="DUNE"))
+    await admin.set_session(Session(comp_id="DUNE-1", participant="DUNE"), "first password")
+    await admin.change_password("DUNE-1", "second password")
+    await admin.control_session("DUNE-1", "disable")
+    assert (await admin.set_token(Token(name="bank", role="treasury"))).secret
+    assert "bank" in [token.name for token in (await admin.list_tokens()).tokens]
+    await admin.revoke_token("bank")
+    assert list((await admin.add_member_tokens(["DUNE"])).secrets) == ["DUNE"]
+    await admin.set_leaderboard(True)
+    await admin.apply(Apply(participant=[{"name": "EAST"}]))
+
+    await admin.set_instrument((await admin.list_instruments()).instruments[0])
+    await admin.set_participant((await admin.list_participants()).participants[0])
+    assert "DUNE-1" in [session.comp_id for session in (await admin.list_sessions()).sessions]
+    assert "EAST" in [participant.name for participant in (await admin.dump_config()).participant]
+
+
+async def trade(admin: Recorder, acme: Recorder, bolt: Recorder) -> None:
+    assert (await acme.get_identity()).participant == "ACME"
+    events = acme.follow_events(await acme.get_cursor())
+    order = await acme.buy("RAIN", 5, "0.40", client_order_id="first")
+    await acme.replace(order.order_id, price="0.50")
+    await bolt.sell("RAIN", 2, "0.50")
+    assert [(await anext(events)).event for _ in range(3)] == ["accepted", "replaced", "fill"]
+    await events.aclose()
+    assert (await acme.get_order(order.order_id)).filled_quantity == 2
+    assert await acme.find_order("absent") is None
+    assert len(await acme.list_orders()) == len((await admin.list_orders()).orders) == 1
+    assert (await acme.get_book("RAIN")).symbol == "RAIN"
+    assert (await acme.get_balances())["RAIN"].total == 2
+    assert "RAIN" in [position.asset for position in (await acme.get_positions()).positions]
+    assert (await admin.get_valuation("ACME")).positions and (await admin.get_ranking()).members
+    await acme.cancel(order.order_id)
+    await admin.cancel((await acme.sell("ALFA", 1, "1")).order_id)
+    assert await acme.cancel_all() == 0
+
+    (fill,) = await acme.list_fills()
+    await admin.correct(fill.trade_id, CorrectTrade(quantity="1"))
+    await admin.halt("RAIN")
+    await admin.settle("RAIN", "1")
+    await admin.bust(fill.trade_id)
+    assert [it.kind for it in await acme.list_fills()] == ["bust", "correction", "fill"]
+    await acme.close()
+
+
+async def control_market(admin: Recorder) -> None:
+    await admin.halt("EPSI")
+    await admin.resume("EPSI")
+    await admin.set_phase(SetPhase(phase="closed", symbols=("EPSI",)))
+    await admin.halt("EPSI")
+    await admin.delist("EPSI")
+    await admin.set_kill_switch("participant", "DUNE")
+    await admin.accept_clock("test")
+    assert (await admin.list_commands()).commands
+    # A healthy venue has no use for these. Their requests must still get as far as the venue's own checks.
+    refusals = "invalid_request", "not_found", "conflict", "rejected"
+    await expect_error(admin.quarantine(Quarantine(partition="sym-9", position=0)), *refusals)
+    await expect_error(admin.activate(Activate(decoder="matcher", partition="sym-9", version="1")), *refusals)
+    await expect_error(admin.accept_damage("absent", "test"), *refusals)
+
+
+async def use_ledger(ledger: Recorder) -> None:
+    outcome = await ledger.submit(Deposit("ACME", "1", "USD"), "wire-1")
+    assert [it.status for it in await ledger.submit_batch([PlaceHold("hold-1", "ACME", "BOLT", "1", "USD")])] == ["ok"]
+    assert [await ledger.get_transaction(outcome.transaction)] == await ledger.find_transactions("wire-1")
+    assert (await ledger.get_balances("ACME")).balances["USD"].held == "1.00"
+    await ledger.get_statement(datetime.now(UTC).date())
+    assert (await ledger.list_history("ACME")).items and (await ledger.list_holds()).items
+    assert (await ledger.list_accounts()).items and await ledger.list_assets()
+    await ledger.get_status()
+    await ledger.list_alerts()
+    await ledger.list_budgets("ACME")
+    await ledger.list_functions()
+    await expect_error(ledger.list_function_state("absent"), "unknown_function")
+
+
+async def main(url: str, ledger_url: str) -> None:
+    async with (
+        connect_admin(url, "demo") as admin_client,
+        connect(ledger_url, "demo") as ledger_client,
+        AsyncClient(url, "acme") as acme_client,
+        AsyncClient(url, "bolt") as bolt_client,
+    ):
+        admin, ledger, acme = Recorder(admin_client), Recorder(ledger_client), Recorder(acme_client)
+        await change_entities(admin)
+        await trade(admin, acme, Recorder(bolt_client))
+        await control_market(admin)
+        await use_ledger(ledger)
+        print(sorted(admin.uncalled | ledger.uncalled | acme.uncalled))
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))
