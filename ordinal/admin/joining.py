@@ -67,8 +67,9 @@ def normalize_code(text: str) -> str:
     return "".join(unicodedata.normalize("NFKC", text).replace("-", "").split()).upper()
 
 
-def _generate_text() -> str:
-    return "".join(secrets.choice(_ALPHABET) for _ in range(_RANDOM_CHARACTERS))
+def generate_code(length: int = _RANDOM_CHARACTERS) -> str:
+    """Return random capitals and digits that are easy to read out."""
+    return "".join(secrets.choice(_ALPHABET) for _ in range(length))
 
 
 def _count_joined(state: VenueState) -> int:
@@ -108,7 +109,7 @@ class Places:
         self.check(name)
         participant = ""
         while not participant or participant in self._tokens or self._names.find_owner(participant) is not None:
-            participant = f"P-{_generate_text()}"
+            participant = f"P-{generate_code()}"
         self._names.plan(participant, name)
         self._left -= 1
         return participant
@@ -198,7 +199,7 @@ async def open_joining(context: Context, parameters: Request, body: OpenJoining)
         state = await claim_log(context, peer)
         if state.rules < Rules.RELEASE_1_1:
             raise InvalidKeysError([Problem("joining", NEEDS_RELEASE_1_1, is_conflict=True)])
-        code = code or (_generate_text() if state.joining is None else state.joining.join_code)
+        code = code or (generate_code() if state.joining is None else state.joining.join_code)
         record = JoiningOpened(_read_keys(context, body), code, body.max_participants, context.who, body.why)
         encode_checked(record)
         await context.writer.commit(peer, [record])

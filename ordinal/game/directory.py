@@ -1,11 +1,11 @@
 """The files of a game. They are in the venue's data directory, and private, because they have the results."""
 
-import secrets
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
+from ordinal.admin.joining import generate_code
 from ordinal.config.loader import default_credentials_file
 from ordinal.files import write_private_file
 from ordinal.game.case import CURRENCY, Case, parse_case
@@ -17,8 +17,6 @@ from ordinal.gateway.http.tokens import generate_token, hash_token
 TEACHER = "teacher"
 """The name of the teacher's token."""
 
-_CODE_CHARACTERS = "ABCDEFGHJKMNPQRSTUVWXYZ23456789"
-"""Without those that look alike on a projector."""
 _CODE_LENGTH = 6
 _CONFIG = f"""\
 # Written by `ordinal game` at every start, for commands such as `ordinal audit`. Changes are lost.
@@ -58,8 +56,7 @@ class GameDirectory:
     def prepare(self, case: Case) -> None:
         """Write the venue's config, and store the case that the next game will have."""
         if not self.has_game:
-            code = "".join(secrets.choice(_CODE_CHARACTERS) for _ in range(_CODE_LENGTH))
-            self._write("access.json", Access(generate_token(), code))
+            self._write("access.json", Access(generate_token(), generate_code(_CODE_LENGTH)))
         token_hash = hash_token(self.read_access().teacher_token)
         credentials = f'[tokens.{TEACHER}]\nrole = "administrator"\nsha256 = "{token_hash}"\n'
         write_private_file(default_credentials_file(self.config), credentials)
