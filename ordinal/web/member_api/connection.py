@@ -58,10 +58,11 @@ class _Envelope(msgspec.Struct):
 
 
 class MemberConnection:
-    """Serves one client. `authenticate` returns the access that a first message asks for, or raises ApiError."""
+    """Serves one client. `authenticate` returns the access that a first message asks for, or raises ApiError.
 
-    admit: Callable[[str], Awaitable[None]] | None = None
-    """See Members."""
+    `admit` is that of Members, and gets the secret first.
+    """
+
     _access: TokenAccess
     _positions: Positions
     """The positions after the last event that was sent."""
@@ -70,12 +71,14 @@ class MemberConnection:
         self,
         request: web.Request,
         authenticate: Callable[[Authenticate], TokenAccess],
+        admit: Callable[[str], Awaitable[None]],
         turns: PacedQueue,
         timeout_ms: int,
     ) -> None:
         self._request = request
         self._share = get_share(request)
         self._authenticate = authenticate
+        self._admit = admit
         self._turns = turns
         self._timeout_s = timeout_ms / 1000
         # aiohttp's size limit is exclusive.
@@ -160,8 +163,7 @@ class MemberConnection:
         hello = _decode(first.data, Authenticate) if first.type is WSMsgType.TEXT else None
         if hello is None:
             raise ApiError("invalid_request", "the first message must be `authenticate`, with a token and any cursor")
-        if self.admit is not None:
-            await self.admit(hello.token.strip())
+        await self._admit(hello.token.strip())
         async with attempt_secret(self._request, hello.token.strip()):
             access = self._access = self._authenticate(hello)
         if len(access.sockets) >= MEMBER_SOCKETS:

@@ -103,8 +103,7 @@ class MemberApi:
         return await send_result(request, result, self._timeout_ms)
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
-        connection = MemberConnection(request, self._authenticate, self._turns, self._timeout_ms)
-        connection.admit = self._members.admit
+        connection = MemberConnection(request, self._authenticate, self._members.admit, self._turns, self._timeout_ms)
         return await connection.serve()
 
 

@@ -38,7 +38,7 @@ async def test_event_overtakes_the_many_events_of_another_member(monkeypatch: py
         await send_frame(socket, frame, *arguments)
 
     async def handle(request: web.Request) -> web.StreamResponse:
-        return await MemberConnection(request, lambda hello: accesses[hello.token], Mock(), 10_000).serve()
+        return await MemberConnection(request, lambda hello: accesses[hello.token], AsyncMock(), Mock(), 10_000).serve()
 
     application.router.add_get("/", handle)
     async with asyncio.timeout(DEADLINE_S), AsyncExitStack() as stack:
