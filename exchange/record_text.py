@@ -33,7 +33,6 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
 """Enum member names, by field name and value, for the fields that may also hold an unsupported value."""
 _FIX_FIELDS = ("route", "amounts", "echo", "overrides", "message")
 """The fields whose bytes are FIX fields."""
-UNIX_EPOCH = datetime.fromtimestamp(0, UTC)
 
 HIDDEN = "***"
 """Shown instead of a join code, and of the hash of a password or a token, which would allow offline guessing."""

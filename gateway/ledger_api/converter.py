@@ -18,7 +18,6 @@ import msgspec
 from ordinal.api.errors import ApiError
 from ordinal.exchange.ledger.functions.host import InvalidFunctionError
 from ordinal.exchange.ledger.functions.registry import validate_function
-from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount
 from ordinal.exchange.records.codec import MAX_INT, decimal_text
 from ordinal.exchange.records.ledger import operations as records
@@ -27,7 +26,7 @@ from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Token
 from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
 from ordinal.gateway.http.tokens import check_role
 from ordinal.gateway.ledger_api import operations as api
-from ordinal.times import MICROSECOND_NS
+from ordinal.times import to_nanoseconds
 
 Scales = Mapping[str, int]
 
@@ -92,7 +91,7 @@ def _convert_options(
         raise ApiError("not_ready", f"{field}: {NEEDS_RELEASE_1_1}")
     if created_at is None:
         return records.SubmissionOptions(shared=True)
-    nanoseconds = (created_at - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
+    nanoseconds = to_nanoseconds(created_at)
     return records.SubmissionOptions(min(max(0, nanoseconds), MAX_INT), token.shared_references, has_more)
 
 

@@ -2,14 +2,13 @@
 
 import hashlib
 from collections.abc import Mapping
-from datetime import datetime, timedelta
 from enum import Enum
 
 import msgspec
 
 from ordinal.exchange.ledger.holdings import Holding
 from ordinal.exchange.ledger.service.queries import Balance
-from ordinal.exchange.record_text import UNIX_EPOCH, shortest_text
+from ordinal.exchange.record_text import shortest_text
 from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.operations import CallFunction, Chain, Forced, RegisterFunction, Reversal
@@ -20,7 +19,7 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.operations import format_type
-from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.times import to_datetime
 
 _PUBLIC_FIELDS = ("type", "force", "trade_id", "symbol", "price", "quantity")
 """A token that is limited to some accounts sees only these fields. Others could identify a counterparty."""
@@ -109,13 +108,13 @@ class Presenter:
     def present_hold(self, hold: Hold) -> responses.Hold:
         """Convert an open hold."""
         amount = self.format_amount(hold.amount, hold.asset)
-        expires_at = _to_datetime(hold.expires_at) if hold.expires_at else None
+        expires_at = to_datetime(hold.expires_at) if hold.expires_at else None
         return responses.Hold(hold.name, hold.source, hold.target, amount, hold.asset, expires_at)
 
     def present_transaction(self, transaction: Transaction) -> responses.Transaction:
         """Convert a transaction. A token that is limited to some accounts gets only their entries."""
         token, details = self._token, transaction.details
-        header = transaction.id, _to_datetime(transaction.time), transaction.status.name.lower()
+        header = transaction.id, to_datetime(transaction.time), transaction.status.name.lower()
         operation = self.describe(transaction.operation)
         if trade_id := transaction.trade_id:
             operation["trade_id"] = trade_id
@@ -175,7 +174,7 @@ class Presenter:
                 fields = msgspec.to_builtins(self.present_hold(record))
             case TradeExecuted():
                 del fields["cause"], fields["number"]  # parts of the trade id
-                fields["transact_time"] = msgspec.to_builtins(_to_datetime(record.transact_time))
+                fields["transact_time"] = msgspec.to_builtins(to_datetime(record.transact_time))
                 for key in ("price", "quantity"):
                     fields[key] = decimal_text(int(fields[key]), fields.pop(f"{key}_decimals")).decode()
                 decimals = fields.pop("fee_decimals")
@@ -209,7 +208,3 @@ def _to_json(value: object) -> object:
     if isinstance(value, Enum):
         return value.name.lower()
     return value.hex() if isinstance(value, bytes) else value
-
-
-def _to_datetime(nanoseconds: UtcNs) -> datetime:
-    return UNIX_EPOCH + timedelta(microseconds=nanoseconds // MICROSECOND_NS)

@@ -6,7 +6,7 @@ The handlers of routes do not await, and their docstrings appear in the OpenAPI 
 import asyncio
 import time
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from functools import partial
 from typing import Annotated, Literal
 
@@ -21,7 +21,6 @@ from ordinal.api.public_messages import Depth, Interval, Symbol
 from ordinal.api.schemas import Request
 from ordinal.exchange.market_data.summary import find_period
 from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.connections import get_share
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
@@ -37,7 +36,7 @@ from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_h
 from ordinal.gateway.public_api.unsent import UnsentResponses
 from ordinal.gateway.public_api.whole_books import WholeBooks
 from ordinal.gateway.transport.eviction import ConnectionsByAddress, site_of
-from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.times import UNIX_EPOCH, to_nanoseconds
 
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
@@ -69,8 +68,8 @@ class _RangeQuery(Request, frozen=True):
         """Return the requested page, widened to whole candles, or None if the request has no range."""
         if self.start is None and self.end is None and self.cursor is None:
             return None
-        start = _count_nanoseconds(self.start or UNIX_EPOCH)
-        before = Place(_count_nanoseconds(self.end or datetime.max.replace(tzinfo=UTC)))
+        start = to_nanoseconds(self.start or UNIX_EPOCH)
+        before = Place(to_nanoseconds(self.end or datetime.max.replace(tzinfo=UTC)))
         if self.cursor is not None:
             before = min(before, Place.parse(self.cursor))
         if interval is not None:
@@ -81,10 +80,6 @@ class _RangeQuery(Request, frozen=True):
 
 class _CandlesQuery(_RangeQuery, frozen=True):
     interval: Interval = "1m"
-
-
-def _count_nanoseconds(moment: datetime) -> UtcNs:
-    return (moment - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
 
 
 def list_instruments(market: MarketPresenter, parameters: _InstrumentsQuery) -> messages.Instruments:

@@ -4,7 +4,6 @@ It reads the stream that the clearing partitioner writes for the ledger. That ha
 positions after any crash, so a position serves as the cursor.
 """
 
-from datetime import timedelta
 from decimal import Decimal
 from typing import Annotated, Literal
 
@@ -14,7 +13,6 @@ from ordinal.admin.context import Context
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import ClearedTrade, ClearedTrades
-from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.names import TRADES_PREFIX
 from ordinal.exchange.records.ledger.trades import (
@@ -29,7 +27,7 @@ from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import MICROSECOND_NS
+from ordinal.times import to_datetime
 
 _PAGE_RECORDS = 1_000
 _KINDS: dict[type, Literal["trade", "correction", "bust"]] = {
@@ -73,7 +71,7 @@ def _present_trade(partition: str, trade: TradeExecuted) -> ClearedTrade:
     return ClearedTrade(
         kind=_KINDS[type(trade)],
         trade_id=format_trade_id(partition, trade.cause, trade.number),
-        time=UNIX_EPOCH + timedelta(microseconds=trade.transact_time // MICROSECOND_NS),
+        time=to_datetime(trade.transact_time),
         symbol=trade.symbol,
         price=_to_decimal(trade.price, trade.price_decimals),
         quantity=_to_decimal(trade.quantity, trade.quantity_decimals),

@@ -5,7 +5,6 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import timedelta
 from itertools import islice
 from pathlib import Path
 from typing import cast
@@ -19,7 +18,7 @@ from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
-from ordinal.exchange.record_text import UNIX_EPOCH, price_text, printable, quantity_text, time_text
+from ordinal.exchange.record_text import price_text, printable, quantity_text, time_text
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind
 from ordinal.exchange.records.positions import End, Position
@@ -47,7 +46,7 @@ from ordinal.history.order_search import find_orders
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
 from ordinal.polling import PartitionPoller
-from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.times import MICROSECOND_NS, UtcNs, to_nanoseconds
 from ordinal.web.console.log_queries import BalancesQuery, BookQuery, LogQuery, MessagesQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     MatchRow,
@@ -115,7 +114,7 @@ class _SettledLog:
         position = query.position
         if partition and query.time is not None:
             # Times are shown in microseconds, so the whole of that microsecond is included.
-            after = UtcNs(((query.time - UNIX_EPOCH) // timedelta(microseconds=1) + 1) * MICROSECOND_NS)
+            after = to_nanoseconds(query.time) + MICROSECOND_NS
             position = find_by_time(self.log, partition, after, self.ends[partition])
         view = view_book(self, self.log, self.ends, query.symbol, position, _ignore_progress)
         assert partition is not None  # view_book rejects an unknown symbol
@@ -143,9 +142,7 @@ class _SettledLog:
         return None if last is None else time_text(last.sequencing_time)
 
     def replay_balances(self, query: BalancesQuery) -> PastBalances:
-        time_ns = (
-            None if query.time is None else (query.time - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
-        )
+        time_ns = None if query.time is None else to_nanoseconds(query.time)
         return find_past_balances(self.log, query.account, self.ends[CLEARING], time_ns, query.transaction)
 
     def list_orders(self) -> OrderList:

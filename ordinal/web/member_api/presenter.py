@@ -1,13 +1,12 @@
 """Converts the records of user streams to the JSON of the member API. Sans-I/O."""
 
 from collections.abc import Callable, Mapping
-from datetime import date, datetime, timedelta
+from datetime import date
 from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Literal, cast
 
 from ordinal.client.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
-from ordinal.exchange.record_text import UNIX_EPOCH
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading import user_feed
@@ -23,7 +22,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
-from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.times import to_datetime
 from ordinal.web.member_api.reject_texts import describe_reject, explain_scripted_reject
 
 OrderState = tape.OrderReport | tape.OrderRejected
@@ -69,9 +68,8 @@ as_number = cast(Callable[[str], Decimal], str)
 """Keeps a number as text. Its JSON is that of a Decimal, except that a small Decimal would get an exponent."""
 
 
-@lru_cache(maxsize=16)  # the reports of one event, and their reply, have the same time
-def _present_time(time: UtcNs) -> datetime:
-    return UNIX_EPOCH + timedelta(0, 0, time // MICROSECOND_NS)
+_present_time = lru_cache(maxsize=16)(to_datetime)
+"""The reports of one event, and their reply, have the same time."""
 
 
 def _present_date(number: int) -> date:
