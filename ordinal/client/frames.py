@@ -1,7 +1,7 @@
 """Converts the client's results to a pandas DataFrame for analysis (decision 203)."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec import inspect
 
@@ -9,6 +9,20 @@ if TYPE_CHECKING:
     import pandas
 
 _Row = inspect.StructType | inspect.NamedTupleType
+_Result = TypeVar("_Result")
+
+
+class Rows(list[_Result]):
+    """A list that knows the type of its rows, so that `to_frame` finds the columns of an empty one."""
+
+    row_type: type[_Result]
+
+
+def make_rows(row_type: type[_Result], rows: Iterable[_Result]) -> list[_Result]:
+    """Return the rows as a list that remembers their type."""
+    result = Rows(rows)
+    result.row_type = row_type
+    return result
 
 
 def to_frame(rows: Iterable[object] | Mapping[str, object]) -> "pandas.DataFrame":
@@ -23,7 +37,8 @@ def to_frame(rows: Iterable[object] | Mapping[str, object]) -> "pandas.DataFrame
         remedy = "pass a list such as book.bids or positions.positions, or put one result in a list"
         raise TypeError(f"rows: a {type(rows).__name__} is not a list; {remedy}")
     values = list(rows.values() if isinstance(rows, Mapping) else rows)
-    columns = _convert_columns(inspect.type_info(type(values[0])), values) if values else ()
+    row_type = type(values[0]) if values else getattr(rows, "row_type", None)
+    columns = () if row_type is None else _convert_columns(inspect.type_info(row_type), values)
     frame = pandas.DataFrame(dict(columns))
     return frame.set_axis(list(rows)) if isinstance(rows, Mapping) else frame
 
@@ -43,4 +58,4 @@ def _convert_columns(kind: inspect.Type, values: list[Any], name: str = "") -> I
     elif isinstance(kind, inspect.DateTimeType):
         yield name, pandas.to_datetime(values, utc=True)
     else:
-        yield name, values
+        yield name, values or pandas.Series(dtype=object)  # pandas would take an empty list for floats

@@ -13,6 +13,7 @@ import msgspec
 
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
+from ordinal.client.frames import make_rows
 
 Connect = Callable[[], Awaitable[aiohttp.ClientWebSocketResponse]]
 RECONNECT_S = 0.25
@@ -72,8 +73,8 @@ class _LocalBook:
         bids, asks = ([Level(*level) for level in sorted(levels.items())] for levels in self._sides.values())
         return Book(
             symbol=latest.symbol,
-            bids=bids[::-1],
-            asks=asks,
+            bids=make_rows(Level, reversed(bids)),
+            asks=make_rows(Level, asks),
             last=None if latest.statistics is None else Decimal(latest.statistics.last),
             status=latest.status,
             status_reason=latest.status_reason,
@@ -104,6 +105,8 @@ class BookFeed:
         self._connect = connect
         self._books: dict[str, asyncio.Future[_LocalBook | ApiError]] = {}
         """A future is pending until the symbol's snapshot has arrived on the current connection."""
+        self._lost_books: dict[str, Book] = {}
+        """Each book as it was when its connection was last lost."""
         self._changes: dict[str, asyncio.Event] = {}
         """An event is set, and removed, at the next change of the symbol's book."""
         self._socket: aiohttp.ClientWebSocketResponse | None = None
@@ -127,13 +130,12 @@ class BookFeed:
         """Yield the book of a subscribed symbol, and then its changes until the timeout. Raises as `get_book` does."""
         clock = asyncio.get_running_loop().time
         deadline = None if timeout_s is None else clock() + timeout_s
-        book = None
         while self._task is not None and not self._task.done():
             changed = self._changes.setdefault(symbol, asyncio.Event())
             if symbol not in self._books or self._books[symbol].done():
-                yield (book := await self.get_book(symbol))
-            elif book is not None and not book.stale:
-                yield (book := book._replace(stale=True))
+                yield await self.get_book(symbol)
+            elif symbol in self._lost_books:
+                yield self._lost_books[symbol]
             if deadline is not None and clock() >= deadline:
                 return
             try:
@@ -182,6 +184,7 @@ class BookFeed:
                                 self._apply(_decode(message.data))
             self._socket = None
             for symbol in [symbol for symbol, future in self._books.items() if future.done()]:
+                self._lost_books[symbol] = self._get_local_book(symbol).present()._replace(stale=True)
                 self._books[symbol] = asyncio.get_running_loop().create_future()
                 self._announce_change(symbol)
             await asyncio.sleep(RECONNECT_S)

@@ -30,7 +30,7 @@ from ordinal.api.public_messages import PAGE_ROWS, Interval, Side
 from ordinal.api.schemas import Response
 from ordinal.client import member_messages as messages
 from ordinal.client.disconnect_watch import DisconnectWatch
-from ordinal.client.frames import to_frame
+from ordinal.client.frames import make_rows, to_frame
 from ordinal.client.http import NotSentError, convert_client_errors, create_session, format_target
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
 from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
@@ -265,7 +265,7 @@ class AsyncClient:
         """Change an order. `quantity` is the new total, which includes the filled quantity."""
         terms = _format_terms({"quantity": quantity, "price": price, "stop_price": stop_price, **instructions})
         amendment = messages.Amendment(client_order_id or uuid.uuid4().hex, **terms)
-        return await self._call("PATCH", "orders/{order_id}", Order, amendment, order_id=order_id)
+        return self._warn_if_kept(await self._call("PATCH", "orders/{order_id}", Order, amendment, order_id=order_id))
 
     async def cancel(self, order_id: str) -> Order:
         """Cancel an order. If it has been filled, raise RejectError with the code ORDER_ENDED."""
@@ -286,7 +286,7 @@ class AsyncClient:
 
     async def list_orders(self, symbol: str | None = None) -> list[Order]:
         """List the participant's open orders."""
-        return (await self._call("GET", "orders", messages.Orders, symbol=symbol)).orders
+        return make_rows(Order, (await self._call("GET", "orders", messages.Orders, symbol=symbol)).orders)
 
     async def list_fills(self, symbol: str | None = None, limit: int | EllipsisType | None = ...) -> list[Fill]:
         """List the participant's latest `limit` fills, corrections and busts, newest first. None lists them all.
@@ -294,7 +294,7 @@ class AsyncClient:
         The default is 100. Logs a warning, once per client, if that default or retention leaves out older fills.
         """
         wanted = _DEFAULT_FILLS + 1 if limit is ... else sys.maxsize if limit is None else limit
-        fills: list[Fill] = []
+        fills = make_rows(Fill, [])
         cursor, is_removed = None, False
         while len(fills) < wanted:
             count = str(min(wanted - len(fills), _FILLS_PER_PAGE))
@@ -321,21 +321,24 @@ class AsyncClient:
 
     async def get_positions(self) -> Positions:
         """Return the participant's positions at the current marks, with its equity and PnL."""
-        return await self._call("GET", "positions", Positions)
+        found = await self._call("GET", "positions", Positions)
+        held, closed = make_rows(Position, found.positions), make_rows(Position, found.closed_positions)
+        return msgspec.structs.replace(found, positions=held, closed_positions=closed)
 
     async def get_statement(self, first_day: date | str | None = None, last_day: date | str | None = None) -> Statement:
         """Return every ledger entry from the first to the last trading day, newest first, between two balances.
 
         Logs a warning, once per client, if retention has removed entries that may belong to those days.
         """
-        query = {name: str(day) for name, day in (("first_day", first_day), ("last_day", last_day)) if day is not None}
+        days = {"first_day": first_day, "last_day": last_day}
+        query = {name: _format_day(name, day) for name, day in days.items() if day is not None}
         read = partial(self._call, "GET", "statement", Statement, limit=str(messages.STATEMENT_TRANSACTIONS))
         pages = [await read(**query)]
         while (cursor := pages[-1].next) is not None:
             pages.append(await read(**query, cursor=cursor))
         if pages[-1].history_removed:
             self._warn_once("get_statement: older entries may be missing, because the venue no longer has that history")
-        entries = [entry for page in pages for entry in page.entries]
+        entries = make_rows(StatementEntry, (entry for page in pages for entry in page.entries))
         opening = dict.fromkeys(pages[0].closing, Decimal(0)) | pages[-1].opening
         return msgspec.structs.replace(pages[-1], opening=opening, entries=entries, closing=pages[0].closing)
 
@@ -345,7 +348,7 @@ class AsyncClient:
 
     async def list_instruments(self) -> list[Instrument]:
         """List all instruments, including those whose `status` is delisted."""
-        return (await self._call("GET", "instruments", _Instruments)).instruments
+        return make_rows(Instrument, (await self._call("GET", "instruments", _Instruments)).instruments)
 
     async def get_instrument(self, symbol: str) -> Instrument:
         """Return an instrument's terms."""
@@ -367,7 +370,7 @@ class AsyncClient:
         `limit` keeps only the latest ones. By default that is all with a `start`, and otherwise 100. If the venue has
         removed a part of the range after `start`, this raises ApiError `history_removed`, with the rest as `outcome`.
         """
-        return await self._list_range("trades", start, end, limit, symbol=symbol)
+        return make_rows(Trade, await self._list_range("trades", start, end, limit, symbol=symbol))
 
     async def list_candles(
         self,
@@ -379,7 +382,7 @@ class AsyncClient:
         limit: int | EllipsisType | None = ...,
     ) -> list[Candle]:
         """List the candles that overlap a range, like `list_trades`. An interval without trades has no candle."""
-        return await self._list_range("candles", start, end, limit, symbol=symbol, interval=interval)
+        return make_rows(Candle, await self._list_range("candles", start, end, limit, symbol=symbol, interval=interval))
 
     async def _list_range(
         self, name: str, start: Moment | None, end: Moment | None, limit: int | EllipsisType | None, **query: str
@@ -439,7 +442,7 @@ class AsyncClient:
 
     async def list_news(self, limit: int = 100) -> list[News]:
         """List the latest news items for all and for this participant, newest first."""
-        return (await self._call("GET", "news", messages.NewsList, limit=str(limit))).news
+        return make_rows(News, (await self._call("GET", "news", messages.NewsList, limit=str(limit))).news)
 
     def follow_news(self, cursor: str | None = None, timeout_s: float | None = None) -> AsyncGenerator[NewsEvent, None]:
         """Yield the news items after `cursor`, or from the first iteration on, each exactly once.
@@ -490,7 +493,14 @@ class AsyncClient:
         terms = _format_terms({"quantity": quantity, "type": order_type, **terms})
         if self._watch is not None:
             terms["require_cancel_on_disconnect"] = True
-        return await self._call("POST", "orders", Order, messages.NewOrder(symbol=symbol, side=side, **terms))
+        request = messages.NewOrder(symbol=symbol, side=side, **terms)
+        return self._warn_if_kept(await self._call("POST", "orders", Order, request))
+
+    def _warn_if_kept(self, order: Order) -> Order:
+        if self._watch is not None and order.time_in_force in ("gtc", "gtd"):
+            remedy = "use 'day' for quotes that must go with this client"
+            self._warn_once(f"cancel_on_disconnect does not cancel {order.time_in_force} orders; {remedy}")
+        return order
 
     async def _open_http(self) -> aiohttp.ClientSession:
         if self._http is None:
@@ -506,8 +516,10 @@ class AsyncClient:
         self, method: str, path: str, schema: type[_Result], body: object = None, **parameters: str | None
     ) -> _Result:
         """Repeat a request until it has an outcome. Every request of this API can be repeated safely."""
+        if not isinstance(order_id := parameters.get("order_id", ""), str):
+            raise ApiError("invalid_request", f"order_id: {order_id!r:.40} is not text; pass the order's order_id")
         target = format_target(f"/api/v1/{path}", {key: it for key, it in parameters.items() if it is not None})
-        data = None if body is None else msgspec.json.encode(body)
+        data = None if body is None else msgspec.json.encode(body, enc_hook=_convert_scalar)
         failure = ApiError("unreachable", f"{self._url}: no response")
         is_in_doubt = False  # whether any attempt, including one in progress, may have changed something
         with suppress(TimeoutError):
@@ -578,6 +590,21 @@ def _format_terms(terms: dict[str, Any]) -> dict[str, Any]:
 
 def _format_number(number: Number | None) -> str | None:
     return None if number is None else f"{read_number(number):f}"
+
+
+def _format_day(name: str, day: date | str) -> str:
+    if isinstance(day, datetime):  # its trading day depends on the venue's time zone and day end
+        raise ApiError("invalid_request", f'{name}: {day} is a time; pass a day, such as "{day.date()}"')
+    return str(day)
+
+
+def _convert_scalar(value: Any) -> object:
+    """Return the plain value of a scalar of pandas or NumPy. msgspec does not encode subclasses."""
+    if isinstance(value, datetime):
+        return value.isoformat(timespec="microseconds")
+    if getattr(value, "ndim", None) == 0:
+        return value.item()
+    raise ApiError("invalid_request", f"a value of the type {type(value).__name__} cannot be sent")
 
 
 def _block(

@@ -158,6 +158,11 @@ async def test_a_book_is_followed_until_the_timeout_or_the_close(url: str) -> No
         assert anyone._books._socket is not None
         await anyone._books._socket.close()
         assert [(await anext(books)).stale for _ in range(2)] == [True, False]
+        with patch.object(anyone._books, "_connect", side_effect=OSError):
+            await anyone._books._socket.close()
+            assert (await anext(books)).stale
+            assert [book.stale async for book in anyone.follow_book("SEEN", timeout_s=0.01)] == [True]
+        assert not (await anext(books)).stale
         with pytest.raises(ApiError, match=r"^unknown_symbol: "):
             await anext(anyone.follow_book("NONE", timeout_s=1))
     assert [book async for book in books] == []
@@ -273,19 +278,57 @@ def test_only_an_omitted_price_makes_a_market_or_stop_order(bolt_client: Client)
     assert bolt_client.buy("BETA", 1, 51, stop_price=50).type == "stop_limit"
 
 
-def test_a_client_has_every_term_and_its_orders_go_with_it(url: str, bolt_client: Client) -> None:
+def test_a_client_has_every_term_and_its_orders_go_with_it(
+    url: str, bolt_client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
     expiry = datetime(2200, 1, 1, tzinfo=UTC)
     cursor = bolt_client.get_cursor()
     with Client(url, "bolt", cancel_on_disconnect=True) as bot:
         quote = bot.sell("ALFA", 100, 90, display_quantity=10.0, self_trade_prevention="cancel_both")
         assert bot.replace(quote.order_id, display_quantity=5).display_quantity == 5
+        assert caplog.messages == []
         kept = bot.sell("ALFA", 100, 90, expire_time=expiry)
+        assert caplog.messages == [
+            "cancel_on_disconnect does not cancel gtd orders; use 'day' for quotes that must go with this client"
+        ]
         assert (kept.time_in_force, kept.expire_time) == ("gtd", expiry)
         with pytest.raises(RejectError, match="NO_OPPOSITE_ORDERS"):
             bot.sell("BETA", 1, type="market_to_limit")
     canceled = next(event.order for event in bolt_client.follow_events(cursor) if event.event == "canceled")
     assert (canceled.order_id, canceled.reason) == (quote.order_id, "CANCEL_ON_DISCONNECT")
     assert bolt_client.list_orders() == [kept]
+
+
+def test_a_replace_that_ends_cancel_on_disconnect_warns(
+    url: str, bolt_client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    bolt_client.sell("ALFA", 1, 90, time_in_force="gtc")
+    with Client(url, "bolt", cancel_on_disconnect=True) as bot:
+        bot.replace(bot.sell("ALFA", 1, 90).order_id, time_in_force="gtc")
+    assert [it.split(";")[0] for it in caplog.messages] == ["cancel_on_disconnect does not cancel gtc orders"]
+
+
+def test_values_from_pandas_are_arguments(bolt_client: Client) -> None:
+    pandas = pytest.importorskip("pandas")
+    expiry, is_passive = pandas.Timestamp("2200-01-01T01:00:00.000001999+01:00"), pandas.Series([1]).gt(0).iloc[0]
+    order = bolt_client.buy("ALFA", pandas.Series([3]).iloc[0], 9, expire_time=expiry, post_only=is_passive)
+    assert (order.quantity, order.expire_time, order.post_only) == (3, datetime(2200, 1, 1, 0, 0, 0, 1, UTC), True)
+    with pytest.raises(ApiError, match=r"^invalid_request: order_id: .* is not text; pass the order's order_id"):
+        bolt_client.cancel(order)
+    with pytest.raises(ApiError, match=r"^invalid_request: .* cannot be sent"):
+        bolt_client.replace(order.order_id, post_only=pandas.Series([True, False]))
+    with pytest.raises(ApiError, match=r"^invalid_request: first_day: .* is a time; pass a day"):
+        bolt_client.get_statement(expiry)
+
+
+def test_an_empty_result_has_its_columns(bolt_client: Client) -> None:
+    pytest.importorskip("pandas")
+    client, book = bolt_client, bolt_client.get_book("DLTA")
+    lists = (client.list_fills("DLTA"), client.list_orders("DLTA"), client.list_trades("DLTA"), book.bids, book.asks)
+    for rows in (*lists, client.get_statement("2199-01-01").entries):
+        assert (rows, to_frame(rows).price.sum()) == ([], 0)
+    assert list(to_frame(client.list_candles("DLTA")).start.dt.hour) == []
+    assert "headline" in to_frame(client.list_news())
 
 
 async def test_one_address_can_follow_500_books(url: str) -> None:
