@@ -155,7 +155,7 @@ def test_a_running_program_can_install_it_and_an_old_command_upgrades_it(
     notebook.pip("install", "--no-deps", tmp_path / old.name)
     install = [sys.executable, "-m", "pip", "--python", str(notebook.python), "--quiet", "install", "--no-deps"]
     code = f"import subprocess; subprocess.run({[*install, f'{url}/client/{old.name}']}, check=True); import ordinal"
-    assert notebook.run("-c", f"{code}; print('Client' in dir(ordinal))") == "True\n"
+    assert notebook.run("-c", f"{code}; print(ordinal.__file__)") == f"{notebook.site}/ordinal_client/__init__.py\n"
 
 
 def test_the_client_and_a_full_ordinal_do_not_harm_each_other(wheel_url: str, tmp_path: Path) -> None:
