@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from enum import IntEnum
 from typing import TypedDict
 
@@ -33,6 +33,7 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
 """Enum member names, by field name and value, for the fields that may also hold an unsupported value."""
 _FIX_FIELDS = ("route", "amounts", "echo", "overrides", "message")
 """The fields whose bytes are FIX fields."""
+UNIX_EPOCH = datetime.fromtimestamp(0, UTC)
 
 HIDDEN = "***"
 """Shown instead of a join code, and of the hash of a password or a token, which would allow offline guessing."""
@@ -190,6 +191,16 @@ def _format_in_units(value: int, decimals: int, units: Units) -> str:
 def shortest_text(value: int, decimals: int) -> str:
     """Format value / 10**decimals without trailing zeros. `decimals` must be above 0."""
     return decimal_text(value, decimals).rstrip(b"0").rstrip(b".").decode()
+
+
+def to_datetime(time: UtcNs) -> datetime:
+    """Convert a time to a datetime in UTC, rounded down to a microsecond."""
+    return UNIX_EPOCH + timedelta(0, 0, time // MICROSECOND_NS)
+
+
+def to_nanoseconds(moment: datetime) -> UtcNs:
+    """Convert a time with a UTC offset to nanoseconds since 1970 UTC."""
+    return (moment - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
 
 
 def time_text(nanoseconds: UtcNs) -> str:

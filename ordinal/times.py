@@ -5,7 +5,6 @@ such as `timeout_ms`. mypy checks the NewTypes. The types of computed times are 
 conversion, which is a call at run time.
 """
 
-from datetime import UTC, datetime, timedelta
 from typing import NewType, TypeAlias
 
 import msgspec
@@ -15,7 +14,6 @@ MILLISECOND_NS = 1_000_000
 SECOND_NS = 1_000_000_000
 DAY_S = 86_400
 DAY_NS = DAY_S * SECOND_NS
-UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 UtcNs: TypeAlias = int
 """Nanoseconds since 1970-01-01 UTC, by a system clock or in venue time. Either can be set back."""
@@ -41,13 +39,3 @@ class Instant(msgspec.Struct, frozen=True, gc=False):
 
     monotonic: MonotonicNs
     wall: UtcNs
-
-
-def to_datetime(time: UtcNs) -> datetime:
-    """Convert a time to a datetime in UTC, rounded down to a microsecond."""
-    return UNIX_EPOCH + timedelta(0, 0, time // MICROSECOND_NS)
-
-
-def to_nanoseconds(moment: datetime) -> UtcNs:
-    """Convert a time with a UTC offset to nanoseconds since 1970 UTC."""
-    return (moment - UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS

@@ -18,6 +18,7 @@ import msgspec
 from ordinal.api.errors import ApiError
 from ordinal.exchange.ledger.functions.host import InvalidFunctionError
 from ordinal.exchange.ledger.functions.registry import validate_function
+from ordinal.exchange.record_text import to_nanoseconds
 from ordinal.exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount
 from ordinal.exchange.records.codec import MAX_INT, decimal_text
 from ordinal.exchange.records.ledger import operations as records
@@ -26,7 +27,6 @@ from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Token
 from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
 from ordinal.gateway.http.tokens import check_role
 from ordinal.gateway.ledger_api import operations as api
-from ordinal.times import to_nanoseconds
 
 Scales = Mapping[str, int]
 

@@ -8,7 +8,7 @@ import msgspec
 
 from ordinal.exchange.ledger.holdings import Holding
 from ordinal.exchange.ledger.service.queries import Balance
-from ordinal.exchange.record_text import shortest_text
+from ordinal.exchange.record_text import shortest_text, to_datetime
 from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.operations import CallFunction, Chain, Forced, RegisterFunction, Reversal
@@ -19,7 +19,6 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.operations import format_type
-from ordinal.times import to_datetime
 
 _PUBLIC_FIELDS = ("type", "force", "trade_id", "symbol", "price", "quantity")
 """A token that is limited to some accounts sees only these fields. Others could identify a counterparty."""

@@ -21,6 +21,7 @@ from ordinal.api.public_messages import Depth, Interval, Symbol
 from ordinal.api.schemas import Request
 from ordinal.exchange.market_data.summary import find_period
 from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.exchange.record_text import UNIX_EPOCH, to_nanoseconds
 from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.connections import get_share
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
@@ -36,7 +37,6 @@ from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_h
 from ordinal.gateway.public_api.unsent import UnsentResponses
 from ordinal.gateway.public_api.whole_books import WholeBooks
 from ordinal.gateway.transport.eviction import ConnectionsByAddress, site_of
-from ordinal.times import UNIX_EPOCH, to_nanoseconds
 
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"

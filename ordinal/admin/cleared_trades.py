@@ -13,6 +13,7 @@ from ordinal.admin.context import Context
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import ClearedTrade, ClearedTrades
+from ordinal.exchange.record_text import to_datetime
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.names import TRADES_PREFIX
 from ordinal.exchange.records.ledger.trades import (
@@ -27,7 +28,6 @@ from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import to_datetime
 
 _PAGE_RECORDS = 1_000
 _KINDS: dict[type, Literal["trade", "correction", "bust"]] = {

@@ -30,7 +30,7 @@ from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, In
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.files import warn_if_readable
-from ordinal.times import DAY_NS, SECOND_NS, UtcNs, to_nanoseconds
+from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection
@@ -370,6 +370,8 @@ def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
 
 
 def _parse_covered_time(text: str) -> UtcNs:
+    from ordinal.dropcopy.config import to_nanoseconds
+
     with suppress(ValueError):
         moment = datetime.fromisoformat(text)
         if moment.tzinfo and 1970 < moment.year < 2262:  # the range of stored times

@@ -6,6 +6,7 @@ import re
 import ssl
 import tomllib
 from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, Self, get_args
@@ -30,12 +31,13 @@ from pydantic import (
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.gateway.fix.codec.messages import ROUTING_TAGS
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import DAY_NS, SECOND_NS, UNIX_EPOCH, UtcNs, to_nanoseconds
+from ordinal.times import DAY_NS, MICROSECOND_NS, SECOND_NS, UtcNs
 
 Weekday = Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
 _WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 
 _SAMPLE_WEEK: UtcNs = 20_458 * DAY_NS  # 5 January 2026
+_UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SESSION_TAGS = (
     Tag.BEGIN_STRING, Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.MSG_SEQ_NUM, Tag.MSG_TYPE, Tag.POSS_DUP_FLAG,
     Tag.SENDER_COMP_ID, Tag.SENDING_TIME, Tag.TARGET_COMP_ID, Tag.ENCRYPT_METHOD, Tag.HEART_BT_INT,
@@ -321,12 +323,17 @@ def _spans_a_reset(resets: ResetCalendar, until: ResetCalendar) -> bool:
     return any(resets.next_reset(start) < until.next_reset(start) for start in starts)
 
 
+def to_nanoseconds(moment: datetime) -> UtcNs:
+    """Convert a time with a UTC offset to nanoseconds since 1970 UTC."""
+    return (moment - _UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
+
+
 class InstrumentTerms(StrictTable):
     """`[[instrument]]`: the terms of a symbol from the time `effective` until its next entry."""
 
     symbol: str
     """A final `*` stands for any ending. The longest match applies."""
-    effective: AwareDatetime = UNIX_EPOCH
+    effective: AwareDatetime = _UNIX_EPOCH
     multiplier: Decimal = Field(default=Decimal(1), gt=0)
     fee_rate: Decimal = Decimal(0)
     """A fraction of the fill's absolute value; negative for a rebate."""

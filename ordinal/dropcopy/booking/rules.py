@@ -3,9 +3,9 @@
 from decimal import Decimal
 
 from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Identity, JournalEntry
-from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms
+from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms, to_nanoseconds
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import UtcNs, to_nanoseconds
+from ordinal.times import UtcNs
 
 _FX_TYPES = ("FOR", "FXSPOT", "FXFWD", "FXNDF", "FXSWAP")  # SecurityType(167)
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from ordinal.dropcopy.config import DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig, to_nanoseconds
 from ordinal.dropcopy.database.log import DATA_LOST, LogRow
 from ordinal.dropcopy.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
 from ordinal.dropcopy.recorder.feed_verifier import FeedVerifier
@@ -39,7 +39,7 @@ from ordinal.gateway.fix.session.events import (
     SeqNumTooLow,
 )
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.times import SECOND_NS, UtcNs, to_nanoseconds
+from ordinal.times import SECOND_NS, UtcNs
 
 _HARMLESS_TYPES = ADMIN_MSG_TYPES - {SEQUENCE_RESET}
 """Messages that cannot affect the books. A SequenceReset may stand in for one that does."""

@@ -18,7 +18,7 @@ from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
-from ordinal.exchange.record_text import price_text, printable, quantity_text, time_text
+from ordinal.exchange.record_text import price_text, printable, quantity_text, time_text, to_nanoseconds
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind
 from ordinal.exchange.records.positions import End, Position
@@ -46,7 +46,7 @@ from ordinal.history.order_search import find_orders
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
 from ordinal.polling import PartitionPoller
-from ordinal.times import MICROSECOND_NS, UtcNs, to_nanoseconds
+from ordinal.times import MICROSECOND_NS, UtcNs
 from ordinal.web.console.log_queries import BalancesQuery, BookQuery, LogQuery, MessagesQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     MatchRow,

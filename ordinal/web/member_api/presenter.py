@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import Any, Literal, cast
 
 from ordinal.client.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
+from ordinal.exchange.record_text import to_datetime
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading import user_feed
@@ -22,7 +23,6 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
-from ordinal.times import to_datetime
 from ordinal.web.member_api.reject_texts import describe_reject, explain_scripted_reject
 
 OrderState = tape.OrderReport | tape.OrderRejected

@@ -15,13 +15,13 @@ from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request, matching
 from ordinal.client.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
 from ordinal.exchange.fair_queue import FairQueue
+from ordinal.exchange.record_text import UNIX_EPOCH, to_datetime
 from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
 from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.trading_calendar import DayRule
 from ordinal.gateway.http.child_query import QUERIES_PER_HOLDER
 from ordinal.gateway.ledger_api.responses import Booked, Entry, Transaction
 from ordinal.gateway.ledger_api.statements import PastBalances
-from ordinal.times import UNIX_EPOCH, to_datetime
 from ordinal.web.console.log_queries import BalancesQuery, LogQueryRunner
 from ordinal.web.member_api.presenter import as_number
 from ordinal.web.valuation import MonitorLedger
