@@ -43,14 +43,14 @@ class CancelOnDisconnect:
     ) -> None:
         """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect.
 
-        For a member token, every end of a connection counts, and no later Logon prevents the cancel. That Logon comes
-        from the monitor, and does not show that the member's program is alive (decision 205).
+        For a member token, every order goes, every end of a connection counts, and no later Logon prevents the cancel.
+        That Logon comes from the monitor, and does not show that the member's program is alive (decision 205).
         """
         options, is_token = session.entry, find_token_name(session.name) is not None
         settings = DisconnectSettings(
             cancels=options.cancel_on_disconnect,
             grace_ticks=options.disconnect_grace_s * BASE_TICKS_PER_SECOND,
-            good_till_cancel=options.cancel_good_till_cancel,
+            good_till_cancel=options.cancel_good_till_cancel or is_token,
             always=options.cancel_on_logout or is_token,
         )
         is_cancel_due = is_token and orders.had_cancel_on_disconnect

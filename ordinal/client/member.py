@@ -176,7 +176,7 @@ class AsyncClient:
     Each call retries, without repeating its effect, for `timeout_s`. It then raises ApiError with the code
     `outcome_unknown` if its request may have been executed.
 
-    With `cancel_on_disconnect`, the venue cancels the token's open orders, except `gtc` and `gtd` ones, when this
+    With `cancel_on_disconnect`, the venue cancels all of the token's open orders, even `gtc` ones, when this
     client is closed, killed or cut off.
     """
 
@@ -265,7 +265,7 @@ class AsyncClient:
         """Change an order. `quantity` is the new total, which includes the filled quantity."""
         terms = _format_terms({"quantity": quantity, "price": price, "stop_price": stop_price, **instructions})
         amendment = messages.Amendment(client_order_id or uuid.uuid4().hex, **terms)
-        return self._warn_if_kept(await self._call("PATCH", "orders/{order_id}", Order, amendment, order_id=order_id))
+        return await self._call("PATCH", "orders/{order_id}", Order, amendment, order_id=order_id)
 
     async def cancel(self, order_id: str) -> Order:
         """Cancel an order. If it has been filled, raise RejectError with the code ORDER_ENDED."""
@@ -494,13 +494,7 @@ class AsyncClient:
         if self._watch is not None:
             terms["require_cancel_on_disconnect"] = True
         request = messages.NewOrder(symbol=symbol, side=side, **terms)
-        return self._warn_if_kept(await self._call("POST", "orders", Order, request))
-
-    def _warn_if_kept(self, order: Order) -> Order:
-        if self._watch is not None and order.time_in_force in ("gtc", "gtd"):
-            remedy = "use 'day' for quotes that must go with this client"
-            self._warn_once(f"cancel_on_disconnect does not cancel {order.time_in_force} orders; {remedy}")
-        return order
+        return await self._call("POST", "orders", Order, request)
 
     async def _open_http(self) -> aiohttp.ClientSession:
         if self._http is None:

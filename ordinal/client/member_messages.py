@@ -318,7 +318,7 @@ class Authenticate(Request, frozen=True, tag="authenticate"):
     """The first message of a connection. The events after `cursor` follow or, without one, those from now on.
 
     With `cancel_on_disconnect`, the end of this connection cancels every open order that was entered with this token,
-    on any connection to this monitor, except `gtc` and `gtd` orders. The client must answer the venue's pings.
+    on any connection to this monitor, whatever their time in force. The client must answer the venue's pings.
     """
 
     token: str

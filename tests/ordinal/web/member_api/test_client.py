@@ -278,34 +278,19 @@ def test_only_an_omitted_price_makes_a_market_or_stop_order(bolt_client: Client)
     assert bolt_client.buy("BETA", 1, 51, stop_price=50).type == "stop_limit"
 
 
-def test_a_client_has_every_term_and_its_orders_go_with_it(
-    url: str, bolt_client: Client, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_client_has_every_term_and_its_orders_go_with_it(url: str, bolt_client: Client) -> None:
     expiry = datetime(2200, 1, 1, tzinfo=UTC)
     cursor = bolt_client.get_cursor()
     with Client(url, "bolt", cancel_on_disconnect=True) as bot:
         quote = bot.sell("ALFA", 100, 90, display_quantity=10.0, self_trade_prevention="cancel_both")
         assert bot.replace(quote.order_id, display_quantity=5).display_quantity == 5
-        assert caplog.messages == []
-        kept = bot.sell("ALFA", 100, 90, expire_time=expiry)
-        assert caplog.messages == [
-            "cancel_on_disconnect does not cancel gtd orders; use 'day' for quotes that must go with this client"
-        ]
-        assert (kept.time_in_force, kept.expire_time) == ("gtd", expiry)
+        dated = bot.sell("ALFA", 100, 90, expire_time=expiry)
+        assert (dated.time_in_force, dated.expire_time) == ("gtd", expiry)
         with pytest.raises(RejectError, match="NO_OPPOSITE_ORDERS"):
             bot.sell("BETA", 1, type="market_to_limit")
     canceled = next(event.order for event in bolt_client.follow_events(cursor) if event.event == "canceled")
     assert (canceled.order_id, canceled.reason) == (quote.order_id, "CANCEL_ON_DISCONNECT")
-    assert bolt_client.list_orders() == [kept]
-
-
-def test_a_replace_that_ends_cancel_on_disconnect_warns(
-    url: str, bolt_client: Client, caplog: pytest.LogCaptureFixture
-) -> None:
-    bolt_client.sell("ALFA", 1, 90, time_in_force="gtc")
-    with Client(url, "bolt", cancel_on_disconnect=True) as bot:
-        bot.replace(bot.sell("ALFA", 1, 90).order_id, time_in_force="gtc")
-    assert [it.split(";")[0] for it in caplog.messages] == ["cancel_on_disconnect does not cancel gtc orders"]
+    wait_for(bolt_client.list_orders, [])
 
 
 def test_values_from_pandas_are_arguments(bolt_client: Client) -> None:

@@ -376,11 +376,11 @@ async def test_a_lost_websocket_cancels_the_orders_of_its_token(venue: RunningVe
         assert event["order"]["reason"] == "CANCEL_ON_DISCONNECT"
         assert await bot.fail("POST", "orders", build_order(require_cancel_on_disconnect=True)) == (503, "not_ready")
         await bot.enter(client_order_id="later")
-        assert await list_open_ids(acme) == {"other-token", "gtc", "later"}
+        assert await list_open_ids(acme) == {"other-token", "later"}
 
         async with bot.open_stream(cancel_on_disconnect=True):
             administer(venue, "token", "revoke", "bot")
-            await poll(acme, "orders", lambda it: len(it["orders"]) == 2)
+            await poll(acme, "orders", lambda it: len(it["orders"]) == 1)
     secret = add_token(venue, "watcher", "ACME", "viewer")
     async with open_member(venue, secret) as viewer, viewer.open_stream(cancel_on_disconnect=True) as stream:
         assert stream.first["code"] == "forbidden"
