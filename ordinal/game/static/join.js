@@ -24,6 +24,7 @@ export function showJoining(root, wasRefused, onJoined, signal) {
   const name = textInput({ name: "name", required: "", dir: "auto", autocapitalize: "words", enterkeyhint: "go" });
   const [title, state, problem] = [el("h1", "Join the game"), el("p.callout"), el("p.down", { role: "alert" })];
   const button = el("button.primary", "Join");
+  let wasOpen;
   const live = new LiveGame("game", render, signal);
   // Whoever has just scanned a code expects a new game.
   const note = wasRefused && !readCode() && el("p.muted", SIGNED_OUT);
@@ -34,6 +35,8 @@ export function showJoining(root, wasRefused, onJoined, signal) {
   function render() {
     const { game, error } = live;
     if (game) patch(title, game.title);
+    if (game && game.is_joining_open !== wasOpen) patch(problem); // it may say that joining is closed
+    wasOpen = game?.is_joining_open;
     if (error) patch(state, "The game does not respond. Check that you are on the same network as the teacher.");
     else patch(state, game?.is_joining_open === false && "Joining is closed. Ask the teacher to open it.");
   }
