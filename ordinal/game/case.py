@@ -60,7 +60,9 @@ class Contract(Table, frozen=True, kw_only=True):
         dict[Annotated[str, matching(r"[^\x00-\x1f\x7f-\x9f]{1,20}")], Decimal],
         Meta(max_length=20, description="up to 20 prices by name, such as { YES = 100, NO = 0 }"),
     ] = {}
-    results: Annotated[tuple[Decimal, ...], Meta(description="a price for each round, such as [42, 57]")] = ()
+    results: Annotated[
+        tuple[Decimal, ...], Meta(description="a price for each round, also with outcomes, such as [100, 0]")
+    ] = ()
 
     def find_problems(self) -> Iterator[Problem]:
         """Yield the problems of the first group of keys that has any, because the later checks rely on the earlier."""
@@ -92,7 +94,8 @@ class Contract(Table, frozen=True, kw_only=True):
     def _check_fixed_results(self) -> Iterator[Problem]:
         for result in self.results:
             if not self.outcomes:
-                yield from _check_price("results", result, self.result_step, *self.result_range)
+                for problem in _check_price("results", result, self.result_step, *self.result_range):
+                    yield Problem(problem.key, f"{problem.message}; the keys step and between change that")
             elif not result.is_finite() or result not in self.outcomes.values():
                 yield Problem("results", f"{result} is not allowed; allowed: the price of one of the outcomes")
 

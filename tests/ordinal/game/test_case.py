@@ -41,7 +41,7 @@ def test_shipped_cases_have_a_lesson_and_no_results() -> None:
         (CASE + "results = [42]", "contract 1.results: has 1 prices; give one for each of the 2 rounds"),
         (
             CASE + "results = [1, 101]",
-            "contract 1.results: 101 is not allowed; allowed: a multiple of 0.1, from 0 to 100",
+            "contract 1.results: 101 is not allowed; allowed: a multiple of 0.1, from 0 to 100; the keys step and",
         ),
         (
             CASE + "between = [80, 20]",
