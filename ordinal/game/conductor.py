@@ -74,6 +74,8 @@ class Conductor:
         self._create_client = create_client
         self._busy = asyncio.Lock()
         self._is_aligned = False
+        self._stored_version: int | None = None
+        """The observer's version when the results were last stored."""
         self._running_since: MonotonicSeconds | None = None
         """When the round's `elapsed_ms` was current, while the clock runs."""
         self._closes_at = datetime.now(UTC)
@@ -294,9 +296,11 @@ class Conductor:
         raise ApiError("not_ready", "the venue has not yet cleared the round's trades")
 
     async def _store_results(self) -> None:
+        version = self._observer.version
         if self.record.has_started:
             results = compute_results(self._observer, self.case, self.record)
             await asyncio.to_thread(self._directory.write_results, results)
+        self._stored_version = version
 
     async def _save(self) -> None:
         if self._running_since is not None:
@@ -312,6 +316,8 @@ class Conductor:
     async def _tick(self) -> None:
         if not self._is_aligned:
             await self._enter(self.round.stage)
+        if self.round.stage in ("waiting", "settled") and self._stored_version != self._observer.version:
+            await self._store_results()  # after a bust, a new name or a removal
         if self.round.stage != "running":
             return
         if self.remaining_ms == 0:
