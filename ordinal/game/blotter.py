@@ -59,6 +59,11 @@ class Blotter:
         return list(islice(reversed(self.trades.values()), count))
 
     @property
+    def last_price(self) -> Decimal | None:
+        """The price of the latest trade."""
+        return next((trade.price for trade in self.list_latest(1)), None)
+
+    @property
     def mark(self) -> Decimal | None:
         """The median price of the latest trades, which values positions until the result does.
 

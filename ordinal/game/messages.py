@@ -14,7 +14,10 @@ Phase = Literal["waiting", "running", "paused", "settled", "ended"]
 
 
 class ContractState(Response, frozen=True):
-    """A contract of the current round. `result` is null until the round is settled, and `mark` until it has traded."""
+    """A contract of the current round. `result` is null until the round is settled.
+
+    `mark` values the positions until then. It and `last_price` are null until the contract has traded.
+    """
 
     symbol: str
     name: str
@@ -22,6 +25,7 @@ class ContractState(Response, frozen=True):
     tick: Decimal
     max_price: Decimal
     max_position: int
+    last_price: Decimal | None
     mark: Decimal | None
     result: Decimal | None
 
@@ -80,11 +84,19 @@ class NamedTrade(Response, frozen=True):
 
     trade_id: str
     time: datetime
+    round: int
     symbol: str
     price: Decimal
     quantity: int
     buyer: str
     seller: str
+
+
+class PlayerTrades(Response, frozen=True):
+    """A player's latest trades in all rounds of the game, newest first. `total` counts those that are left out too."""
+
+    trades: list[NamedTrade]
+    total: int
 
 
 class TeacherState(Response, frozen=True):

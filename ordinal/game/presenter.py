@@ -3,6 +3,7 @@
 A result comes only from the venue's settlement, so no response can have one before trading has ended.
 """
 
+from ordinal.client.admin_messages import ClearedTrade
 from ordinal.game.case import CURRENCY, Contract
 from ordinal.game.conductor import Conductor
 from ordinal.game.house import is_house
@@ -12,15 +13,18 @@ from ordinal.game.messages import (
     Holding,
     NamedTrade,
     PlayerState,
+    PlayerTrades,
     Results,
     Score,
     TeacherState,
 )
 from ordinal.game.observer import Observer
 from ordinal.game.results import assign_ranks, compute_pnl, compute_results, compute_round_pnls, sum_amounts
+from ordinal.game.state import Round
 
 _LEADERS = 10
 _LATEST_TRADES = 50
+_PLAYER_TRADES = 1_000
 
 
 class GamePresenter:
@@ -65,12 +69,7 @@ class GamePresenter:
         blotters = [self._observer.blotters[symbol] for symbol in self._list_symbols()]
         latest = [trade for blotter in blotters for trade in blotter.list_latest(_LATEST_TRADES)]
         latest.sort(key=lambda trade: trade.time, reverse=True)
-        trades = [
-            NamedTrade(
-                it.trade_id, it.time, it.symbol, it.price, int(it.quantity), *map(self._name, (it.buyer, it.seller))
-            )
-            for it in latest[:_LATEST_TRADES]
-        ]
+        trades = [self._name_trade(trade, self._conductor.round) for trade in latest[:_LATEST_TRADES]]
         return TeacherState(
             game=self.present_game(),
             lesson=self._conductor.case.settings.lesson,
@@ -79,6 +78,18 @@ class GamePresenter:
             trades=trades,
             problem=problem or None,
         )
+
+    def present_trades(self, participant: str) -> PlayerTrades:
+        """Return a player's trades in the current game."""
+        found = [
+            (trade, played)
+            for played in self._conductor.record.rounds
+            for contract in self._conductor.case.contracts
+            for trade in self._observer.blotters[played.name_symbol(contract)].trades.values()
+            if participant in (trade.buyer, trade.seller)
+        ]
+        found.sort(key=lambda it: it[0].time, reverse=True)
+        return PlayerTrades([self._name_trade(*it) for it in found[:_PLAYER_TRADES]], len(found))
 
     def present_results(self) -> Results:
         """Return the results of the current game so far."""
@@ -99,6 +110,11 @@ class GamePresenter:
         former_players = self._conductor.record.former_players
         return self._observer.players.get(participant) or former_players.get(participant, participant)
 
+    def _name_trade(self, trade: ClearedTrade, played: Round) -> NamedTrade:
+        buyer, seller = self._name(trade.buyer), self._name(trade.seller)
+        quantity = int(trade.quantity)
+        return NamedTrade(trade.trade_id, trade.time, played.number, trade.symbol, trade.price, quantity, buyer, seller)
+
     def _present_contract(self, contract: Contract) -> ContractState:
         current = self._conductor.round
         symbol = current.name_symbol(contract)
@@ -109,6 +125,7 @@ class GamePresenter:
             tick=contract.tick,
             max_price=contract.max_price,
             max_position=contract.max_position,
+            last_price=self._observer.blotters[symbol].last_price,
             mark=self._observer.blotters[symbol].mark,
             result=self._observer.results[symbol] if current.was_played else None,
         )

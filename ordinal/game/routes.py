@@ -12,7 +12,7 @@ from ordinal.game.addresses import create_invitation
 from ordinal.game.conductor import Conductor
 from ordinal.game.directory import GameDirectory
 from ordinal.game.floor import Floor
-from ordinal.game.messages import GameState, Invitation, PlayerState, PlayerToken, Results, TeacherState
+from ordinal.game.messages import GameState, Invitation, PlayerState, PlayerToken, PlayerTrades, Results, TeacherState
 from ordinal.game.observer import Observer
 from ordinal.game.presenter import GamePresenter
 from ordinal.game.results import format_csv
@@ -144,6 +144,12 @@ async def _find_player(context: Context, parameters: _ByPlayer) -> str:
     return parameters.participant
 
 
+async def list_player_trades(context: Context, parameters: _ByPlayer) -> PlayerTrades:
+    """Return a player's trades in all rounds of the current game, with the names of both sides."""
+    await context.observer.update_trades()  # the teacher may have just busted a trade
+    return context.presenter.present_trades(await _find_player(context, parameters))
+
+
 async def rename_player(context: Context, parameters: _ByPlayer, body: PlayerName) -> TeacherState:
     """Change a player's name."""
     await context.floor.rename_player(await _find_player(context, parameters), body.name)
@@ -194,6 +200,7 @@ GUARDED_ROUTES = (
     Route("POST", f"{_PREFIX}/end", end_game, "administrator"),
     Route("POST", f"{_PREFIX}/again", play_again, "administrator"),
     Route("POST", f"{_PREFIX}/joining", switch_joining, "administrator"),
+    Route("GET", f"{_PREFIX}/players/{{participant}}/trades", list_player_trades, "administrator"),
     Route("POST", f"{_PREFIX}/players/{{participant}}/rename", rename_player, "administrator"),
     Route("POST", f"{_PREFIX}/players/{{participant}}/remove", remove_player, "administrator"),
     Route("POST", f"{_PREFIX}/players/{{participant}}/token", replace_player_token, "administrator"),

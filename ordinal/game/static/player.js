@@ -219,7 +219,7 @@ function playerHeader(live) {
 }
 
 function aboutContract(contract, { game, holdings }) {
-  const priceOf = ({ result, mark }) => grouped(result ?? mark) ?? "–";
+  const priceOf = ({ result, last_price }) => grouped(result ?? last_price) ?? "–";
   const tab = (it, index) => {
     const position = holdings.find(({ symbol }) => symbol === it.symbol)?.position;
     const attributes = { "data-action": "contract", value: index, "aria-pressed": String(it === contract) };

@@ -7,6 +7,7 @@ import { announce } from "../notices.js";
 import { notice, onAction, panel, profit, scroller, table } from "../widgets.js";
 import { countOf, isOver, minutesAndSeconds, playerName, sentence } from "./parts.js";
 import { PriceChart } from "./price-chart.js";
+import { tradesButton } from "./trades.js";
 
 const FLAG_ADVICE = "Most of their gains came from the players named. That is a reason to ask, and no proof.";
 
@@ -33,8 +34,8 @@ export class ResultsView {
         this.#render();
       },
       download: () => {
-        const { game } = this.#results;
-        const save = () => download("game/results.csv", { game }, `results-game-${game}.csv`);
+        const { game, title } = this.#results;
+        const save = () => download("game/results.csv", { game }, `${title} - game ${game}.csv`);
         attempt(save, (error) => announce(sentence(error), "error"), signal);
       },
     });
@@ -80,13 +81,15 @@ export class ResultsView {
       round.round,
     );
     const save = el("button.primary", { "data-action": "download" }, "Download CSV");
+    const hasTrades = game === this.#state.game.game; // those of an earlier game are not kept
+    const standings = [listFlags(players, hasTrades), scroller(resultTable(players, rounds, hasTrades))];
     const focused = this.node.querySelector("[data-action]:focus");
     patch(this.node);
     patch(
       this.node,
       gameChoice,
       panel("round-chart", "Price against true value", this.#describeRound(round), roundChoice),
-      panel("standings", `PnL in ${currency}`, [listFlags(players), scroller(resultTable(players, rounds))], save),
+      panel("standings", `PnL in ${currency}`, standings, save),
     );
     if (focused)
       this.node.querySelector(`[data-action="${focused.dataset.action}"][value="${focused.value}"]`)?.focus();
@@ -123,7 +126,11 @@ function choices(action, noun, numbers, chosen) {
   return el("div.choices", { role: "group", "aria-label": noun }, numbers.map(button));
 }
 
-function listFlags(players) {
+function nameOf(player, hasTrades) {
+  return hasTrades ? tradesButton(player) : playerName(player.name);
+}
+
+function listFlags(players, hasTrades) {
   const flagged = players.filter(({ flags }) => flags.length);
   if (!flagged.length) return null;
   const describe = ({ round, counterparties, amount }) => [
@@ -131,12 +138,12 @@ function listFlags(players) {
     counterparties.map((name, index) => [index > 0 && " and ", playerName(name)]),
     ".",
   ];
-  const entry = ({ name, flags }) => el("li", el("b", playerName(name)), ":", flags.map(describe));
+  const entry = (player) => el("li", el("b", nameOf(player, hasTrades)), ":", player.flags.map(describe));
   const summary = el("summary", `⚑ ${countOf(flagged.length, "player")} with gains that may be gifts`);
   return el("details.flags", { open: "" }, summary, el("ul", flagged.map(entry)), el("p.muted", FLAG_ADVICE));
 }
 
-function resultTable(players, rounds) {
+function resultTable(players, rounds, hasTrades) {
   const inRound = (number) => (player) => {
     const score = player.rounds.find(({ round }) => round === number);
     return score && el("span", { title: `Rank ${score.rank}, volume ${grouped(score.volume)}` }, profit(score.pnl));
@@ -144,7 +151,7 @@ function resultTable(players, rounds) {
   const flag = ({ flags }) => flags.length > 0 && el("span.flag", { role: "img", "aria-label": "Flagged" }, "⚑");
   const columns = [
     ["Rank", ({ rank }) => rank, "muted"],
-    ["Name", (player) => el("div", playerName(player.name), flag(player)), "names"],
+    ["Name", (player) => el("div", nameOf(player, hasTrades), flag(player)), "names"],
     ["Total", ({ pnl }) => el("b", profit(pnl)), "number"],
     ...rounds.map(({ round }) => [`Round ${round}`, inRound(round), "number"]),
     ["Volume", ({ volume }) => grouped(volume), "number.muted"],

@@ -52,7 +52,7 @@ class MarketCard {
   }
 
   show(contract, news) {
-    const { name, description, mark, result } = contract;
+    const { name, description, last_price, result } = contract;
     const book = live.isLive ? this.market.book : null;
     const figure = (kind, term, price) => el(`div.${kind}`, el("dt", term), largePrice("dd", price));
     const prices =
@@ -62,7 +62,7 @@ class MarketCard {
             figure("bid", "Bid", book?.bids[0]?.price),
             figure("ask", "Ask", book?.asks[0]?.price),
           ]
-        : [figure("main.true-value", "True value", result), figure("final", "Last price", mark)];
+        : [figure("main.true-value", "True value", result), figure("final", "Last price", last_price)];
     patch(this.#figures, el("h2", { dir: "auto" }, name), el("p", { dir: "auto" }, description), el("dl", prices));
     this.chart.showLive(contract, this.market, news);
   }

@@ -6,19 +6,7 @@ import { el, patch } from "../dom.js";
 import { grouped } from "../format.js";
 import { announce } from "../notices.js";
 import { READ_MS } from "../reading.js";
-import {
-  actionButton,
-  field,
-  form,
-  notice,
-  onAction,
-  panel,
-  profit,
-  scroller,
-  searchBox,
-  table,
-  textInput,
-} from "../widgets.js";
+import { field, form, notice, onAction, panel, profit, scroller, searchBox, table, textInput } from "../widgets.js";
 import { LiveGame, pollNews, selectNews } from "./live.js";
 import {
   centred,
@@ -36,6 +24,7 @@ import {
   timeBar,
 } from "./parts.js";
 import { ResultsView } from "./results.js";
+import { confirmBust, openTrades, tradeTable, tradesButton } from "./trades.js";
 
 const INVITATION_MS = 5000; // the computer's address changes when it joins another network
 const CONFIRMATIONS = {
@@ -103,6 +92,7 @@ class TeacherScreen {
       rename: (participant) => this.#rename(this.#findPlayer(participant)),
       link: (participant) => this.#replaceToken(this.#findPlayer(participant)),
       remove: (participant) => this.#remove(this.#findPlayer(participant)),
+      trades: (participant) => openTrades(this.#findPlayer(participant), this.#live.game, this.signal),
       bust: (id) => confirmBust(this.#live.state.trades.find(({ trade_id }) => trade_id === id)),
     });
     main.replaceChildren(connecting());
@@ -214,7 +204,7 @@ class TeacherScreen {
     patch(parts.joining, joinLine(live.state, this.#invitation));
     patch(parts.count, grouped(players.length));
     patch(parts.players, playerTable(players, this.#search.value));
-    patch(parts.trades, tradeTable(trades, game));
+    patch(parts.trades, trades.length ? tradeTable(trades, game) : notice("No trades in this round"));
     patch(
       parts.news,
       selectNews(this.#news, game)
@@ -246,11 +236,13 @@ function teacherHeader(state, shown) {
 }
 
 /** Return what to do next, and the commands as [action, command, text], of which the first is the usual one. */
-function planStep({ phase, round, players, has_started }) {
+function planStep({ phase, round, players, has_started, is_joining_open }) {
   const endGame = ["confirm", "end", "End game"];
   const early = [["confirm", "end-round", "End round"], endGame];
   const start = ["command", "start", `Start round ${round}`];
   if (phase === "waiting" && has_started) return ["Everyone starts this round with the same cash.", start, endGame];
+  if (phase === "waiting" && !is_joining_open)
+    return [`${countOf(players, "player")}. Open joining if someone is missing.`, start];
   if (phase === "waiting" && !players) return ["Show the projector's screen, so that the class can join.", start];
   if (phase === "waiting") return [`${countOf(players, "player")} so far. Starting closes joining.`, start];
   if (phase === "running")
@@ -270,9 +262,9 @@ function control(live, isReady) {
     const attributes = { "data-action": action, value, "aria-disabled": String(!isReady) };
     return el(index || needsPlayers ? "button.secondary" : "button.primary", attributes, text);
   };
-  const price = ({ name, mark, result }) =>
-    el("span", el("bdi", name), result === null ? " last traded at " : " was worth ", el("b", grouped(result ?? mark)));
-  const prices = game.contracts.filter(({ mark, result }) => (result ?? mark) !== null).map(price);
+  const price = ({ name, last_price: last, result }) =>
+    el("span", el("bdi", name), result === null ? " last traded at " : " was worth ", el("b", grouped(result ?? last)));
+  const prices = game.contracts.filter(({ last_price, result }) => (result ?? last_price) !== null).map(price);
   const offline =
     "The game does not respond. If you have stopped it, run the same command again: it continues where it was.";
   const trouble = live.isLive ? problem && sentence({ message: problem }) : offline;
@@ -316,7 +308,7 @@ function playerTable(players, search) {
     return el("div.steps", button("rename", "Rename"), button("link", "New link"), button("remove", "Remove"));
   };
   const columns = [
-    ["Name", ({ name }) => playerName(name), "names"],
+    ["Name", tradesButton, "names"],
     ["Rank", ({ rank }) => `#${rank}`, "number.muted"],
     ["PnL", ({ pnl }) => profit(pnl), "number"],
     ["", actions, "actions"],
@@ -327,33 +319,6 @@ function playerTable(players, search) {
     "ruled",
     ({ participant }) => participant,
   );
-}
-
-function tradeTable(trades, game) {
-  if (!trades.length) return notice("No trades in this round");
-  const nameOf = ({ symbol }) =>
-    el("bdi.player-name", game.contracts.find((it) => it.symbol === symbol)?.name ?? symbol);
-  const columns = [
-    ["Buyer", ({ buyer }) => playerName(buyer), "names"],
-    ["Seller", ({ seller }) => playerName(seller), "names"],
-    game.contracts.length > 1 && ["Contract", nameOf, "names.muted"],
-    ["Trade", ({ quantity, price }) => `${grouped(quantity)} at ${grouped(price)}`, "number"],
-    ["", ({ trade_id }) => actionButton("bust", "Bust", trade_id), "actions"],
-  ];
-  return table(columns.filter(Boolean), trades, "ruled", ({ trade_id }) => trade_id);
-}
-
-function confirmBust({ trade_id, buyer, seller, quantity, price }) {
-  const effect = [
-    playerName(buyer),
-    ` bought ${grouped(quantity)} at ${grouped(price)} from `,
-    playerName(seller),
-    ". A bust cancels this trade for both.",
-  ];
-  const headers = { "Idempotency-Key": randomId() };
-  const bust = () =>
-    send("POST", `admin/trades/${trade_id}/bust`, JSON.stringify({ why: "busted by the teacher" }), headers);
-  confirmAction({ title: "Bust this trade?", effect, verb: "Bust" }, bust);
 }
 
 function newsForm() {

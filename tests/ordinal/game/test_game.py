@@ -153,6 +153,37 @@ def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
         assert game.venue.events("sequencer disconnected") == game.venue.events("game delayed") == []
 
 
+def test_trade_of_an_earlier_round_is_found_and_busted_after_the_game(tmp_path: Path) -> None:
+    with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
+        ada, li, bo = game.join("Ada"), game.join("Li"), game.join("Bo")
+        game.command("start", 1)
+        trade(ada, li, "JAR-1", 2, "1")
+        trade(bo, li, "JAR-1", 1, "70")
+        trade(bo, li, "JAR-1", 1, "72")
+        (contract,) = game.command("end-round", 1)["contracts"]
+        assert (contract["last_price"], contract["mark"]) == ("72.0", "70.0")
+        game.command("next-round", 1)
+        game.command("start", 2)
+        trade(li, ada, "JAR-2", 1, "30")
+        game.command("end", 2)
+
+        path = f"game/players/{ada.participant}/trades"
+        assert_fails("forbidden", game.request, path, token=ada.token)
+        trades = game.call(path)["trades"]
+        assert [(it["round"], it["buyer"], it["seller"], it["price"]) for it in trades] == [
+            (2, "Li", "Ada", "30.0"),
+            (1, "Ada", "Li", "1.0"),
+        ]
+        game.call(f"admin/trades/{trades[1]['trade_id']}/bust", {})
+        wait_for(lambda: game.call(path)["total"], 1)
+        game.call(f"game/players/{bo.participant}/rename", {"name": "Bob"})
+        saved = tmp_path / "data" / "game" / "results-1.csv"
+        wait_for(
+            lambda: [(row["name"], row["pnl"]) for row in csv.DictReader(saved.read_text().splitlines())],
+            [("Bob", "5.00"), ("Ada", "-1.00"), ("Li", "-4.00")],
+        )
+
+
 @pytest.mark.long
 def test_game_continues_after_a_kill_and_ends_by_its_clock(tmp_path: Path) -> None:
     case = write_case(tmp_path)

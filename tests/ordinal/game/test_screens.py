@@ -224,6 +224,17 @@ async def play_second_round(teacher: Page, ada: Page, layla: Page, bot: Client) 
     await press(teacher, "End round", "End round")
 
 
+async def bust_flagged_trade(teacher: Page) -> None:
+    await teacher.locator(".flags").get_by_role("button", name=f"Trades: {ARABIC}").click()
+    later, gift = f"2 Bot {ARABIC} Beans 2 at 50.0 *", f"1 {ARABIC} Ada Beans 1 at 9.5 *"
+    await expect_rows(teacher, ".player-trades tbody tr", later, gift)
+    await teacher.locator(".player-trades tbody button").last.click()
+    await press(teacher, "Bust")
+    await expect_rows(teacher, ".player-trades tbody tr", later)
+    await press(teacher, "Close")
+    await expect(teacher.locator(".standings tbody tr", has_text=ARABIC).locator("b")).to_have_text("+38.00")
+
+
 async def test_two_rounds_with_a_kill_give_results_that_equal_the_fills(room: Classroom) -> None:
     game, teacher = room.game, await room.open_teacher()
     async with teacher.context.expect_page() as opened:
@@ -267,8 +278,12 @@ async def test_two_rounds_with_a_kill_give_results_that_equal_the_fills(room: Cl
             expected[name] = sum_fills(client)
     assert {row["name"]: {column: Decimal(row[column]) for column in expected["Bot"]} for row in rows} == expected
 
+    assert (await download.value).suggested_filename == "Jar and rain - game 1.csv"
+
+    await bust_flagged_trade(teacher)
     await press(teacher, "Play again", "Play again")
     await expect(ada.locator(".who")).to_have_text("AdaRound 1 of 2")
+    await expect(teacher.locator(".situation p")).to_have_text("3 players. Open joining if someone is missing.")
     await expect(projector.locator(".join-code").first).to_have_text(game.join_code)
 
 
@@ -321,7 +336,11 @@ async def test_player_is_told_of_rejects_and_of_what_the_teacher_does(room: Clas
     await expect(phone.locator(".who b")).to_have_text("Grace")
     assert phone.url == f"{room.origin}/play"
 
+    late = await room.open_phone(f"/play#code={room.game.join_code}")
+    await enter_name(late, "Late")
+    await expect(late.get_by_role("alert")).to_contain_text("Joining is closed.")
     await press(teacher, "Open joining")
+    await expect(late.locator(".centred")).not_to_contain_text("Joining is closed.")
     await expect(teacher.get_by_role("button", name="Close joining")).to_be_visible()
     await phone.goto(f"{room.origin}/play#token={room.game.join('Mallory').token}")
     await expect(phone.locator("dialog h2")).to_have_text("Play as someone else?")
