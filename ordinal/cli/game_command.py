@@ -106,7 +106,7 @@ def _list_links(venue: Venue, directory: "GameDirectory") -> list[str]:
 def _describe_game(case: "Case", directory: "GameDirectory", data_dir: Path, is_new: bool) -> list[str]:
     lines = [f"data:      {data_dir.resolve()}"]
     if not is_new:
-        lines.append("The game continues with its players. For another class, add --new")
+        lines.append("The game continues with its players. To let a class join afresh, add --new")
     if (record := directory.read_record()) is not None and record.case != case.source:
         lines.append('This game keeps the case with which it started. The new one applies from "Play again"')
     return lines
