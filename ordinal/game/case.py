@@ -15,6 +15,7 @@ from ordinal.exchange.telemetry.reasons import reason_of
 
 CURRENCY = "USD"
 CENT = Decimal("0.01")
+MAX_BOTS = 10
 SIGNAL = "{signal}"
 """Stands for a signal in the headline or the text of a news item."""
 
@@ -22,7 +23,7 @@ _SHIPPED = Path(__file__).with_name("cases")
 _LARGEST_PRICE = 10**6
 _MOST_SIGNALS = 5
 """In one item. With more, its headline or its text could become too long for the venue's news."""
-_MOST_ENTRIES = {"contract": 4, "news": 50, "bot": 10}
+_MOST_ENTRIES = {"contract": 4, "news": 50, "bot": MAX_BOTS}
 
 _Price = Annotated[Decimal, Meta(description=f"a number from 0 to {_LARGEST_PRICE}, with up to two decimals")]
 _Line = Annotated[

@@ -10,7 +10,7 @@ The record's clock advances only while this process runs, so a restart takes no 
 import asyncio
 import secrets
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -19,14 +19,15 @@ from ordinal.api.errors import ApiError
 from ordinal.client.member import AsyncClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.game.case import Case, parse_case
+from ordinal.game.case import MAX_BOTS, Case, parse_case
 from ordinal.game.directory import GameDirectory
 from ordinal.game.draws import Draws, expect_result
 from ordinal.game.floor import Floor
-from ordinal.game.house import HouseBot, Market, name_bot
+from ordinal.game.house import HouseBot, Market, is_house, name_bot
 from ordinal.game.messages import Phase
 from ordinal.game.observer import Observer
 from ordinal.game.results import compute_results
+from ordinal.game.sharing import ADDRESSES_PER_PLAYER
 from ordinal.game.state import GameRecord, Round, Stage
 from ordinal.times import MonotonicSeconds
 
@@ -47,7 +48,10 @@ def create_record(case: Case, previous: GameRecord | None = None, first_trade: i
     number, serial = (1, 1) if previous is None else (previous.number + 1, previous.rounds[-1].serial + 1)
     first_round = Round(number=1, serial=serial, listed_at=datetime.now(UTC))
     secret = secrets.token_hex(32)
-    return GameRecord(number=number, case=case.source, secret=secret, rounds=[first_round], first_trade=first_trade)
+    record = GameRecord(number=number, case=case.source, secret=secret, rounds=[first_round], first_trade=first_trade)
+    if previous is not None:
+        record.addresses, record.barred_addresses = previous.addresses, previous.barred_addresses
+    return record
 
 
 class Conductor:
@@ -73,6 +77,8 @@ class Conductor:
         self._observer = observer
         self._create_client = create_client
         self._busy = asyncio.Lock()
+        self._using_bots = asyncio.Lock()
+        self._has_new_addresses = False
         self._is_aligned = False
         self._stored_version: int | None = None
         """The observer's version when the results were last stored."""
@@ -119,6 +125,8 @@ class Conductor:
     async def open(self) -> None:
         """Continue the game. One that has not started takes the case that `ordinal game` was last given."""
         async with self._busy:
+            # All of them, so that no player can take the name of one that a later case needs.
+            await self._floor.add_house([name_bot(index) for index in range(MAX_BOTS)])
             await self._add_bots()
             if self.round.serial == 1 and self.round.stage == "listing":
                 await self._floor.open_joining(self.join_code, self.case.settings.cash)
@@ -140,6 +148,8 @@ class Conductor:
             try:
                 async with self._busy:
                     await self._tick()
+                async with self._using_bots:  # a flood of orders slows the bots down, and a pause must not wait
+                    await self._run_bots()
             except (ApiError, OSError) as error:
                 self._report_problem(error)
             else:
@@ -214,22 +224,56 @@ class Conductor:
         """Open or close joining. A late player gets the same cash, and the signals that each player has got."""
         async with self._busy:
             if is_open:
+                self.record.barred_addresses.clear()
+                await self._save()
                 await self._floor.open_joining(self.join_code, self.case.settings.cash)
             else:
                 await self._floor.close_joining()
 
-    async def remove_player(self, participant: str, name: str) -> None:
-        """Remove a player. Its name stays in the list of trades and in the flags of others."""
+    async def remove_players(self, participants: Collection[str]) -> None:
+        """Remove players. Their names stay in the list of trades and in the flags of others."""
         async with self._busy:
-            self.record.former_players[participant] = name
+            self.record.former_players |= {
+                it: name for it, name in self._observer.players.items() if it in participants
+            }
             await self._save()
-            await self._floor.remove_player(participant)
+        # Many players take a while, during which the clock and the other commands must go on.
+        await self._floor.remove_players(participants, may_have_orders=self.round.stage != "waiting")
+        if not self.record.has_started:  # they have had no signal, so nobody has gained by them
+            self._keep_addresses(self.record.addresses.keys() - participants)
+
+    async def remove_duplicates(self, address: str) -> None:
+        """Remove all players but the first that have used an address, and let nobody else join from it."""
+        await self._observer.update_players()
+        players = [it for it, used in self.record.addresses.items() if address in used and it in self._observer.players]
+        if len(players) < 2:
+            raise ApiError(
+                "not_found", f"address: {address!a} is not shared by several players; look at the screen again"
+            )
+        if address not in self.record.barred_addresses:
+            self.record.barred_addresses.append(address)
+        await self.remove_players(players[1:])
+
+    # --- the players' addresses
+
+    def note_address(self, participant: str, address: str) -> None:
+        """Remember that a participant has joined from an address, or has used its token there."""
+        if not is_house(participant):
+            used = self.record.addresses.setdefault(participant, [])
+            if address not in used and len(used) < ADDRESSES_PER_PLAYER:
+                used.append(address)
+                self._has_new_addresses = True
+
+    def _keep_addresses(self, participants: Collection[str]) -> None:
+        self.record.addresses = {it: used for it, used in self.record.addresses.items() if it in participants}
+        self._has_new_addresses = True
 
     # --- stages
 
     async def _begin_game(self) -> None:
         await self._store_results()
         self.case = self._directory.read_next_case()
+        self._keep_addresses(self.record.addresses.keys() - self.record.former_players.keys())
         self.record = create_record(self.case, self.record, self._observer.cursor)
         self._observer.forget_trades()
         await self._enter("listing")
@@ -305,6 +349,7 @@ class Conductor:
     async def _save(self) -> None:
         if self._running_since is not None:
             self.round.elapsed_ms, self._running_since = self._read_clock(), time.monotonic()
+        self._has_new_addresses = False
         await asyncio.to_thread(self._directory.write_record, self.record)
 
     # --- a running round
@@ -318,6 +363,8 @@ class Conductor:
             await self._enter(self.round.stage)
         if self.round.stage in ("waiting", "settled") and self._stored_version != self._observer.version:
             await self._store_results()  # after a bust, a new name or a removal
+        if self._has_new_addresses:
+            await self._save()
         if self.round.stage != "running":
             return
         if self.remaining_ms == 0:
@@ -328,7 +375,6 @@ class Conductor:
         if self._read_clock() - self.round.elapsed_ms >= _SAVE_INTERVAL_MS:
             await self._save()
         await self._send_due_news()
-        await self._run_bots()
 
     async def _send_due_news(self) -> None:
         for index, item in enumerate(self.case.news):
@@ -368,11 +414,12 @@ class Conductor:
     async def _add_bots(self) -> None:
         if [bot.settings for bot in self._bots] == list(self.case.bots):
             return
-        await self._bot_clients.aclose()
-        self._bots, self._next_turns = [], {}
-        for index, settings in enumerate(self.case.bots):
-            client = self._create_client(await self._floor.add_house_bot(name_bot(index)))
-            self._bots.append(HouseBot(settings, await self._bot_clients.enter_async_context(client)))
+        async with self._using_bots:
+            await self._bot_clients.aclose()
+            self._bots, self._next_turns = [], {}
+            for index, settings in enumerate(self.case.bots):
+                client = self._create_client(await self._floor.replace_token(name_bot(index)))
+                self._bots.append(HouseBot(settings, await self._bot_clients.enter_async_context(client)))
 
     async def _run_bots(self) -> None:
         for bot in self._bots:
@@ -380,6 +427,6 @@ class Conductor:
                 continue
             self._next_turns[bot] = time.monotonic() + bot.settings.interval_s
             for contract in self.case.contracts:
-                if bot.settings.contract in (None, contract.symbol):
+                if self.round.stage == "running" and bot.settings.contract in (None, contract.symbol):
                     expected = expect_result(contract, self._draws.list_public_signals(contract, self.round.sent))
                     await bot.act(Market(self.round.name_symbol(contract), contract, expected))

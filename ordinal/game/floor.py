@@ -11,6 +11,7 @@ from decimal import Decimal
 
 from ordinal.api.errors import ApiError
 from ordinal.client.admin import AdminClient
+from ordinal.client.admin_messages import Apply, Keys
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.exchange.records.trading.entities import Instrument
@@ -88,31 +89,31 @@ class Floor:
         """Admit no more players."""
         await self._admin.close_joining()
 
-    async def add_house_bot(self, participant: str) -> str:
-        """Add a participant that is no player, unless it exists, and return a new token of it."""
-        if all(it.name != participant for it in (await self._admin.list_participants()).participants):
-            await self._admin.add_participant(participant, {}, "house bot")
-        return await self.replace_token(participant)
+    async def add_house(self, participants: Collection[str]) -> None:
+        """Add participants that are no players, unless they exist."""
+        await self._admin.apply(Apply(participant=[{"name": it} for it in participants], merge=True, why="house bots"))
 
     async def replace_token(self, participant: str) -> str:
         """Revoke a participant's tokens, and return a new one."""
-        await self._revoke_tokens(participant)
+        await self._revoke_tokens([participant])
         return (await self._admin.add_member_tokens([participant], "new token")).secrets[participant]
 
     async def rename_player(self, participant: str, name: str) -> None:
         """Change the name that the screens and the results show."""
         await self._admin.change_participant(participant, {"display_name": name}, "renamed by the teacher")
 
-    async def remove_player(self, participant: str) -> None:
-        """Cancel a player's orders and end its access. Its trades stand, since other players rely on them."""
+    async def remove_players(self, participants: Collection[str], may_have_orders: bool) -> None:
+        """Cancel the players' orders and end their access. Their trades stand, since other players rely on them."""
         why = "removed by the teacher"
-        await _allow_no_change(self._admin.set_kill_switch("participant", participant, why=why))
-        await self._revoke_tokens(participant)
-        await self._admin.change_participant(participant, {"leaderboard": False, "display_name": None}, why)
+        for participant in participants if may_have_orders else ():
+            await _allow_no_change(self._admin.set_kill_switch("participant", participant, why=why))
+        await self._revoke_tokens(participants)
+        tables: list[Keys] = [{"name": it, "leaderboard": False, "display_name": None} for it in participants]
+        await self._admin.apply(Apply(participant=tables, merge=True, why=why))
 
-    async def _revoke_tokens(self, participant: str) -> None:
+    async def _revoke_tokens(self, participants: Collection[str]) -> None:
         for token in (await self._admin.list_tokens()).tokens:
-            if token.participant == participant:
+            if token.participant in participants:
                 await self._admin.revoke_token(token.name)
 
     # --- cash and news

@@ -7,7 +7,8 @@ contracts that it sells raise both by one spread, and each that it buys lower th
 trades. Yet nobody gains by pushing it up and selling back, because the bid then is at most what the push has cost.
 
 A **taker** buys or sells at random at the best price, if the bid and the ask are at most `spread` apart. It pays the
-players who quote a tight market, and never takes a lone absurd price.
+players who quote a tight market, and never takes a lone absurd price. It takes no more than both sides show, or a
+player could quote far too high, with a large ask and a token bid.
 """
 
 import math
@@ -100,7 +101,8 @@ class HouseBot:
         book = await self._client.get_book(market.symbol)
         if book.stale or not book.bids or not book.asks:
             return
-        bid, ask = book.bids[0].price, book.asks[0].price
-        if ask - bid <= self.settings.spread:
-            enter, price = secrets.choice([(self._client.buy, ask), (self._client.sell, bid)])
-            await enter(market.symbol, self.settings.size, price, time_in_force="ioc")
+        bid, ask = book.bids[0], book.asks[0]
+        if ask.price - bid.price <= self.settings.spread:
+            quantity = min(self.settings.size, int(bid.quantity), int(ask.quantity))
+            enter, price = secrets.choice([(self._client.buy, ask.price), (self._client.sell, bid.price)])
+            await enter(market.symbol, quantity, price, time_in_force="ioc")

@@ -99,6 +99,17 @@ class PlayerTrades(Response, frozen=True):
     total: int
 
 
+class SharedAddress(Response, frozen=True):
+    """A network address from which several players have joined or used their tokens, in order of joining.
+
+    It `is_unusual` if a player normally has an address to itself in this game.
+    """
+
+    address: str
+    participants: list[str]
+    is_unusual: bool
+
+
 class TeacherState(Response, frozen=True):
     """What the teacher's screen shows. It has no result and no private news, since the class may see that screen.
 
@@ -109,6 +120,7 @@ class TeacherState(Response, frozen=True):
     lesson: str
     join_code: str
     players: list[Score]
+    shared_addresses: list[SharedAddress]
     trades: list[NamedTrade]
     problem: str | None
 
@@ -141,7 +153,7 @@ class RoundScore(Response, frozen=True):
 
 
 class Flag(Response, frozen=True):
-    """Most of a player's gains, `amount`, came from the `counterparties` with these names.
+    """A player's gain of `amount` may be a gift from the `counterparties` with these names.
 
     `round` is null if that holds for the game as a whole.
     """
@@ -152,7 +164,10 @@ class Flag(Response, frozen=True):
 
 
 class PlayerResult(Response, frozen=True):
-    """A player's totals over the settled rounds."""
+    """A player's totals over the settled rounds.
+
+    `same_address` has the names of the others, also removed ones, that have used its address, if that is unusual.
+    """
 
     rank: int
     participant: str
@@ -161,6 +176,7 @@ class PlayerResult(Response, frozen=True):
     volume: int
     rounds: list[RoundScore]
     flags: list[Flag]
+    same_address: list[str]
 
 
 class PricePoint(Response, frozen=True):

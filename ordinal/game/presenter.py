@@ -20,6 +20,7 @@ from ordinal.game.messages import (
 )
 from ordinal.game.observer import Observer
 from ordinal.game.results import assign_ranks, compute_pnl, compute_results, compute_round_pnls, sum_amounts
+from ordinal.game.sharing import list_shared_addresses
 from ordinal.game.state import Round
 
 _LEADERS = 10
@@ -70,11 +71,13 @@ class GamePresenter:
         latest = [trade for blotter in blotters for trade in blotter.list_latest(_LATEST_TRADES)]
         latest.sort(key=lambda trade: trade.time, reverse=True)
         trades = [self._name_trade(trade, self._conductor.round) for trade in latest[:_LATEST_TRADES]]
+        addresses = {it: used for it, used in self._conductor.record.addresses.items() if it in self._observer.players}
         return TeacherState(
             game=self.present_game(),
             lesson=self._conductor.case.settings.lesson,
             join_code=self._conductor.join_code,
             players=list(self._get_scores().values()),
+            shared_addresses=list_shared_addresses(addresses),
             trades=trades,
             problem=problem or None,
         )
@@ -96,7 +99,7 @@ class GamePresenter:
         case, record = self._conductor.case, self._conductor.record
         played = [it.name_symbol(contract) for it in record.rounds if it.was_played for contract in case.contracts]
         changes = [self._observer.blotters[symbol].changes for symbol in played]  # a bust can come after the settlement
-        inputs = record.number, changes, self._observer.players
+        inputs = record.number, changes, self._observer.players, sum(map(len, record.addresses.values()))
         if self._results is None or self._results[0] != inputs:
             self._results = inputs, compute_results(self._observer, case, record)
         return self._results[1]

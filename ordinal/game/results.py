@@ -24,6 +24,7 @@ from ordinal.game.messages import (
     RoundScore,
 )
 from ordinal.game.observer import Observer
+from ordinal.game.sharing import list_shared_addresses
 from ordinal.game.state import GameRecord, Round
 
 
@@ -62,11 +63,14 @@ def compute_results(observer: Observer, case: Case, record: GameRecord) -> Resul
     scores = [_score_round(observer, case, it) for it in rounds]
     pnls = {player: sum_amounts(it[player].pnl for it in scores) for player in observer.players}
     ranks, flags = assign_ranks(pnls), _list_flags(observer, case, record, rounds)
-    players = []
+    names, players = record.former_players | observer.players, []
+    addresses = {it: used for it, used in record.addresses.items() if it in names}
+    groups = [it.participants for it in list_shared_addresses(addresses) if it.is_unusual]
     for player, name in observer.players.items():
         own = [it[player] for it in scores]
         volume = sum(it.volume for it in own)
-        players.append(PlayerResult(ranks[player], player, name, pnls[player], volume, own, flags[player]))
+        others = sorted({names[it] for group in groups if player in group for it in group if it != player})
+        players.append(PlayerResult(ranks[player], player, name, pnls[player], volume, own, flags[player], others))
     players.sort(key=lambda it: (it.rank, it.name))
     histories = [_describe_round(observer, case, record, it) for it in rounds]
     return Results(case.settings.title, CURRENCY, record.number, players, histories)
@@ -88,8 +92,9 @@ def _list_flags(observer: Observer, case: Case, record: GameRecord, rounds: list
     whole_game = Gains()
     for played in rounds:
         gains = periods[played.number] = Gains()
-        for symbol in map(played.name_symbol, case.contracts):
-            gains.add_contract(observer.blotters[symbol].trades.values(), observer.results[symbol])
+        for contract in case.contracts:
+            symbol = played.name_symbol(contract)
+            gains.add_contract(observer.blotters[symbol].trades.values(), observer.results[symbol], contract.max_price)
         whole_game.add(gains)
     if len(rounds) > 1:
         periods[None] = whole_game
@@ -135,7 +140,10 @@ def format_csv(results: Results) -> str:
     for player in results.players:
         totals = [player.rank, escape_formulas(player.name), player.participant, player.pnl, player.volume]
         rounds = [value for it in player.rounds for value in (it.pnl, it.volume, it.rank)]
-        writer.writerow([*totals, *rounds, escape_formulas("; ".join(map(_describe_flag, player.flags)))])
+        flags = [*map(_describe_flag, player.flags)]
+        if player.same_address:
+            flags.append(f"same address as {' and '.join(player.same_address)}")
+        writer.writerow([*totals, *rounds, escape_formulas("; ".join(flags))])
     return "\N{BYTE ORDER MARK}" + text.getvalue()
 
 

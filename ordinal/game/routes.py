@@ -65,6 +65,12 @@ class PlayerName(Request, frozen=True):
     name: Annotated[str, Meta(max_length=1_000)]
 
 
+class Duplicates(Request, frozen=True):
+    """One of the teacher's `shared_addresses`."""
+
+    address: Annotated[str, Meta(max_length=64)]
+
+
 async def get_game(context: Context, parameters: Request) -> GameState:
     """Return the phase, the clock, the round's contracts and the leaderboard."""
     return context.presenter.present_game()
@@ -158,8 +164,13 @@ async def rename_player(context: Context, parameters: _ByPlayer, body: PlayerNam
 
 async def remove_player(context: Context, parameters: _ByPlayer) -> TeacherState:
     """Cancel a player's orders, end its access, and take it out of the results. Its trades stand."""
-    participant = await _find_player(context, parameters)
-    await context.conductor.remove_player(participant, context.observer.players[participant])
+    await context.conductor.remove_players([await _find_player(context, parameters)])
+    return await _present_change(context)
+
+
+async def remove_duplicates(context: Context, parameters: Request, body: Duplicates) -> TeacherState:
+    """Remove all players but the first that have used an address. It cannot join until joining is opened again."""
+    await context.conductor.remove_duplicates(body.address)
     return await _present_change(context)
 
 
@@ -204,6 +215,7 @@ GUARDED_ROUTES = (
     Route("POST", f"{_PREFIX}/players/{{participant}}/rename", rename_player, "administrator"),
     Route("POST", f"{_PREFIX}/players/{{participant}}/remove", remove_player, "administrator"),
     Route("POST", f"{_PREFIX}/players/{{participant}}/token", replace_player_token, "administrator"),
+    Route("POST", f"{_PREFIX}/remove-duplicates", remove_duplicates, "administrator"),
     Route("GET", f"{_PREFIX}/results", get_results, "administrator"),
     Route("GET", f"{_PREFIX}/results.csv", download_results, "administrator"),
 )

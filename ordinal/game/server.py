@@ -19,6 +19,7 @@ from ordinal.api.errors import ApiError
 from ordinal.client.admin import connect_admin
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.client.member import AsyncClient
+from ordinal.client.member_messages import JOIN_PATH
 from ordinal.config.checks import is_loopback
 from ordinal.config.deployment import admin_socket
 from ordinal.exchange.hosting.process_config import ProcessConfig
@@ -93,6 +94,7 @@ class GameServer:
             )
             describe_outage = monitor.describe_member_outage  # a game that stands still is an outage for its players
             monitor.describe_member_outage = lambda: describe_outage() or context.describe_problem()
+            monitor.on_member_seen = conductor.note_address
             self._add_routes(application, context, monitor, limits.timeout_ms)
             await observer.update_players()
             await observer.update_trades()
@@ -131,13 +133,19 @@ class GameServer:
         async def serve_open(route: Route, request: web.Request) -> web.StreamResponse:
             return await send_result(request, await route.call(locate(request), list_parameters(request)), timeout_ms)
 
+        @web.middleware
+        async def bar_joins(request: web.Request, handler: Handler) -> web.StreamResponse:
+            if request.path == JOIN_PATH and request.remote in context.conductor.record.barred_addresses:
+                raise ApiError("forbidden", "This device has joined already. Ask the teacher for a new link.")
+            return await handler(request)
+
         limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
         guard = TokenGuard(lambda token, request: locate(request)._replace(participant=token.participant), limits)
         guard.add_routes(application, GUARDED_ROUTES, identify)
         add_open_routes(application, OPEN_ROUTES, serve_open)
         application.add_routes(web.get(page, partial(serve_file, _STATIC / f"{page[1:]}.html")) for page in _PAGES)
         application.add_routes(list_static_routes(_STATIC, "/static/game"))
-        application.middlewares.append(_hide_counters)
+        application.middlewares.extend((_hide_counters, bar_joins))
 
     def _find_origin(self, request: web.Request) -> str:
         """Return the players' origin. One that has reached the game from the network is known to work."""

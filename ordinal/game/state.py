@@ -57,6 +57,10 @@ class GameRecord(msgspec.Struct, kw_only=True):
     is_stopped: bool = False
     """Whether the teacher has ended the game before its last round."""
     former_players: dict[str, str] = {}
+    addresses: dict[str, list[str]] = {}
+    """The addresses that each player has used, in order of joining. Removed players stay if they have played."""
+    barred_addresses: list[str] = []
+    """Nobody can join from these, until the teacher opens joining again."""
 
     @property
     def has_started(self) -> bool:

@@ -98,6 +98,8 @@ class Monitor:
         """What the latest rules wait for, while the venue has earlier ones. The operator service sets it."""
         self.describe_member_outage: Callable[[], str] = str
         """Returns why the member API's orders cannot reach a gateway, or "". The web server sets it."""
+        self.on_member_seen: Callable[[str, str], None] = lambda participant, address: None
+        """Called when a participant joins, or uses the member API, with the client's address. A game sets it."""
         self._has_member_tokens = False
         self._overdue = ""
         self.on_tokens: list[Callable[[], None]] = []

@@ -93,7 +93,9 @@ class JoinApi:
         if not self._is_repeated(applicant):
             await self._check_code(request, applicant.code)
         renew_connection(request, is_protected=True)  # a flood from the same address must not evict it
-        return Joined(await self._find_participant(applicant), token)
+        participant = await self._find_participant(applicant)
+        self._monitor.on_member_seen(participant, request.remote or "")
+        return Joined(participant, token)
 
     def _is_repeated(self, applicant: Applicant) -> bool:
         """A retry needs no valid code, because joining may have been closed since its first attempt."""

@@ -143,6 +143,12 @@ export function confirmAction({ title, effect, verb, isDangerous = true, fields 
   }
 }
 
+/** Return the first few of some players' names, and how many more there are. */
+export function listNames(names) {
+  const shown = names.slice(0, 4).map((name, index) => [index > 0 && " and ", playerName(name)]);
+  return [shown, names.length > shown.length && ` and ${grouped(names.length - shown.length)} more`];
+}
+
 /** Return a parameter of the address's fragment, and remove the fragment so that nobody sees or shares it. */
 export function takeSecret(name) {
   const value = new URLSearchParams(location.hash.slice(1)).get(name);

@@ -5,11 +5,13 @@ import { el, patch } from "../dom.js";
 import { grouped } from "../format.js";
 import { announce } from "../notices.js";
 import { notice, onAction, panel, profit, scroller, table } from "../widgets.js";
-import { countOf, isOver, minutesAndSeconds, playerName, sentence } from "./parts.js";
+import { countOf, isOver, listNames, minutesAndSeconds, playerName, sentence } from "./parts.js";
 import { PriceChart } from "./price-chart.js";
 import { tradesButton } from "./trades.js";
 
-const FLAG_ADVICE = "Most of their gains came from the players named. That is a reason to ask, and no proof.";
+const FLAG_ADVICE = "These gains may be gifts, and one address may be one person. That is a reason to ask, and no proof.";
+
+const isFlagged = ({ flags, same_address }) => flags.length > 0 || same_address.length > 0;
 
 export class ResultsView {
   node = el("div.results");
@@ -131,15 +133,17 @@ function nameOf(player, hasTrades) {
 }
 
 function listFlags(players, hasTrades) {
-  const flagged = players.filter(({ flags }) => flags.length);
+  const flagged = players.filter(isFlagged);
   if (!flagged.length) return null;
   const describe = ({ round, counterparties, amount }) => [
     ` ${round === null ? "Over the game" : `In round ${round}`}, gained ${grouped(amount)} from `,
     counterparties.map((name, index) => [index > 0 && " and ", playerName(name)]),
     ".",
   ];
-  const entry = (player) => el("li", el("b", nameOf(player, hasTrades)), ":", player.flags.map(describe));
-  const summary = el("summary", `⚑ ${countOf(flagged.length, "player")} with gains that may be gifts`);
+  const sharing = (names) => names.length > 0 && [" Used the same address as ", listNames(names), "."];
+  const entry = (player) =>
+    el("li", el("b", nameOf(player, hasTrades)), ":", player.flags.map(describe), sharing(player.same_address));
+  const summary = el("summary", `⚑ ${countOf(flagged.length, "player")} to ask about`);
   return el("details.flags", { open: "" }, summary, el("ul", flagged.map(entry)), el("p.muted", FLAG_ADVICE));
 }
 
@@ -148,7 +152,7 @@ function resultTable(players, rounds, hasTrades) {
     const score = player.rounds.find(({ round }) => round === number);
     return score && el("span", { title: `Rank ${score.rank}, volume ${grouped(score.volume)}` }, profit(score.pnl));
   };
-  const flag = ({ flags }) => flags.length > 0 && el("span.flag", { role: "img", "aria-label": "Flagged" }, "⚑");
+  const flag = (player) => isFlagged(player) && el("span.flag", { role: "img", "aria-label": "Flagged" }, "⚑");
   const columns = [
     ["Rank", ({ rank }) => rank, "muted"],
     ["Name", (player) => el("div", nameOf(player, hasTrades), flag(player)), "names"],

@@ -15,6 +15,7 @@ import {
   connecting,
   copyable,
   countOf,
+  listNames,
   newsContent,
   playerName,
   qrCode,
@@ -40,7 +41,8 @@ const CONFIRMATIONS = {
   },
   again: {
     title: "Play again?",
-    effect: "The players stay, and start again from zero. The results of this game stay available.",
+    effect: "The players stay, and start again from zero. The results of this game stay available. " +
+      "If your case fixes its true values, they are repeated, and the players know them.",
     verb: "Play again",
     isDangerous: false,
   },
@@ -62,6 +64,7 @@ class TeacherScreen {
     header: el("header.teach-header"),
     control: el("section.control", { "aria-label": "Round" }),
     joining: el("div.join-line"),
+    sharing: el("div.sharing"),
     count: el("span.muted"),
     players: scroller(),
     trades: scroller(),
@@ -77,7 +80,7 @@ class TeacherScreen {
     this.#results = new ResultsView(signal);
     this.#desk = el(
       "div.desk",
-      panel("players", "Players", [parts.joining, parts.players], el("div.tools", parts.count, this.#search)),
+      panel("players", "Players", [parts.joining, parts.sharing, parts.players], el("div.tools", parts.count, this.#search)),
       panel("named-trades", "Trades", parts.trades),
       panel("newsroom", "News for everyone", [newsForm(), parts.news]),
       panel("about-case", "What this case teaches", scroller(parts.lesson)),
@@ -93,6 +96,7 @@ class TeacherScreen {
       link: (participant) => this.#replaceToken(this.#findPlayer(participant)),
       remove: (participant) => this.#remove(this.#findPlayer(participant)),
       trades: (participant) => openTrades(this.#findPlayer(participant), this.#live.game, this.signal),
+      duplicates: (address) => this.#removeDuplicates(address),
       bust: (id) => confirmBust(this.#live.state.trades.find(({ trade_id }) => trade_id === id)),
     });
     main.replaceChildren(connecting());
@@ -150,6 +154,18 @@ class TeacherScreen {
     );
   }
 
+  #removeDuplicates(address) {
+    const { participants } = this.#live.state.shared_addresses.find((it) => it.address === address);
+    const [first, ...others] = participants.map((it) => this.#findPlayer(it).name);
+    const effect = [
+      [playerName(first), " joined first, and stays. This removes ", listNames(others), ", and cannot be undone. "],
+      "Nobody else can join from this address until you open joining again. ",
+      "Different people have one address if they are behind the same router, so count heads first.",
+    ];
+    const question = { title: `Remove ${countOf(others.length, "player")}?`, effect, verb: "Remove" };
+    confirmAction(question, () => this.#post("remove-duplicates", { address }));
+  }
+
   #replaceToken({ participant, name }) {
     const effect = [
       ["This signs ", playerName(name), " in on another device, and out on the old one. "],
@@ -202,6 +218,7 @@ class TeacherScreen {
     if (this.#tab === "results") return this.#results.show(live.state);
     const item = (it) => el("p.news-item", { "data-key": it.id }, newsContent(it));
     patch(parts.joining, joinLine(live.state, this.#invitation));
+    patch(parts.sharing, sharingLines(live.state));
     patch(parts.count, grouped(players.length));
     patch(parts.players, playerTable(players, this.#search.value));
     patch(parts.trades, trades.length ? tradeTable(trades, game) : notice("No trades in this round"));
@@ -295,6 +312,24 @@ function joinLine({ game, join_code }, invitation) {
       isOpen ? "Close joining" : "Open joining",
     ),
   ];
+}
+
+/** A whole class may have one address. That shows only while joining is open, when one person could take all places. */
+function sharingLines({ game, players, shared_addresses }) {
+  const names = new Map(players.map(({ participant, name }) => [participant, name]));
+  const line = ({ address, participants, is_unusual }) =>
+    el(
+      "div",
+      { "data-key": address },
+      el(
+        is_unusual ? "p.down" : "p.muted",
+        is_unusual
+          ? ["⚑ ", listNames(participants.map((it) => names.get(it))), " use one address, and may be one person."]
+          : `${countOf(participants.length, "player")} use one address, which is normal behind a router.`,
+      ),
+      el("button.secondary", { "data-action": "duplicates", value: address }, "Keep only one"),
+    );
+  return shared_addresses.filter(({ is_unusual }) => is_unusual || game.is_joining_open).map(line);
 }
 
 /** The players are in order of name, so that their rows do not move with every trade. */

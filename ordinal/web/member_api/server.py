@@ -62,10 +62,16 @@ class MemberApi:
         return authenticate(self._monitor.tokens, request.headers.get("Authorization", ""))
 
     def _open(self, token: Token, request: web.Request) -> TokenAccess:
-        return self._members.open(token, read_secret(request.headers["Authorization"]))
+        return self._open_access(token, read_secret(request.headers["Authorization"]), request)
 
-    def _authenticate(self, hello: Authenticate) -> TokenAccess:
-        access = self._members.open(authenticate(self._monitor.tokens, f"Bearer {hello.token}"), hello.token.strip())
+    def _open_access(self, token: Token, secret: str, request: web.Request) -> TokenAccess:
+        if token.participant is not None:
+            self._monitor.on_member_seen(token.participant, request.remote or "")
+        return self._members.open(token, secret)
+
+    def _authenticate(self, request: web.Request, hello: Authenticate) -> TokenAccess:
+        token = authenticate(self._monitor.tokens, f"Bearer {hello.token}")
+        access = self._open_access(token, hello.token.strip(), request)
         if hello.cancel_on_disconnect:
             check_role(access.token, "trader")
             if self._monitor.entities.rules < Rules.RELEASE_1_1:  # a gateway of release 1.0 could omit the cancel
@@ -103,7 +109,8 @@ class MemberApi:
         return await send_result(request, result, self._timeout_ms)
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
-        connection = MemberConnection(request, self._authenticate, self._members.admit, self._turns, self._timeout_ms)
+        identify = partial(self._authenticate, request)
+        connection = MemberConnection(request, identify, self._members.admit, self._turns, self._timeout_ms)
         return await connection.serve()
 
 

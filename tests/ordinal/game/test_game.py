@@ -1,8 +1,12 @@
 """`ordinal game`, through its HTTP routes and the member API."""
 
 import csv
+import json
 import re
+import sys
+from contextlib import closing
 from decimal import Decimal
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +15,7 @@ import pytest
 from ordinal import ApiError
 from tests.kit.program import assert_audit_passes, ordinal
 from tests.kit.running_game import CASES, Player, RunningGame
-from tests.kit.waiting import wait_for, wait_until
+from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 from tests.tidy.sources import ROOT
 
 CASE = """
@@ -267,6 +271,59 @@ def test_house_quotes_and_moves_its_price_with_the_trades(tmp_path: Path) -> Non
         pnl = sum(fill.quantity * (result - fill.price) for fill in ada.client.list_fills())
         assert read_csv(game)[1][:3] == ["1", "Ada", f"{pnl:.2f}"]
         assert read_csv(game)[1][-1] == ""
+
+
+def call_from(game: RunningGame, device: int, path: str, body: object = None, token: str = "") -> Any:
+    """Call a route from the address 127.0.0.`device`."""
+    source = f"127.0.0.{device}", 0
+    with closing(HTTPConnection(game.venue.host, game.venue.http_port, DEADLINE_S, source)) as connection:
+        headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+        connection.request("POST" if body else "GET", f"/api/v1/{path}", json.dumps(body) if body else None, headers)
+        return json.load(connection.getresponse())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
+def test_players_at_one_address_are_shown_removed_and_flagged(tmp_path: Path) -> None:
+    with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
+
+        def join(device: int, name: str) -> Any:
+            return call_from(game, device, "join", {"code": game.join_code, "name": name})
+
+        def list_shared() -> list[tuple[str, int, bool]]:
+            shared = game.call("game/teacher")["shared_addresses"]
+            return [(it["address"], len(it["participants"]), it["is_unusual"]) for it in shared]
+
+        assert join(2, "house-2")["code"] == "conflict"  # a later case could not add its second bot
+        for name in ("Eve", "Eve 2", "Eve 3"):
+            join(2, name)
+        wait_for(list_shared, [("127.0.0.2", 3, False)])
+        joined = {name: join(device, name) for device, name in enumerate(("Ada", "Li", "Max", "Mole"), 3)}
+        wait_for(list_shared, [("127.0.0.2", 3, True)])
+        assert game.call("game/remove-duplicates", {"address": "127.0.0.2"})["game"]["players"] == 5
+        assert join(2, "Eve 4")["code"] == "forbidden"
+        assert_fails("not_found", game.call, "game/remove-duplicates", {"address": "127.0.0.2"})
+        game.call("game/joining", {"open": True})
+        game.call(f"game/players/{join(2, 'Eve 4')['participant']}/remove", b"")
+
+        game.command("start", 1)
+        call_from(game, 5, "news", token=joined["Mole"]["token"])
+        assert list_shared() == [("127.0.0.5", 2, True)]
+        game.call("game/remove-duplicates", {"address": "127.0.0.5"})
+        game.command("end", 1)
+        flags = {row[1]: row[-1] for row in read_csv(game)[1:]}
+        assert flags == {"Ada": "", "Eve": "", "Li": "", "Max": "same address as Mole"}
+
+
+@pytest.mark.long
+def test_taker_takes_no_more_than_both_sides_show(tmp_path: Path) -> None:
+    case = CASE + '[[bot]]\nkind = "taker"\nspread = 1\nsize = 5\nevery_s = 1\n'
+    with RunningGame(tmp_path / "data", write_case(tmp_path, case)) as game:
+        eve = game.join("Eve").client
+        game.command("start", 1)
+        eve.sell("JAR-1", 10, "100")
+        eve.buy("JAR-1", 5, "99", display_quantity=1)
+        fills = wait_until(lambda: list(eve.list_fills()))
+        assert len({fill.time for fill in fills}) == sum(fill.quantity for fill in fills)  # one in each turn
 
 
 @pytest.mark.long

@@ -1,6 +1,6 @@
 """Which winners are flagged. The contract pays 50."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
 from ordinal.client.admin_messages import ClearedTrade
@@ -8,11 +8,14 @@ from ordinal.game.gifts import Gains
 
 
 def find_givers(*trades: str) -> dict[str, Decimal]:
-    """Return the givers of ada. A trade is written as `BUYER SELLER QUANTITY PRICE`."""
+    """Return the givers of ada. A trade is written as `BUYER SELLER QUANTITY PRICE`, one in each second."""
     gains, time = Gains(), datetime.now(UTC)
     rows = [trade.split() for trade in trades]
-    cleared = [ClearedTrade("trade", "", time, "JAR", Decimal(it[3]), Decimal(it[2]), it[0], it[1]) for it in rows]
-    gains.add_contract(cleared, Decimal(50))
+    cleared = [
+        ClearedTrade("trade", "", time + timedelta(seconds=second), "JAR", Decimal(price), Decimal(size), buyer, seller)
+        for second, (buyer, seller, size, price) in enumerate(rows)
+    ]
+    gains.add_contract(cleared, Decimal(50), Decimal(100))
     return gains.find_givers("ada")
 
 
@@ -40,6 +43,23 @@ def test_gift_that_is_hidden_among_other_trades_is_flagged() -> None:
 
 def test_gift_through_a_middleman_flags_the_middleman() -> None:
     assert find_givers("cy bob 10 1", "ada cy 10 1") == {"cy": 490}
+
+
+MARKET = ["eve fay 1 48"] * 5
+
+
+def test_gifts_that_are_split_between_two_winners_are_flagged() -> None:
+    gifts = ["ada bob 5 1", "ada cy 5 1", "dee bob 5 1", "dee cy 5 1"]
+    assert find_givers(*MARKET, *gifts, *MARKET) == {"bob": 245, "cy": 245}
+
+
+def test_gift_that_is_less_than_the_honest_gains_is_flagged() -> None:
+    assert find_givers("ada house-1 50 44", *MARKET, "bob ada 5 99", *MARKET) == {"bob": 245}
+
+
+def test_first_trade_after_news_is_not_flagged() -> None:
+    before, after = ["eve fay 1 20"] * 5, ["eve fay 1 48"] * 5
+    assert find_givers("ada house-1 10 20", *before, "ada bob 5 20", *after) == {}
 
 
 def test_gains_from_the_house_are_no_gift() -> None:

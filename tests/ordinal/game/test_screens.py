@@ -306,6 +306,17 @@ async def join_by_typing(room: Classroom) -> Page:
     return phone
 
 
+async def test_teacher_keeps_one_of_the_players_at_an_address(room: Classroom) -> None:
+    for name in ("Eve", "Eve 2", "Eve 3"):
+        await asyncio.to_thread(room.game.join, name)
+    teacher = await room.open_teacher()
+    await expect(teacher.locator(".sharing")).to_contain_text("3 players use one address")
+    await press(teacher, "Keep only one")
+    await expect(teacher.locator("dialog")).to_contain_text("Eve joined first, and stays. This removes Eve 2 and Eve 3")
+    await press(teacher, "Remove")
+    await expect_rows(teacher, ".players td.names", "Eve")
+
+
 async def test_player_is_told_of_rejects_and_of_what_the_teacher_does(room: Classroom) -> None:
     teacher, phone = await room.open_teacher(), await join_by_typing(room)
     await expect_rows(teacher, ".players td.names", MARKUP)
