@@ -238,7 +238,10 @@ class Conductor:
             }
             await self._save()
         # Many players take a while, during which the clock and the other commands must go on.
-        await self._floor.remove_players(participants, may_have_orders=self.round.stage != "waiting")
+        await self._floor.revoke_tokens(participants)
+        if self.round.starts:  # otherwise they have no orders
+            await self._floor.stop_players(participants)
+        await self._floor.free_places(participants)
         if not self.record.has_started:  # they have had no signal, so nobody has gained by them
             self._keep_addresses(self.record.addresses.keys() - participants)
 

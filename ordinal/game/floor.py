@@ -22,6 +22,7 @@ from ordinal.web.valuation import read_member_balances
 MAX_PLAYERS = 200
 
 _LONG_AGO = datetime(2000, 1, 1, tzinfo=UTC)
+_REMOVED = "removed by the teacher"
 _LEDGER_POLL_S = 0.05
 _LEDGER_POLLS = 100
 
@@ -95,23 +96,25 @@ class Floor:
 
     async def replace_token(self, participant: str) -> str:
         """Revoke a participant's tokens, and return a new one."""
-        await self._revoke_tokens([participant])
+        await self.revoke_tokens([participant])
         return (await self._admin.add_member_tokens([participant], "new token")).secrets[participant]
 
     async def rename_player(self, participant: str, name: str) -> None:
         """Change the name that the screens and the results show."""
         await self._admin.change_participant(participant, {"display_name": name}, "renamed by the teacher")
 
-    async def remove_players(self, participants: Collection[str], may_have_orders: bool) -> None:
-        """Cancel the players' orders and end their access. Their trades stand, since other players rely on them."""
-        why = "removed by the teacher"
-        for participant in participants if may_have_orders else ():
-            await _allow_no_change(self._admin.set_kill_switch("participant", participant, why=why))
-        await self._revoke_tokens(participants)
-        tables: list[Keys] = [{"name": it, "leaderboard": False, "display_name": None} for it in participants]
-        await self._admin.apply(Apply(participant=tables, merge=True, why=why))
+    async def stop_players(self, participants: Collection[str]) -> None:
+        """Cancel the players' orders. Their trades stand, since other players rely on them."""
+        for participant in participants:
+            await _allow_no_change(self._admin.set_kill_switch("participant", participant, why=_REMOVED))
 
-    async def _revoke_tokens(self, participants: Collection[str]) -> None:
+    async def free_places(self, participants: Collection[str]) -> None:
+        """Take players off the screens and out of the results."""
+        tables: list[Keys] = [{"name": it, "leaderboard": False, "display_name": None} for it in participants]
+        await self._admin.apply(Apply(participant=tables, merge=True, why=_REMOVED))
+
+    async def revoke_tokens(self, participants: Collection[str]) -> None:
+        """End the participants' access."""
         for token in (await self._admin.list_tokens()).tokens:
             if token.participant in participants:
                 await self._admin.revoke_token(token.name)
