@@ -51,6 +51,7 @@ def create_record(case: Case, previous: GameRecord | None = None, first_trade: i
     record = GameRecord(number=number, case=case.source, secret=secret, rounds=[first_round], first_trade=first_trade)
     if previous is not None:
         record.addresses, record.barred_addresses = previous.addresses, previous.barred_addresses
+        record.earlier_games = previous.earlier_games + 1 if previous.has_started else previous.earlier_games
     return record
 
 
@@ -211,7 +212,7 @@ class Conductor:
     @asynccontextmanager
     async def _take_command(self, name: str, round_number: int, phases: tuple[Phase, ...]) -> AsyncIterator[None]:
         async with self._busy:
-            if not self._is_aligned:
+            if self.round.stage in ("listing", "closing"):  # an earlier command has not been carried out yet
                 await self._align()
             if round_number != self.round.number:
                 problem = f"round: {round_number} is not the current round, which is {self.round.number}"
@@ -359,7 +360,7 @@ class Conductor:
 
     @property
     def _draws(self) -> Draws:
-        return Draws(self.case, self.record.secret, self.record.number, self.round.number)
+        return Draws(self.case, self.record.secret, self.record.earlier_games + 1, self.round.number)
 
     async def _tick(self) -> None:
         if not self._is_aligned:

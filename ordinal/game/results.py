@@ -114,7 +114,7 @@ def _describe_round(observer: Observer, case: Case, record: GameRecord, played: 
         prices = _list_prices(observer.blotters[symbol], played)
         return ContractHistory(symbol, contract.name, contract.max_price, observer.results[symbol], prices)
 
-    draws, marks = Draws(case, record.secret, record.number, played.number), []
+    draws, marks = Draws(case, record.secret, record.earlier_games + 1, played.number), []
     for index in played.sent:
         item = case.news[index]
         headline = item.headline.replace(SIGNAL, "…") if item.is_private else draws.write_news(index)[0]

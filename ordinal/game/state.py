@@ -54,6 +54,8 @@ class GameRecord(msgspec.Struct, kw_only=True):
     secret: str
     rounds: list[Round]
     first_trade: int = 0
+    earlier_games: int = 0
+    """Those that were started. The draws depend on this, so that editing a case before its start changes no result."""
     is_stopped: bool = False
     """Whether the teacher has ended the game before its last round."""
     former_players: dict[str, str] = {}
