@@ -11,6 +11,7 @@ from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.platform.projection import ProjectionEntry, kind_of_projection, projection_stream
 from ordinal.exchange.records.trading import clock, market_data, trade_tape
 from ordinal.exchange.records.trading.credit import CREDIT
+from ordinal.exchange.records.trading.news import news_stream
 
 
 def _create_matcher(partition: str) -> Decoder:
@@ -68,7 +69,10 @@ DECODERS = (
         kind="partitioner",
         factory=_create_user_partitioner,
         input=PartitionKind.SYMBOL,
-        outputs=(OutputStreams("{source}/*", into=PartitionKind.USER),),
+        outputs=(
+            OutputStreams("{source}/*", into=PartitionKind.USER),
+            OutputStreams(news_stream("{source}", "*"), into=PartitionKind.USER),
+        ),
     ),
     DecoderSpec(
         kind=TRANSACTOR,

@@ -182,6 +182,10 @@ class MarketDataDecoder:
                     self._on_trade(record)
                 elif type(record) is OrderAccepted or isinstance(record, OrderChange):
                     self._on_order_change(record)
+                elif type(record) is TradeAmended and self._trades.has_other_units(
+                    record.symbol, publish_amended_trade(record)
+                ):
+                    self._emit(InputSkipped(position))
                 else:
                     self._on_other_tape_record(record)
         elif stream == clock.HEARTBEAT_STREAM:

@@ -114,6 +114,11 @@ class StandingTrades:
         state.last_key = trade.key
         self._window.add(symbol, _encode_trade(trade))
 
+    def has_other_units(self, symbol: str, amended: PublicTrade) -> bool:
+        """Return whether an amendment contradicts its trade, which only a malformed record does."""
+        trades = map(_decode_trade, self._window.select(symbol))
+        return any(trade.key == amended.key and trade.units != amended.units for trade in trades)
+
     def amend(
         self, symbol: str, cause: int, time: UtcNs, amended: PublicTrade, summary: TradeSummary
     ) -> PublicTradeAmended:

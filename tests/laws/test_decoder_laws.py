@@ -22,6 +22,7 @@ from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.positions import Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.operator_commands import is_command_stream
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from ordinal.exchange.records.trading.trade_tape import MassResponse, decode_tape
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
@@ -40,6 +41,7 @@ from tests.laws.programs import (
     Case,
     amendment_program,
     apply_all,
+    news_program,
     program,
     rulebook_program,
     small_pages,
@@ -69,6 +71,8 @@ def test_programs_cover_every_tape_record_kind() -> None:
         inputs = [record for seed in range(3) for record in case.inputs(seed, 600)]
         follows_trades = case.name in ("clearer", "marketdata", "risk") or case.inputs is amendment_program
         expected = 90 if follows_trades else 1000  # few requests change a book
+        if case.inputs is news_program:
+            expected = 90
         if case.name == "projection.acme":  # the fills of one participant
             expected = 50
         assert sum(map(len, apply_all(case.make(), inputs))) > expected
@@ -319,7 +323,8 @@ def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
     before = encode_snapshot(decoder.snapshot())
     for position, (stream, payload) in enumerate(hostile, len(history)):
         outputs = decoder.reject_quarantined(position, stream, 0, position, position, payload)
-        assert outputs or case.name == "risk"  # its input has no sender
+        is_harmless = case.name == "marketdata" and is_command_stream(stream)  # it reads only the reason of a halt
+        assert outputs or is_harmless or case.name == "risk"  # whose input has no sender
         if case.name.startswith(("projection", "clearer", "marketdata")):
             continue  # no member reads it
         for _, output in outputs:

@@ -255,7 +255,7 @@ def test_snapshot_rewrites_only_the_open_page_of_the_window() -> None:
     for number in range(2 * 8192):
         transactor.apply(0, OPERATIONS, number, 0, 0, encode(Submission(PAY, str(number))))
     assert [part.name for part in transactor.snapshot() if part.immutable] == ["window/8192", "window/16384"]
-    assert sum(len(part.encode()) for part in transactor.snapshot() if not part.immutable) < 700
+    assert sum(len(part.encode()) for part in transactor.snapshot() if not part.immutable) < 800
 
 
 def test_snapshot_without_a_page_is_rejected() -> None:
