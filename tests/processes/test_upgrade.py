@@ -252,7 +252,7 @@ async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None
 
         activate(venue)
         wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
-        assert venue.health()["status"] == "degraded"
+        wait_for(lambda: venue.health()["status"], "degraded")  # once the new versions have caught up
         check_member_api(venue, history, venue.http_port)  # a new monitor and an old gateway
         assert "needs the rules of release 1.1" in venue.run("admin", "news", "Hello").stderr
 

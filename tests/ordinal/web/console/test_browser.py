@@ -907,9 +907,9 @@ async def test_news_and_the_reason_for_a_halt_are_shown_as_text(page: Page, trad
     await page.locator(".top nav").get_by_role("link", name="News").click()
     await expect(page.locator(".view.news .news-item h3")).to_have_text(HOSTILE)
     assert await page.locator(".news-item p").inner_text() == f"高い\n{HOSTILE}"
-    await page.goto(f"{traded.url}/#/market?symbol=GAMA")
+    await page.goto(f"{traded.url}/#/market?symbol=BETA")
     async with connect_admin(traded.url, "demo") as operator:
-        await operator.halt("GAMA", HOSTILE)
+        await operator.halt("BETA", HOSTILE)
         await expect(page.locator(".status-reason")).to_have_text(HOSTILE)
-        await operator.resume("GAMA")
+        await operator.resume("BETA")
     await expect(page.locator(".status-reason")).to_have_count(0)
