@@ -36,8 +36,8 @@ def test_permissions_follow_from_roles() -> None:
     ]
     assert [row for row in access_table(demo_venue()) if row.process in ("partitioner-b", "clock-b")] == [
         Access("partitioner-b", "sym-1", ("*",), ()),
-        Access("partitioner-b", "user-1", (), ("sym-1/*", "sym-2/*")),
-        Access("partitioner-b", "user-2", (), ("sym-1/*", "sym-2/*")),
+        Access("partitioner-b", "user-1", (), ("sym-1/*", "sym-1/*/news", "sym-2/*", "sym-2/*/news")),
+        Access("partitioner-b", "user-2", (), ("sym-1/*", "sym-1/*/news", "sym-2/*", "sym-2/*/news")),
         Access(
             "partitioner-b",
             "command",
