@@ -35,7 +35,7 @@ endif
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
 
-# The same venue on three nodes and three NATS servers, all on this machine (docs/operators/cluster.md).
+# The same venue on three nodes and three NATS servers, all on this machine (docs/venue/cluster.md).
 run-cluster: CONFIG = config/cluster.toml
 run-cluster: $(INSTALLED_CLUSTER) bytecode
 	@exec $(BIN)/ordinal run-cluster $(CONFIG) $(BOTS)
@@ -125,6 +125,11 @@ docs: $(INSTALLED)
 	$(BIN)/python -m docs.generators.rejects_page > docs/reference/rejects.md
 	$(BIN)/python -m docs.generators.decisions_page > docs/decisions/README.md
 	test ! -e docs/figures.json || $(BIN)/python -m docs.generators.performance_pages
+
+# Follow the tutorials, and replace their screenshots in docs/images.
+.PHONY: pictures
+pictures: $(INSTALLED_TEST) chromium bytecode
+	TAKE_PICTURES=1 $(BIN)/pytest tests/tutorials
 
 # Compare the matcher with the reference implementation: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)

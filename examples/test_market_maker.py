@@ -1,4 +1,4 @@
-"""Tests a bot against a temporary Ordinal venue: see docs/members/test-exchange.md.
+"""Tests a bot against a temporary Ordinal venue: see docs/testing/test-exchange.md.
 
 Install the Ordinal wheel and pytest, copy this file and market_maker.py into your project, and run pytest.
 """

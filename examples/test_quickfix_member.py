@@ -1,4 +1,4 @@
-"""Tests a QuickFIX client against a temporary Ordinal venue: see docs/members/test-exchange.md.
+"""Tests a QuickFIX client against a temporary Ordinal venue: see docs/testing/test-exchange.md.
 
 Install the Ordinal wheel, pytest and quickfix-tls, copy this file into your project, and run pytest.
 """

@@ -1,4 +1,4 @@
-"""`ordinal backup` and `ordinal restore`, on the local engine (docs/operators/backup.md).
+"""`ordinal backup` and `ordinal restore`, on the local engine (docs/venue/backup.md).
 
 A backup is an audited copy of the logs and the config of a running or stopped venue. Its manifest is written last, so a
 backup without one is incomplete. A restore copies it into a data directory, and stores the loss of everything after it.
@@ -52,7 +52,7 @@ CONFIG_DIR = "config"
 _NAME = "manifest.json"
 _REMEDY = "use another backup"
 
-_USE_NATS = "use the NATS tools (docs/operators/backup.md, JetStream)"
+_USE_NATS = "use the NATS tools (docs/venue/backup.md, JetStream)"
 _SETTLE_TIMEOUT_S = 30
 _POLL_S = 0.02
 

@@ -40,7 +40,7 @@ NO_INDEXER = "no indexer responds"
 NOT_RUNNING = "is not running"
 _HEAD_START_S = 0.25
 """How long an indexer is waited for before the next one is asked as well."""
-_RUNBOOK = "docs/operators/cluster.md"
+_RUNBOOK = "docs/venue/cluster.md"
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ tests:
           - exp_labels: {job: ordinal, severity: critical}
             exp_annotations:
               summary: "No monitor of ordinal can be scraped."
-              runbook: docs/operators/monitoring.md#ordinalmonitordown
+              runbook: docs/venue/monitoring.md#ordinalmonitordown
 
   - name: a node in a minority does not fail the venue
     interval: 1m
@@ -35,7 +35,7 @@ tests:
           - exp_labels: {job: ordinal, severity: critical}
             exp_annotations:
               summary: "The health of ordinal is failed."
-              runbook: docs/operators/monitoring.md#ordinalfailed
+              runbook: docs/venue/monitoring.md#ordinalfailed
 
   - name: a short degradation is ignored
     interval: 1m
@@ -50,7 +50,7 @@ tests:
           - exp_labels: {job: ordinal, severity: warning}
             exp_annotations:
               summary: "The health of ordinal is degraded."
-              runbook: docs/operators/monitoring.md#ordinaldegraded
+              runbook: docs/venue/monitoring.md#ordinaldegraded
 
   - name: each kind of difference alerts at once
     interval: 1m
@@ -69,15 +69,15 @@ tests:
           - exp_labels: {job: ordinal, severity: critical}
             exp_annotations:
               summary: "Replicas or the audit of ordinal disagree."
-              runbook: docs/operators/monitoring.md#ordinaloutputdiffers
+              runbook: docs/venue/monitoring.md#ordinaloutputdiffers
           - exp_labels: {job: ordinal-2, severity: critical}
             exp_annotations:
               summary: "Replicas or the audit of ordinal-2 disagree."
-              runbook: docs/operators/monitoring.md#ordinaloutputdiffers
+              runbook: docs/venue/monitoring.md#ordinaloutputdiffers
           - exp_labels: {job: ordinal-3, severity: critical}
             exp_annotations:
               summary: "Replicas or the audit of ordinal-3 disagree."
-              runbook: docs/operators/monitoring.md#ordinaloutputdiffers
+              runbook: docs/venue/monitoring.md#ordinaloutputdiffers
 
   - name: the third restart alerts
     interval: 1m
@@ -94,7 +94,7 @@ tests:
           - exp_labels: {job: ordinal, process: services, severity: warning}
             exp_annotations:
               summary: "The process services, or a service in it, has restarted three times in 15 minutes."
-              runbook: docs/operators/monitoring.md#ordinalprocessrestarting
+              runbook: docs/venue/monitoring.md#ordinalprocessrestarting
 
   - name: a small disk and a filling disk alert
     interval: 1m
@@ -113,11 +113,11 @@ tests:
           - exp_labels: {job: ordinal, sequencer: filling, severity: warning}
             exp_annotations:
               summary: "The disk of filling has under 2 GiB free, or will be full within 4 hours."
-              runbook: docs/operators/monitoring.md#ordinaldiskfilling
+              runbook: docs/venue/monitoring.md#ordinaldiskfilling
           - exp_labels: {job: ordinal, sequencer: small, severity: warning}
             exp_annotations:
               summary: "The disk of small has under 2 GiB free, or will be full within 4 hours."
-              runbook: docs/operators/monitoring.md#ordinaldiskfilling
+              runbook: docs/venue/monitoring.md#ordinaldiskfilling
 
   - name: only the damaged store alerts
     interval: 1m
@@ -133,7 +133,7 @@ tests:
           - exp_labels: {job: ordinal, server: n2, fault: damaged, severity: critical}
             exp_annotations:
               summary: "The store of NATS server n2 is damaged."
-              runbook: docs/operators/monitoring.md#ordinalserverstorefault
+              runbook: docs/venue/monitoring.md#ordinalserverstorefault
 
   - name: only the slow disk alerts
     interval: 1m
@@ -158,7 +158,7 @@ tests:
           - exp_labels: {job: ordinal, sequencer: sequencer, severity: warning}
             exp_annotations:
               summary: "The 99th percentile of the sync time of sequencer is above 50 ms."
-              runbook: docs/operators/monitoring.md#ordinalslowsync
+              runbook: docs/venue/monitoring.md#ordinalslowsync
 
   - name: only the slow gateway alerts
     interval: 1m
@@ -183,7 +183,7 @@ tests:
           - exp_labels: {job: ordinal, gateway: gateway-1, severity: warning}
             exp_annotations:
               summary: "The 99th percentile of the order latency of gateway-1 is above 100 ms."
-              runbook: docs/operators/monitoring.md#ordinalhighorderlatency
+              runbook: docs/venue/monitoring.md#ordinalhighorderlatency
 
   - name: rejects alert if they are both frequent and a large share
     interval: 1m
@@ -208,7 +208,7 @@ tests:
           - exp_labels: {job: ordinal, code: PRICE_OFF_TICK, severity: warning}
             exp_annotations:
               summary: "PRICE_OFF_TICK rejects exceed one per second and 20% of the accepted orders."
-              runbook: docs/operators/monitoring.md#ordinalmanyrejects
+              runbook: docs/venue/monitoring.md#ordinalmanyrejects
 
   - name: only many wrong tokens alert
     interval: 1m
@@ -225,7 +225,7 @@ tests:
           - exp_labels: {job: ordinal, process: services, severity: warning}
             exp_annotations:
               summary: "services receives more than 30 wrong tokens a minute."
-              runbook: docs/operators/monitoring.md#ordinalmanywrongtokens
+              runbook: docs/venue/monitoring.md#ordinalmanywrongtokens
 
   - name: only a long halt alerts
     interval: 1m
@@ -244,7 +244,7 @@ tests:
           - exp_labels: {job: ordinal, symbol: ALFA, severity: info}
             exp_annotations:
               summary: "ALFA has been halted for 15 minutes."
-              runbook: docs/operators/monitoring.md#ordinalinstrumenthalted
+              runbook: docs/venue/monitoring.md#ordinalinstrumenthalted
 
   - name: a kill switch alerts once for all partitions
     interval: 1m
@@ -261,7 +261,7 @@ tests:
           - exp_labels: {job: ordinal, scope: venue, severity: warning}
             exp_annotations:
               summary: "A kill switch with the scope venue is active."
-              runbook: docs/operators/monitoring.md#ordinalkillswitchactive
+              runbook: docs/venue/monitoring.md#ordinalkillswitchactive
 
   - name: a backlog that drains is ignored
     interval: 1m
@@ -276,7 +276,7 @@ tests:
           - exp_labels: {job: ordinal, gateway: gateway-1, severity: warning}
             exp_annotations:
               summary: "A drop-copy session of gateway-1 is more than 1,000 records behind."
-              runbook: docs/operators/monitoring.md#ordinaldropcopylagging
+              runbook: docs/venue/monitoring.md#ordinaldropcopylagging
 
   - name: only a new clearing alert counts
     interval: 1m
@@ -291,4 +291,4 @@ tests:
           - exp_labels: {job: ordinal, reason: overdraft, severity: warning}
             exp_annotations:
               summary: "The ledger has raised a clearing alert: overdraft."
-              runbook: docs/operators/monitoring.md#ordinalclearingalert
+              runbook: docs/venue/monitoring.md#ordinalclearingalert

@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No monitor of {{ $labels.job }} can be scraped."
-          runbook: docs/operators/monitoring.md#ordinalmonitordown
+          runbook: docs/venue/monitoring.md#ordinalmonitordown
 
       - alert: OrdinalFailed
         expr: min by (job) (ordinal_health{status="failed"}) == 1
@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The health of {{ $labels.job }} is failed."
-          runbook: docs/operators/monitoring.md#ordinalfailed
+          runbook: docs/venue/monitoring.md#ordinalfailed
 
       - alert: OrdinalDegraded
         expr: max by (job) (ordinal_health{status="degraded"}) == 1
@@ -26,7 +26,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The health of {{ $labels.job }} is degraded."
-          runbook: docs/operators/monitoring.md#ordinaldegraded
+          runbook: docs/venue/monitoring.md#ordinaldegraded
 
       - alert: OrdinalOutputDiffers
         expr: |
@@ -36,14 +36,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Replicas or the audit of {{ $labels.job }} disagree."
-          runbook: docs/operators/monitoring.md#ordinaloutputdiffers
+          runbook: docs/venue/monitoring.md#ordinaloutputdiffers
 
       - alert: OrdinalProcessRestarting
         expr: max by (job, process) (changes(ordinal_service_start_time_seconds[15m])) >= 3
         labels: {severity: warning}
         annotations:
           summary: "The process {{ $labels.process }}, or a service in it, has restarted three times in 15 minutes."
-          runbook: docs/operators/monitoring.md#ordinalprocessrestarting
+          runbook: docs/venue/monitoring.md#ordinalprocessrestarting
 
       - alert: OrdinalDiskFilling
         expr: |
@@ -53,7 +53,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.sequencer }} has under 2 GiB free, or will be full within 4 hours."
-          runbook: docs/operators/monitoring.md#ordinaldiskfilling
+          runbook: docs/venue/monitoring.md#ordinaldiskfilling
 
       - alert: OrdinalServerStoreFault
         expr: max by (job, server, fault) (ordinal_server_store_fault) == 1
@@ -61,7 +61,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The store of NATS server {{ $labels.server }} is {{ $labels.fault }}."
-          runbook: docs/operators/monitoring.md#ordinalserverstorefault
+          runbook: docs/venue/monitoring.md#ordinalserverstorefault
 
       - alert: OrdinalSlowSync
         expr: max by (job, sequencer) (histogram_quantile(0.99, rate(ordinal_log_sync_seconds_bucket[5m]))) > 0.05
@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The 99th percentile of the sync time of {{ $labels.sequencer }} is above 50 ms."
-          runbook: docs/operators/monitoring.md#ordinalslowsync
+          runbook: docs/venue/monitoring.md#ordinalslowsync
 
       - alert: OrdinalHighOrderLatency
         expr: max by (job, gateway) (histogram_quantile(0.99, rate(ordinal_order_latency_seconds_bucket[5m]))) > 0.1
@@ -77,7 +77,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The 99th percentile of the order latency of {{ $labels.gateway }} is above 100 ms."
-          runbook: docs/operators/monitoring.md#ordinalhighorderlatency
+          runbook: docs/venue/monitoring.md#ordinalhighorderlatency
 
       - alert: OrdinalManyRejects
         expr: |
@@ -93,7 +93,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.code }} rejects exceed one per second and 20% of the accepted orders."
-          runbook: docs/operators/monitoring.md#ordinalmanyrejects
+          runbook: docs/venue/monitoring.md#ordinalmanyrejects
 
       - alert: OrdinalManyWrongTokens
         expr: max by (job, process) (rate(ordinal_http_wrong_tokens_total[5m])) > 0.5
@@ -101,7 +101,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.process }} receives more than 30 wrong tokens a minute."
-          runbook: docs/operators/monitoring.md#ordinalmanywrongtokens
+          runbook: docs/venue/monitoring.md#ordinalmanywrongtokens
 
       - alert: OrdinalInstrumentHalted
         expr: max by (job, symbol) (ordinal_instrument_status{status="halted"}) == 1
@@ -109,14 +109,14 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.symbol }} has been halted for 15 minutes."
-          runbook: docs/operators/monitoring.md#ordinalinstrumenthalted
+          runbook: docs/venue/monitoring.md#ordinalinstrumenthalted
 
       - alert: OrdinalKillSwitchActive
         expr: max by (job, scope) (ordinal_kill_switches) > 0
         labels: {severity: warning}
         annotations:
           summary: "A kill switch with the scope {{ $labels.scope }} is active."
-          runbook: docs/operators/monitoring.md#ordinalkillswitchactive
+          runbook: docs/venue/monitoring.md#ordinalkillswitchactive
 
       - alert: OrdinalDropCopyLagging
         expr: max by (job, gateway) (ordinal_drop_copy_lag_records) > 1000
@@ -124,11 +124,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A drop-copy session of {{ $labels.gateway }} is more than 1,000 records behind."
-          runbook: docs/operators/monitoring.md#ordinaldropcopylagging
+          runbook: docs/venue/monitoring.md#ordinaldropcopylagging
 
       - alert: OrdinalClearingAlert
         expr: max by (job, reason) (increase(ordinal_ledger_alerts_total[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "The ledger has raised a clearing alert: {{ $labels.reason }}."
-          runbook: docs/operators/monitoring.md#ordinalclearingalert
+          runbook: docs/venue/monitoring.md#ordinalclearingalert

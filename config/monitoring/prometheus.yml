@@ -1,4 +1,4 @@
-# Scrapes a venue and evaluates its alert rules (docs/operators/monitoring.md).
+# Scrapes a venue and evaluates its alert rules (docs/venue/monitoring.md).
 #   prometheus --config.file config/monitoring/prometheus.yml --storage.tsdb.path data/prometheus
 global:
   scrape_interval: 5s

@@ -30,7 +30,7 @@ ordinal admin instrument halt ALFA
 ```
 
 If `[CONFIG]` is omitted, it is the path in the environment variable `ORDINAL_CONFIG`, or else `venue.toml` in the
-working directory. `ordinal dropcopy` has a [config of its own](drop-copy-config.md), which must always be given.
+working directory. `ordinal dropcopy` has a [config of its own](../drop-copy/config.md), which must always be given.
 
 | Exit code | Meaning |
 |---|---|

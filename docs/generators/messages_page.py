@@ -23,17 +23,17 @@ _INTRODUCTION = """\
 # Messages
 
 Every message between a member and the venue, with its fields in the order in which the venue sends them. Members may
-send the fields of a body in any order. [fix.md](../members/fix.md) describes the session protocol, and
-[engines.md](../members/engines.md) explains how to configure a FIX engine.
+send the fields of a body in any order. [fix.md](fix.md) describes the session protocol, and
+[engines.md](../testing/engines.md) explains how to configure a FIX engine.
 
 A *required* field is present in every message of its type. For when the venue sends the optional fields, see
-[fix.md](../members/fix.md#what-the-venue-sends). *Only in* lists the FIX versions that have a field, and
+[fix.md](fix.md#what-the-venue-sends). *Only in* lists the FIX versions that have a field, and
 brackets list those that have a value; the default is all versions. The extended dialect applies to drop-copy and market
-data sessions [configured for it](../members/drop-copy.md#the-extended-dialect). The
-[quickfixj dialect](../members/engines.md#the-quickfixj-dialect) omits LastUpdateTime(779), and 532=99 in FIX 4.4.
+data sessions [configured for it](../drop-copy/drop-copy.md#the-extended-dialect). The
+[quickfixj dialect](../testing/engines.md#the-quickfixj-dialect) omits LastUpdateTime(779), and 532=99 in FIX 4.4.
 
 Other tags are accepted if they are informational, and rejected otherwise: see
-[rules.md](../members/rules.md#other-tags).
+[rules.md](rules.md#other-tags).
 `ordinal dictionary` prints this page as a data dictionary for QuickFIX.
 
 The page is generated from [`message_table.py`](../../gateway/messages/dictionary/message_table.py) by

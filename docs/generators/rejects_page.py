@@ -34,13 +34,13 @@ OrderMassCancelReport(r), 531=0 and MassCancelRejectReason(532): 0 for `UNSUPPOR
 
 Codes are listed in order of precedence: if several apply, the first is reported. A symbol partition knows only its own
 orders and IDs, which matters for `DUPLICATE_CL_ORD_ID` and `UNKNOWN_ORDER`: see
-[rules.md](../members/rules.md#ids).
+[rules.md](rules.md#ids).
 """
 
 _MEMBER_API = """\
 ## Rejects in the member API
 
-The [member API](../members/member-api.md#errors-and-retries) has the same codes. Its `message` names the JSON fields.
+The [member API](../bots/member-api.md#errors-and-retries) has the same codes. Its `message` names the JSON fields.
 """
 
 _SESSION = {

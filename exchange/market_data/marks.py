@@ -1,6 +1,6 @@
 """The mark of each instrument: the volume-weighted median price of its recent trades between two participants.
 
-Neither the passage of time nor a number of trades pushes a trade out, only later volume (docs/operators/valuation.md).
+Neither the passage of time nor a number of trades pushes a trade out, only later volume (docs/teaching/valuation.md).
 Prices and quantities are decimals, and not ticks and lots, because an instrument's units can change.
 """
 

@@ -1,4 +1,4 @@
-"""The auction price, the uncross and the indicative price of one instrument (docs/members/rules.md, auctions).
+"""The auction price, the uncross and the indicative price of one instrument (docs/reference/rules.md, auctions).
 
 The price is chosen by volume, surplus, market pressure and reference price, in that order.
 """

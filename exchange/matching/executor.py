@@ -1,6 +1,6 @@
 """Matches valid orders that are new, triggered or replaced.
 
-Orders match in price-time priority and trade at the resting order's price. The full rules are in docs/members/rules.md.
+Orders match in price-time priority and trade at the resting order's price. The rules are in docs/reference/rules.md.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""The fee rates that apply to each participant (docs/operators/fees.md)."""
+"""The fee rates that apply to each participant (docs/venue/fees.md)."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""What checked participants' orders reserve and spend (docs/members/rules.md, credit checks)."""
+"""What checked participants' orders reserve and spend (docs/reference/rules.md, credit checks)."""
 
 from collections.abc import Mapping
 

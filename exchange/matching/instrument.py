@@ -1,4 +1,4 @@
-"""The matcher's state for one instrument, with its price band and price protection (docs/members/rules.md)."""
+"""The matcher's state for one instrument, with its price band and price protection (docs/reference/rules.md)."""
 
 from collections.abc import Iterator
 from itertools import chain

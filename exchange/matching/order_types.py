@@ -1,4 +1,4 @@
-"""The order types and times in force, and which of them each phase accepts (docs/members/rules.md, accepted orders)."""
+"""The order types and times in force, and the phases that accept them (docs/reference/rules.md, accepted orders)."""
 
 from collections.abc import Mapping
 

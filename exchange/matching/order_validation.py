@@ -1,6 +1,6 @@
 """Checks an order or a replace against its instrument: its values, its options, the market's state, and its notional.
 
-Checks follow the reject precedence of docs/members/rules.md: if several fail, the first is reported.
+Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported.
 They change no state. The checks of the request and of its sender are in handlers/orders.py, which calls these.
 """
 

@@ -1,4 +1,4 @@
-"""Each participant's position in each instrument, and the limit `max_position` (docs/members/rules.md).
+"""Each participant's position in each instrument, and the limit `max_position` (docs/reference/rules.md).
 
 A position is what the participant has bought minus what it has sold. It is kept as an exact quantity of the base asset,
 and not in lots, because the lot size can change.

@@ -290,7 +290,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the request has a field that the venue does not support",
         "Omit the named tag. The venue does not ignore it, because that would change the meaning of the order. "
         "If no tag is named, the order has post-only or MinQty(110) in an "
-        "[invalid combination](../members/rules.md#accepted-orders).",
+        "[invalid combination](rules.md#accepted-orders).",
         "the request has an unsupported term, or post_only, min_quantity or a price that does not fit the order",
     ),
     RejectReason.PRICE_MISSING: RejectMapping(OTHER, None, "a limit order needs Price(44)", "Send Price(44)."),
@@ -471,7 +471,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None, None, "the command would change nothing", "No action is needed. This applies only to operator commands."
     ),
 }
-"""In order of precedence: if several reasons apply, the first is reported (docs/members/rules.md)."""
+"""In order of precedence: if several reasons apply, the first is reported (docs/reference/rules.md)."""
 
 
 def format_request_reject(reject_reason: int, detail: str) -> str:

@@ -170,7 +170,7 @@ class RequestConverter:
     """Converts requests to records, and routes them by OrderID if present, otherwise by symbol.
 
     `references` maps each symbol partition to its reference data, and may grow at run time. Fields are checked in the
-    order of the reject precedence (docs/members/rules.md).
+    order of the reject precedence (docs/reference/rules.md).
     """
 
     def __init__(self, references: Mapping[str, ReferenceView]) -> None:

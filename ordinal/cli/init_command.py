@@ -83,7 +83,7 @@ purpose = "market_data"
 """
 
 _PREDICTION_CONFIG = """\
-# An Ordinal prediction market. The Ordinal repository has its guide in docs/operators/prediction-market.md,
+# An Ordinal prediction market. The Ordinal repository has its guide in docs/venue/prediction-market.md,
 # and describes the keys in docs/reference/config.md. To apply a change to the running venue: ordinal apply
 
 [venue]

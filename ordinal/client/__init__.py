@@ -1,4 +1,4 @@
-"""The clients of the ledger API (docs/operators/ledger.md) and the operator API (docs/operators/operator-api.md).
+"""The clients of the ledger API (docs/venue/ledger.md) and the operator API (docs/venue/operator-api.md).
 
 They need the server's packages and the member's client does not, so this package imports their names only on demand.
 """

@@ -1,4 +1,4 @@
-"""The JSON of the operator API (docs/operators/operator-api.md). Docstrings appear in the OpenAPI document."""
+"""The JSON of the operator API (docs/venue/operator-api.md). Docstrings appear in the OpenAPI document."""
 
 from datetime import datetime
 from decimal import Decimal

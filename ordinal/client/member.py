@@ -1,4 +1,4 @@
-"""The member's Python client (docs/members/python.md).
+"""The member's Python client (docs/bots/python.md).
 
     with Client("http://127.0.0.1:9080", "acme") as client:
         order = client.buy("ALFA", 10, "9.50")

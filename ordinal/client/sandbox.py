@@ -1,4 +1,4 @@
-"""A blocking client of a sandbox's HTTP API, for tests and commands (docs/members/sandbox.md)."""
+"""A blocking client of a sandbox's HTTP API, for tests and commands (docs/testing/sandbox.md)."""
 
 import json
 from http import HTTPStatus

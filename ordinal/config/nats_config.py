@@ -1,4 +1,4 @@
-"""Derives the config of a NATS server from a JetStream venue's config (docs/operators/cluster.md)."""
+"""Derives the config of a NATS server from a JetStream venue's config (docs/venue/cluster.md)."""
 
 import json
 from collections.abc import Mapping

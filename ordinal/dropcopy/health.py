@@ -1,4 +1,4 @@
-"""Health, as a pure function of the time and of facts in the database (docs/reference/drop-copy-health.md).
+"""Health, as a pure function of the time and of facts in the database (docs/drop-copy/health.md).
 
 `database/schema.py` describes the facts. An operator's confirmation of a quiet feed is one of them.
 """

@@ -11,7 +11,7 @@ Ordinal adds iPAUSE, and W35=0|112=HELLO|, which waits for a message and skips a
 
 A digit selects one of several connections, as in `i2,CONNECT`. Fields end with `|` or SOH. A message that starts with
 8= is sent verbatim, except that a missing BodyLength(9) or CheckSum(10) is added. Any other message starts with 35=;
-the header fields it omits are added when sending and checked when receiving. docs/members/certification.md lists the
+the header fields it omits are added when sending and checked when receiving. docs/testing/certification.md lists the
 placeholders.
 """
 

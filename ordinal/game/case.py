@@ -1,4 +1,4 @@
-"""A case: the TOML file that describes a game (docs/operators/trading-game.md)."""
+"""A case: the TOML file that describes a game (docs/teaching/trading-game.md)."""
 
 import tomllib
 from collections.abc import Iterator

@@ -404,7 +404,7 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
     damage = [file for log in logs if log is not None for file in log.damage]
     if not damage:
         return None
-    remedy = "restore the file or accept the loss (docs/operators/storage.md, Damaged segments)"
+    remedy = "restore the file or accept the loss (docs/venue/storage.md, Damaged segments)"
     return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*damage, remedy]))
 
 

@@ -1,1 +1,1 @@
-"""`ordinal sandbox`: a counterparty for tests that answers as its rules dictate (docs/members/sandbox.md)."""
+"""`ordinal sandbox`: a counterparty for tests that answers as its rules dictate (docs/testing/sandbox.md)."""

@@ -1,4 +1,4 @@
-"""Detection of hung child processes. The rules are explained in docs/operators/running.md, "Hung processes"."""
+"""Detection of hung child processes. The rules are explained in docs/venue/running.md, "Hung processes"."""
 
 import asyncio
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""A temporary sandbox for tests of FIX clients and bots (docs/members/test-exchange.md)."""
+"""A temporary sandbox for tests of FIX clients and bots (docs/testing/test-exchange.md)."""
 
 from ordinal.testing.faults import DelayReports, Disconnect, RejectOrder, SkipReport
 from ordinal.testing.messages import ReceivedMessage

@@ -1,4 +1,4 @@
-"""The runbooks for a full disk and for a damaged store, followed on a running cluster (docs/operators/cluster.md)."""
+"""The runbooks for a full disk and for a damaged store, followed on a running cluster (docs/venue/cluster.md)."""
 
 import asyncio
 import os
@@ -65,7 +65,7 @@ def run_out_of_space(venue: RunningVenue) -> None:
             file.write_bytes(bytes(DISK_MIB * MIB))
     stopped = (
         "has stopped storing, because the disk is full or has failed: N bytes free; "
-        "free space, and it resumes (docs/operators/cluster.md, A full disk)"
+        "free space, and it resumes (docs/venue/cluster.md, A full disk)"
     )
     wait_for(lambda: read_health(venue, "server n2"), ("failed", stopped))
     wait_for(lambda: read_health(venue, "sym-1")[1].startswith("has no leader: the store is full on n"), True)
@@ -83,7 +83,7 @@ def check_audit(venue: RunningVenue) -> None:
 def replace_damaged_store(venue: RunningVenue) -> None:
     store = venue.data / "n3" / "nats"
     flip_bit(store, b"ACME-1")
-    advice = "which another server has: replace this server's store (docs/operators/cluster.md, A damaged store)"
+    advice = "which another server has: replace this server's store (docs/venue/cluster.md, A damaged store)"
     wait_for(lambda: read_health(venue, "server n3")[1].endswith(advice), True)
     assert read_health(venue, "server n1", "server n2") == ("degraded", "", "")
     check_audit(venue)

@@ -24,7 +24,7 @@ from tests.kit.hosts import Host, bridged_hosts
 from tests.kit.program import ORDINAL
 
 RECOVERY_S = 300
-"""NATS can take minutes to catch up a former leader that was cut off (docs/operators/cluster.md, "Failures")."""
+"""NATS can take minutes to catch up a former leader that was cut off (docs/venue/cluster.md, "Failures")."""
 NODES = ("n1", "n2", "n3")
 
 

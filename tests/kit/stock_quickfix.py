@@ -1,4 +1,4 @@
-"""A stock QuickFIX as a client, with the settings of docs/members/engines.md, validating all it receives."""
+"""A stock QuickFIX as a client, with the settings of docs/testing/engines.md, validating all it receives."""
 
 import queue
 import re
@@ -13,7 +13,7 @@ from tests.kit.dictionaries import SPECS, stock_dictionaries
 from tests.kit.wire import framed
 
 _DEADLINE_S = 20.0
-PAGE = (Path(__file__).parents[2] / "docs" / "members" / "engines.md").read_text().partition("\n## QuickFIX for")[2]
+PAGE = (Path(__file__).parents[2] / "docs" / "testing" / "engines.md").read_text().partition("\n## QuickFIX for")[2]
 FOR_4_4, *OTHERS, TLS = re.findall(r"```\n(.*?)```", PAGE.partition("\n## ")[0], re.DOTALL)
 """The documented QuickFIX settings: a complete FIX 4.4 file, sessions for FIX 4.2 and 5.0 SP2, and TLS."""
 

@@ -1,4 +1,4 @@
-"""The examples in docs/members (fix.md, engines.md, certification.md) work as printed."""
+"""The examples in fix.md, engines.md and certification.md work as printed."""
 
 import re
 import subprocess
@@ -19,7 +19,7 @@ ROOT = CONFIGS.parent
 
 @needs_quickfix
 def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Path) -> None:
-    guide = (ROOT / "docs" / "members" / "fix.md").read_text()
+    guide = (ROOT / "docs" / "reference" / "fix.md").read_text()
     (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", guide, re.DOTALL)
     (program,) = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
     with running_venue(tmp_path / "data", SINGLE) as venue:
@@ -42,7 +42,7 @@ def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Pat
 
 def test_documented_settings_trade_in_every_version_and_survive_a_reset(tmp_path: Path) -> None:
     printed = re.findall(
-        r"^ordinal (dictionary .*) \.$", (ROOT / "docs" / "members" / "engines.md").read_text(), re.MULTILINE
+        r"^ordinal (dictionary .*) \.$", (ROOT / "docs" / "testing" / "engines.md").read_text(), re.MULTILINE
     )
     assert [ordinal(*command.split(), str(tmp_path)).returncode for command in printed] == [0, 0, 0]
     with running_venue(tmp_path / "data", SINGLE) as venue:
@@ -65,7 +65,7 @@ def test_documented_settings_trade_in_every_version_and_survive_a_reset(tmp_path
 
 def test_documented_order_transcript_passes_repeatedly(tmp_path: Path) -> None:
     (transcript,) = re.findall(
-        r"### With orders\n.*?```\n(.*?)```", (ROOT / "docs" / "members" / "certification.md").read_text(), re.DOTALL
+        r"### With orders\n.*?```\n(.*?)```", (ROOT / "docs" / "testing" / "certification.md").read_text(), re.DOTALL
     )
     (tmp_path / "order.fix").write_text(transcript)
     with running_venue(tmp_path / "data", SINGLE) as venue:

@@ -49,7 +49,7 @@ class NodeMember:
 
 @asynccontextmanager
 async def log_on(directory: Path, port: int, session: str) -> AsyncIterator[NodeMember]:
-    page = (ROOT / "docs" / "members" / "engines.md").read_text()
+    page = (ROOT / "docs" / "testing" / "engines.md").read_text()
     text = page.partition("## jspurefix")[2].partition("```json")[2].partition("```")[0]
     settings = directory / f"{session}.json"
     settings.write_text(text.replace("9001", str(port)).replace("ACME-2", session))

@@ -25,7 +25,7 @@ from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
-GUIDE = (ROOT / "docs" / "operators" / "prediction-market.md").read_text()
+GUIDE = (ROOT / "docs" / "venue" / "prediction-market.md").read_text()
 INGESTION = """
 [source]
 connect = "127.0.0.1:{port}"

@@ -1,6 +1,6 @@
 """A FIX acceptor that sends orders back, for testing FIX engines: `python -m tests.scenarios.echo_server [PORT]`.
 
-It runs the venue's session layer without the venue, and checks no passwords (docs/members/certification.md).
+It runs the venue's session layer without the venue, and checks no passwords (docs/testing/certification.md).
 """
 
 import asyncio

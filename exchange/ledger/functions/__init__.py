@@ -1,1 +1,1 @@
-"""WebAssembly functions of the ledger (docs/operators/ledger-functions.md)."""
+"""WebAssembly functions of the ledger (docs/venue/ledger-functions.md)."""

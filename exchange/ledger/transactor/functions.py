@@ -1,4 +1,4 @@
-"""Registers, removes and calls WebAssembly functions, and charges trade fees (docs/operators/ledger-functions.md)."""
+"""Registers, removes and calls WebAssembly functions, and charges trade fees (docs/venue/ledger-functions.md)."""
 
 from collections.abc import Mapping, Sequence
 from hashlib import sha256

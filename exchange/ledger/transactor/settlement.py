@@ -1,4 +1,4 @@
-"""Converts the positions in a settled contract to cash (docs/operators/settlement.md).
+"""Converts the positions in a settled contract to cash (docs/venue/settlement.md).
 
 A converted position is 0, so the balances themselves show what remains to be done, also after a crash or a later bust.
 """

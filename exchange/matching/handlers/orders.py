@@ -1,6 +1,6 @@
 """Handles the requests about one order: new orders, cancels, replaces and status requests.
 
-Checks follow the reject precedence of docs/members/rules.md: if several fail, the first is reported.
+Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported.
 """
 
 from typing import NamedTuple
@@ -523,7 +523,7 @@ def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
         current,
         side=request.side,
         time_in_force=time_in_force,
-        # Fills cannot be undone, so the new total is at least CumQty (docs/members/rules.md, replacing).
+        # Fills cannot be undone, so the new total is at least CumQty (docs/reference/rules.md, replacing).
         quantity=current.quantity if request.quantity is None else max(request.quantity, order.cum_qty),
         price=current.price if request.price is None or current.price is None else request.price,
         options=options,

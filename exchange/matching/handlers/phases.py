@@ -22,7 +22,7 @@ _SUSPENDED = (TradingPhase.HALTED, TradingPhase.DELISTED)
 
 
 class PhaseHandler:
-    """Applies the phase rules of docs/members/rules.md."""
+    """Applies the phase rules of docs/reference/rules.md."""
 
     def __init__(
         self, market: Market, tape: TapeWriter, live: LiveOrders, executor: Executor, stops: StopHandler
@@ -122,7 +122,7 @@ class PhaseHandler:
         """Take an instrument to a phase, with any uncross. `end` is an auction's time limit."""
         price = None
         if instrument.phase is TradingPhase.HALTED:
-            # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
+            # Otherwise one outlier trade would block orders at the true price (docs/reference/rules.md, halts).
             instrument.lift_band(self._tape.cause)
         if phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction):
             price = uncross(self._market, instrument, self._live, self._executor)

@@ -1,4 +1,4 @@
-"""Maker and taker fees, which the matcher computes at the fill (docs/operators/fees.md)."""
+"""Maker and taker fees, which the matcher computes at the fill (docs/venue/fees.md)."""
 
 import msgspec
 

@@ -3,7 +3,7 @@
 The stream name identifies the participant and session. Each request carries the sequence index and MsgSeqNum of its FIX
 message, which together identify the message permanently (architecture, sessions).
 
-Connection state records let matchers cancel on disconnect (docs/members/rules.md). They carry the client's last
+Connection state records let matchers cancel on disconnect (docs/reference/rules.md). They carry the client's last
 MsgSeqNum and never advance it. A gateway's heartbeats go to a separate stream and cover all its sessions.
 """
 

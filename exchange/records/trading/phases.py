@@ -1,4 +1,4 @@
-"""Trading phases, the schedule that selects them, and its time zone (docs/members/rules.md, trading phases).
+"""Trading phases, the schedule that selects them, and its time zone (docs/reference/rules.md, trading phases).
 
 Records store a zone's UTC offsets, because decoders never read the time zone database (decision 82).
 """

@@ -1,6 +1,6 @@
 """The reasons for which a member request or operator command is rejected (architecture, rule 10).
 
-If several apply, the precedence in docs/members/rules.md selects one. Text(58) starts with the reason's name.
+If several apply, the precedence in docs/reference/rules.md selects one. Text(58) starts with the reason's name.
 """
 
 from enum import IntEnum

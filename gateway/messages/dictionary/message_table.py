@@ -1,7 +1,7 @@
 """The messages, tags and values that the venue reads and writes.
 
 The table is based on the stock dictionary of each version. The extended dialect adds FIX 5.0 SP2 tags and messages to
-FIX 4.4 (docs/members/drop-copy.md).
+FIX 4.4 (docs/drop-copy/drop-copy.md).
 
 A suffix restricts an entry to certain versions: `~2` is FIX 4.2, `~4` FIX 4.4, and `~5` FIX 5.0 SP2 over FIXT.1.1.
 A `+` after the suffix also includes the tag or value in the extended dialect of FIX 4.4 and FIX 5.0 SP2. A `-`

@@ -1,1 +1,1 @@
-"""Turns reports into fills and net positions, by the rules in docs/reference/drop-copy-booking.md."""
+"""Turns reports into fills and net positions, by the rules in docs/drop-copy/booking.md."""

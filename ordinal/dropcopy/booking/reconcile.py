@@ -1,6 +1,6 @@
 """Compares a file of clearing records with the books, books the missing ones and resolves the holes that it covers.
 
-See docs/reference/drop-copy-booking.md.
+See docs/drop-copy/booking.md.
 """
 
 import hashlib

@@ -13,9 +13,9 @@ from ordinal.times import UtcNs
 ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
 
 DATA_LOST = "DATA_LOST"
-"""The Headline(148) of Ordinal's News(B) of a loss. Its text is a hole's detail (docs/operators/backup.md)."""
+"""The Headline(148) of Ordinal's News(B) of a loss. Its text is a hole's detail (docs/venue/backup.md)."""
 CONTRACT_SETTLED = b"CONTRACT_SETTLED"
-"""The Headline(148) of Ordinal's News(B) of a settlement (docs/members/drop-copy.md)."""
+"""The Headline(148) of Ordinal's News(B) of a settlement (docs/drop-copy/drop-copy.md)."""
 SETTLEMENT_TEXT = re.compile(r"(?P<symbol>.+) price (?P<price>\S+) exec_id (?P<exec_id>\S+) time (?P<time>\S+)")
 _LOSS = re.compile(r"(\S+) lost positions (\d{1,19}) to (\d{1,19}) after ([0-9:.-]+)")
 _EXEC_ID = re.compile(r"(.+)-(\d{1,18})-T?\d{1,9}")

@@ -1,4 +1,4 @@
-"""Checks an Ordinal feed against its feed heartbeats, and recovers missing fills (docs/members/drop-copy.md). Sans-I/O.
+"""Checks an Ordinal feed against its feed heartbeats, and recovers missing fills (docs/drop-copy/drop-copy.md).
 
 A feed heartbeat whose totals match proves the holes before it empty. Otherwise the verifier adopts the venue's totals
 and requests the trades since the last match.

@@ -1,4 +1,4 @@
-"""The rows of the orders file, the trades file and a member's trade file (docs/operators/export.md).
+"""The rows of the orders file, the trades file and a member's trade file (docs/venue/export.md).
 
 A column's annotation selects its format: `Time` is in nanoseconds UTC, `DecimalText` is an exact decimal, and
 `MemberText` comes from outside the venue, so CSV must escape it.

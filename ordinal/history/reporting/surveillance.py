@@ -1,6 +1,6 @@
 """`ordinal surveillance`: self-trades and order-to-trade ratios.
 
-The ratios follow Commission Delegated Regulation (EU) 2017/566 (MiFID II RTS 9). docs/operators/export.md lists how
+The ratios follow Commission Delegated Regulation (EU) 2017/566 (MiFID II RTS 9). docs/venue/export.md lists how
 each event counts.
 """
 

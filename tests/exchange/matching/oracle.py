@@ -1,4 +1,4 @@
-"""A slow, simple reference matcher, written from docs/members/rules.md. It keeps all orders in one list.
+"""A slow, simple reference matcher, written from docs/reference/rules.md. It keeps all orders in one list.
 
 It recomputes by scanning instead of keeping indexes. It shares only the record classes and enumerations with the real
 matcher, and assumes well-formed input. This module has the requests, the calendar and the sessions; the other rules
@@ -919,7 +919,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             latest.record.fencing_token if latest else 0, *self.canceled_for.get((participant, session), (0, False)),
         )  # fmt: skip
 
-    # Reject reasons, in the order of precedence given in docs/members/rules.md
+    # Reject reasons, in the order of precedence given in docs/reference/rules.md
 
     def validate_ids(self, participant: str, cl_ord_id: str) -> Iterator[RejectReason]:
         if participant not in self.used:

@@ -1,4 +1,4 @@
-"""The matcher's credit check (docs/members/rules.md, credit checks)."""
+"""The matcher's credit check (docs/reference/rules.md, credit checks)."""
 
 from collections.abc import Callable
 from fractions import Fraction

@@ -1,4 +1,4 @@
-"""The fees on the tape (docs/operators/fees.md). The matcher is restored from a snapshot after every record."""
+"""The fees on the tape (docs/venue/fees.md). The matcher is restored from a snapshot after every record."""
 
 from fractions import Fraction
 from typing import Any

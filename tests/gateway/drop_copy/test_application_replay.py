@@ -172,7 +172,7 @@ def test_malformed_group_is_a_session_level_error(group: str) -> None:
 
 
 def test_drop_copy_page_lists_every_reject_reason() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "members" / "drop-copy.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "drop-copy" / "drop-copy.md").read_text()
     assert re.findall(r"^\| `([A-Z_]+)` \| [^\d]", page, re.M) == [
         reject_reason.name for reject_reason in ApplicationRejectReason
     ]

@@ -146,7 +146,7 @@ def test_invalid_request_is_rejected_with_its_reason(query: str, result: int, te
 
 
 def test_drop_copy_page_lists_every_reject_reason() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "members" / "drop-copy.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "drop-copy" / "drop-copy.md").read_text()
     assert re.findall(r"^\| `([A-Z_]+)` \| (\d+) \|", page, re.M) == [
         (reject_reason.name, str(reject_reason.result)) for reject_reason in TradeRejectReason
     ]

@@ -77,7 +77,7 @@ async def test_nothing_is_forced_until_every_process_can_read_it(api: Api) -> No
 
 
 async def test_guide_s_pending_withdrawal_pays_once_and_never_to_a_debtor(api: Api) -> None:
-    section = (ROOT / "docs/operators/ledger.md").read_text().split("### A pending withdrawal")[1]
+    section = (ROOT / "docs/venue/ledger.md").read_text().split("### A pending withdrawal")[1]
     guide = SimpleNamespace()
     exec(re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0], vars(guide))
     await check_bob(api)

@@ -250,7 +250,7 @@ async def test_command_that_is_run_again_does_not_pay_again(small: Api, run: Run
 
 def find_commands(page: str, heading: str) -> list[list[str]]:
     """Return the `ordinal ledger` commands of each block of a guide's section, except the blocks that show output."""
-    section = (LEDGER.parents[1] / "docs/operators" / page).read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    section = (LEDGER.parents[1] / "docs/venue" / page).read_text().split(f"# {heading}\n")[1].split("\n#")[0]
     blocks = (re.findall(r"^ordinal ledger \S+ (.*)", block, re.MULTILINE) for block in section.split("```")[1::2])
     return list(filter(None, blocks))
 
@@ -276,7 +276,7 @@ async def test_guide_collects_a_debt_without_inventing_funds(small: Api, run: Ru
 
 
 def test_guides_give_shared_references_to_every_token_that_moves_funds() -> None:
-    guides = "".join(page.read_text() for page in (LEDGER.parents[1] / "docs/operators").glob("*.md"))
+    guides = "".join(page.read_text() for page in (LEDGER.parents[1] / "docs/venue").glob("*.md"))
     assert set(re.findall(r"token add \S+ --role (?:treasury|administrator)( --shared-references)?", guides)) == {
         " --shared-references"
     }

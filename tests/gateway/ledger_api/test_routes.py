@@ -156,7 +156,7 @@ async def test_fees_are_marked(api: Api, capsys: pytest.CaptureFixture[str]) -> 
 
 
 async def test_function_from_the_guide(api: Api) -> None:
-    guide = (CONFIGS.parent / "docs" / "operators" / "ledger-functions.md").read_bytes()
+    guide = (CONFIGS.parent / "docs" / "venue" / "ledger-functions.md").read_bytes()
     ledger = await api.connect()
     await ledger.submit(op.RegisterFunction("pay", guide.partition(b"```wat")[2].partition(b"```")[0]))
     calls = [op.CallFunction("pay", ("alice", "bob"), ("USD",), (amount,)) for amount in ("5001", "1050")]

@@ -227,7 +227,7 @@ def test_report_bodies_match_literals(record: Report, session: str, msg_type: st
 
 
 def test_documented_report_tables_match_output() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "members" / "fix.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "reference" / "fix.md").read_text()
     documented = {kind: tags.split() for kind, tags in re.findall(r"^\| `35=(.*?)` \| .* \| ([\d ]+) \|$", page, re.M)}
     sent: dict[str, set[str]] = {kind: set() for kind in documented}
     codes = set()

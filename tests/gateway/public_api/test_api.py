@@ -337,7 +337,7 @@ async def test_connections_are_limited_and_released(api: ApiClient) -> None:
 async def test_documented_example_prints_the_best_prices(
     venue: RunningVenue, api: ApiClient, member: FixClient
 ) -> None:
-    page = (ROOT / "docs" / "members" / "http-api.md").read_text()
+    page = (ROOT / "docs" / "bots" / "http-api.md").read_text()
     program = page.partition("```python\n")[2].partition("```")[0].replace("9080", str(venue.http_port))
     process = await asyncio.create_subprocess_exec(sys.executable, "-uc", program, stdout=asyncio.subprocess.PIPE)
     try:

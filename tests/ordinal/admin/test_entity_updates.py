@@ -26,7 +26,7 @@ from tests.kit.operations import admin, apply
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 
-GUIDE = Path(__file__).parents[3] / "docs/operators/operator-api.md"
+GUIDE = Path(__file__).parents[3] / "docs/venue/operator-api.md"
 TERMS = {"tick": "0.01", "lot": "1", "largest_order": 1000}
 CREATE = {"If-None-Match": "*"}
 REMEDY = "state its value, or repeat the command with `confirm` (--confirm)"

@@ -70,7 +70,7 @@ def find_loosened(model: type[Table], old: dict[str, Any], new: dict[str, Any], 
 def test_every_key_is_classified_and_every_control_is_documented(model: type[Table]) -> None:
     controls = [*CONTROLS.get(model, ()), *(OWN_RATES if model is Participant else ())]
     assert sorted([*controls, *OTHER_KEYS[model]]) == sorted(list_keys(model))
-    page = (Path(__file__).parents[3] / "docs/operators/reference-data.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/venue/reference-data.md").read_text()
     section = page.partition("## Risk controls")[2].partition("\n## ")[0]
     assert [key for key in controls if f"`{key}`" not in section and f"`[{key}]`" not in section] == []
 

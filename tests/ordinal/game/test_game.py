@@ -328,7 +328,7 @@ def test_taker_takes_no_more_than_both_sides_show(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_guide_is_true(tmp_path: Path) -> None:
-    guide = (ROOT / "docs" / "operators" / "trading-game.md").read_text()
+    guide = (ROOT / "docs" / "teaching" / "trading-game.md").read_text()
     (case,), (program,) = (
         re.findall(rf"^```{it}\n(.*?)^```", guide, re.DOTALL | re.MULTILINE) for it in ("toml", "python")
     )

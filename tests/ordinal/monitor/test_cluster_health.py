@@ -181,7 +181,7 @@ def test_store_that_nears_its_limit_degrades_health_on_every_node() -> None:
 
 
 def test_restore_is_advised_only_for_a_message_that_no_server_has() -> None:
-    runbook = "(docs/operators/cluster.md, A damaged store)"
+    runbook = "(docs/venue/cluster.md, A damaged store)"
     watch = Watch().advance(report("indexer-n2", damage=[LogDamage("sym-1", "n3", 7)]))
     advice = "its copy of sym-1 is damaged at message 7, which another server has: replace this server's store"
     assert (watch.health.status, watch.pipeline.problems) == ("degraded", {"server n3": f"{advice} {runbook}"})

@@ -25,7 +25,7 @@ MONITORING = CONFIGS / "monitoring"
 RULES = (MONITORING / "alerts.yml").read_text()
 ALERTS = re.findall(r"- alert: (\w+)", RULES)
 DASHBOARD = json.loads((MONITORING / "grafana" / "dashboards" / "ordinal.json").read_text())
-PAGE = ROOT / "docs" / "operators" / "monitoring.md"
+PAGE = ROOT / "docs" / "venue" / "monitoring.md"
 PROMETHEUS_OFFSET = 90
 
 

@@ -72,5 +72,5 @@ def test_invalid_rule_is_reported_with_its_line(text: str, message: str) -> None
 
 def test_commented_and_documented_examples_are_valid() -> None:
     assert select(Rules(re.sub(r"(?m)^# (?=\[\[|\w+ = )", "", load_example()))) == ["skip", "accept", "fill"]
-    examples = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/members/sandbox.md").read_text(), re.DOTALL)
+    examples = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/testing/sandbox.md").read_text(), re.DOTALL)
     assert len([*map(Rules, examples)]) >= 2

@@ -47,7 +47,7 @@ def extend_config(config: Path) -> None:
 
 
 def test_documented_example_is_valid(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs" / "operators" / "reference-data.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "venue" / "reference-data.md").read_text()
     example = page.partition("## Extending a venue")[2].partition("```toml")[2].partition("```")[0]
     config = write_demo(tmp_path, append=example, clearing=True, market_data=True, layout="standard")
     credentials, password = tmp_path / "demo.credentials.toml", f'DUNE-1 = "{hashed_password("secret")}"\n'

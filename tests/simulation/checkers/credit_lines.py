@@ -1,6 +1,6 @@
 """Checks that no order takes a credit-checked participant beyond its budget in the matcher, or its line in the ledger.
 
-There are two exceptions, which both last for one exchange with the ledger (docs/operators/credit.md):
+There are two exceptions, which both last for one exchange with the ledger (docs/venue/credit.md):
 
 - The order was open when the check was turned on, a fee rate rose, funds were revoked or a bust changed its position
   in a collateralized contract. The matcher has requested funds, and the ledger has neither refused them nor responded

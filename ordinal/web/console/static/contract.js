@@ -1,4 +1,4 @@
-// A contract's terms and result, and the cash that an order in it needs (docs/members/rules.md).
+// A contract's terms and result, and the cash that an order in it needs (docs/reference/rules.md).
 
 import { el } from "./dom.js";
 import { dateAndTime, decimalsOf, grouped, localTime } from "./format.js";

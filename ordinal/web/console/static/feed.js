@@ -1,4 +1,4 @@
-// One instrument's market data, kept current over the WebSocket (docs/members/http-api.md).
+// One instrument's market data, kept current over the WebSocket (docs/bots/http-api.md).
 
 const KEPT_TRADES = 50;
 const CONTRACT_KEYS = ["closes_at", "open_interest", "announced_price", "settles_at", "settlement_price"];

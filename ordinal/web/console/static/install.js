@@ -1,4 +1,4 @@
-// The command that installs this venue's Python client (docs/members/python.md).
+// The command that installs this venue's Python client (docs/bots/python.md).
 
 import { WHEEL } from "../client/wheel.js";
 

@@ -1,4 +1,4 @@
-// The signed-in member's orders, fills and positions, kept current over its event stream (docs/members/member-api.md).
+// The signed-in member's orders, fills and positions, kept current over its event stream (docs/bots/member-api.md).
 
 import { ApiError, attempt, get, memberToken, poll, sleep } from "./api.js";
 

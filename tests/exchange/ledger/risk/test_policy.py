@@ -1,4 +1,4 @@
-"""Credit behaves like one balance, with the real decoders of two symbol partitions (docs/operators/credit.md)."""
+"""Credit behaves like one balance, with the real decoders of two symbol partitions (docs/venue/credit.md)."""
 
 from collections import Counter
 from collections.abc import Collection

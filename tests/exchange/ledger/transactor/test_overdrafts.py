@@ -1,4 +1,4 @@
-"""A credit-checked participant that is beyond its line is blocked (docs/operators/credit.md, "Overdrawn members")."""
+"""A credit-checked participant that is beyond its line is blocked (docs/venue/credit.md, "Overdrawn members")."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Cash-settled contracts in the ledger (docs/operators/settlement.md)."""
+"""Cash-settled contracts in the ledger (docs/venue/settlement.md)."""
 
 import pytest
 from msgspec.structs import astuple, replace

@@ -49,7 +49,7 @@ def test_importing_the_package_loads_nothing_else() -> None:
 
 
 def test_the_guide_runs_and_a_client_needs_no_closing(url: str) -> None:
-    code = re.findall(r"```python\n(.*?)```", (ROOT / "docs/members/python.md").read_text(), re.DOTALL)[0]
+    code = re.findall(r"```python\n(.*?)```", (ROOT / "docs/bots/python.md").read_text(), re.DOTALL)[0]
     code += f"kept = Client('{url}', 'acme'); kept.get_book('ALFA'); Client('{url}', 'acme').list_orders()"
     assert run_python(code.replace("http://127.0.0.1:9080", url)) == ("new 9.50\n9.60\ncanceled\nPRICE_OFF_TICK\n", "")
 
