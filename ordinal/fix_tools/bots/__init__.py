@@ -1,1 +1,1 @@
-"""Simulated members that make markets and trade (docs/teaching/order-flow.md)."""
+"""Simulated members that make markets and trade (docs/bots/order-flow.md)."""

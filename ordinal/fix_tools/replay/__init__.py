@@ -1,1 +1,1 @@
-"""Plays recorded order flow through FIX (docs/teaching/order-flow.md)."""
+"""Plays recorded order flow through FIX (docs/bots/order-flow.md)."""
