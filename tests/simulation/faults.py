@@ -8,6 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
+from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
 from tests.simulation.disk import AMPLE_BYTES, SYNC_RANGE_NS, Storage
 from tests.simulation.flipped_bits import FlippedBits
 from tests.simulation.network import Endpoint
@@ -292,13 +293,20 @@ class Faults:
         self._world.later(duration * MILLISECOND, lambda: setattr(storage, "sync_range_ns", SYNC_RANGE_NS))
 
     def lose_disk(self) -> None:
-        """Replace the disk under one log, at most once per run and only if another log has all settled records."""
+        """Replace the disk under one log, at most once per run and only if another log has all settled records.
+
+        Just after the first start, the committers are still filling their copies. A sequencer that loses its disk then
+        cannot trust them, and rightly waits for the operator to accept a loss.
+        """
         least = 0 if self._venue.settle_level > 1 else 1
         log_hosts = [self._sequencer, *self._venue.find("committer")]
         if self._disk_lost or not log_hosts[least:]:
             return
-        self._disk_lost = True
         name = self._rng.choice(log_hosts[least:])
+        copies = [self._venue.machine(committer).storage for committer in log_hosts[1:]]
+        if name == self._sequencer and not all(map(_has_complete_log, copies)):
+            return
+        self._disk_lost = True
         self._hit("disk lost", name)
         machine = self._venue.machine(name)
         self._venue.crash(machine)
@@ -320,6 +328,12 @@ class Faults:
 
         power_fails = self._rng.random() < 0.7
         self._storage().scheduled_fault = self._rng.randrange(12), inject
+
+
+def _has_complete_log(storage: Storage) -> bool:
+    has_records = any(path.match("segment-*") and file.synced for path, file in storage.names.items())
+    is_filling = any(path.name == RESTORING_MARKER for path in storage.names)
+    return has_records and not is_filling
 
 
 def _clear_disk_faults(storage: Storage) -> None:
