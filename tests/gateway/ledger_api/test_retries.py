@@ -251,12 +251,12 @@ async def test_command_that_is_run_again_does_not_pay_again(small: Api, run: Run
 def find_commands(page: str, heading: str) -> list[list[str]]:
     """Return the `ordinal ledger` commands of each block of a guide's section, except the blocks that show output."""
     section = (LEDGER.parents[1] / "docs/venue" / page).read_text().split(f"# {heading}\n")[1].split("\n#")[0]
-    blocks = (re.findall(r"^ordinal ledger \S+ (.*)", block, re.MULTILINE) for block in section.split("```")[1::2])
+    blocks = (re.findall(r"^ordinal ledger (.*)", block, re.MULTILINE) for block in section.split("```")[1::2])
     return list(filter(None, blocks))
 
 
 async def test_guide_s_chargebacks_work_on_spent_funds(small: Api, run: Run) -> None:
-    _, part, fee = find_commands("ledger.md", "Chargebacks")
+    _, part, fee = find_commands("ledger.md", "Book a chargeback")
     await run("open house")
     await run("deposit alice 1000 USD")
     await run("withdraw alice 1100 USD")
@@ -266,7 +266,7 @@ async def test_guide_s_chargebacks_work_on_spent_funds(small: Api, run: Run) -> 
 
 
 async def test_guide_collects_a_debt_without_inventing_funds(small: Api, run: Run) -> None:
-    (collect,) = find_commands("credit.md", "Overdrawn members")
+    (collect,) = find_commands("credit.md", "Collect a debt")
     for line in ("open DUNE", "deposit DUNE 1000 USD", "withdraw DUNE 1000 USD", "reverse 8 --force"):
         assert await run(line) == (0, "ok")
     for line in ("asset ALFA 0", "deposit DUNE 10 ALFA", "open house", "deposit house 1000 USD", *collect, *collect):

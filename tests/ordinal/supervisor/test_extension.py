@@ -48,10 +48,8 @@ def extend_config(config: Path) -> None:
 
 def test_documented_example_is_valid(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs" / "venue" / "reference-data.md").read_text()
-    example = page.partition("## Extending a venue")[2].partition("```toml")[2].partition("```")[0]
+    example = page.partition("## Add a partition")[2].partition("```toml")[2].partition("```")[0]
     config = write_demo(tmp_path, append=example, clearing=True, market_data=True, layout="standard")
-    credentials, password = tmp_path / "demo.credentials.toml", f'DUNE-1 = "{hashed_password("secret")}"\n'
-    credentials.write_text(credentials.read_text().replace("[passwords]\n", f"[passwords]\n{password}"))
     venue, demo = load_venue(config), load_venue(CLEARING_DEMO)
     assert venue.partitions.keys() - demo.partitions.keys() == {"sym-3", "user-3"}
     assert venue.processes.keys() == demo.processes.keys()
