@@ -37,7 +37,6 @@ _Status = TypeVar("_Status", bound=ProcessStatus)
 
 NO_LEADER = "cannot reach a leader: an election is in progress, or a quorum of NATS servers is out of reach"
 NO_INDEXER = "no indexer responds"
-NOT_RUNNING = "is not running"
 _HEAD_START_S = 0.25
 """How long an indexer is waited for before the next one is asked as well."""
 _RUNBOOK = "docs/venue/cluster.md"
@@ -51,6 +50,8 @@ class PollResult:
     reason: str
     answered_at: MonotonicSeconds | None
     """Time of the last reply, or None if there has been none."""
+    is_stopped: bool = False
+    """Whether the process is certainly not running. One that is hung or cut off may still run."""
 
 
 NOT_POLLED = PollResult(None, "not polled yet", None)
@@ -94,7 +95,7 @@ class StatusPoller:
         try:
             status = await self._client.fetch(name)
         except (OSError, ValueError) as error:
-            self.latest[name] = PollResult(None, _reason(error), self.latest[name].answered_at)
+            self.latest[name] = PollResult(None, _reason(error), self.latest[name].answered_at, _is_stopped(error))
         else:
             self.latest[name] = PollResult(status, "", time.monotonic())
 
@@ -123,6 +124,10 @@ async def poll_statuses(client: StatusClient, names: Iterable[str], kind: type[_
     return select_statuses(poller.latest, kind)
 
 
+def _is_stopped(error: Exception) -> bool:
+    return isinstance(error, FileNotFoundError | ConnectionError) and not isinstance(error, NodeUnreachableError)
+
+
 def _reason(error: Exception) -> str:
     if isinstance(error, NodeUnreachableError):
         return str(error)
@@ -130,8 +135,8 @@ def _reason(error: Exception) -> str:
         return f"has too large a status: {error}; raise that limit"
     if isinstance(error, TimeoutError):
         return f"did not answer within {TIMEOUT_S:g} s"
-    if isinstance(error, FileNotFoundError | ConnectionError):
-        return NOT_RUNNING
+    if _is_stopped(error):
+        return "is not running"
     if isinstance(error, ValueError):
         return f"sent a malformed status document ({error}): check that all processes run the same release"
     return f"does not answer: {reason_of(error)}"

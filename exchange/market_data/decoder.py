@@ -95,8 +95,6 @@ _MAX_NEW_TRADES = 500
 
 HALT_REASON_CHARACTERS = 200
 """A longer reason for a halt is published only up to here."""
-_BY_NAME = re.compile(r"(^by [^ ]+( [A-Z][^ ]*)*| \(by .*\))$")
-"""What `ordinal admin --by NAME` adds to a reason. The names of staff are not public."""
 _LOSS_REASON = "The venue has lost data, and has canceled all orders"
 
 _RestingOrder = tuple[str, Side, int, int]
@@ -443,7 +441,7 @@ def _define(listing: Instrument | ListingChanged, min_notional: tuple[int, int] 
 def _publish_reason(why: str) -> str:
     """Return the public form of an operator's reason, which is one line."""
     line = re.sub(r"[\x00-\x20\x7f-\x9f]+", " ", why[: 10 * HALT_REASON_CHARACTERS]).strip(" ")
-    return _BY_NAME.sub("", line)[:HALT_REASON_CHARACTERS]
+    return line[:HALT_REASON_CHARACTERS]
 
 
 def _public_side(side: Side) -> Side:

@@ -83,12 +83,12 @@ def _convert_options(
     if created_at is None and not token.shared_references:
         return None
     if rules < Rules.RELEASE_1_1:
+        if token.shared_references:
+            raise ApiError("not_ready", f"shared_references: {NEEDS_RELEASE_1_1}")
         # The clients always send the time. If it is recent, they are as safe without it as they were with release 1.0.
-        is_recent = created_at and abs(datetime.now(UTC) - created_at) < timedelta(seconds=records.MAX_CLOCK_LEAD_S)
-        if is_recent and not token.shared_references:
+        if created_at and abs(datetime.now(UTC) - created_at) < timedelta(seconds=records.MAX_CLOCK_LEAD_S):
             return None
-        field = "shared_references" if token.shared_references else "created_at"
-        raise ApiError("not_ready", f"{field}: {NEEDS_RELEASE_1_1}")
+        raise ApiError("upgrade_incomplete", f"created_at: {NEEDS_RELEASE_1_1}")
     if created_at is None:
         return records.SubmissionOptions(shared=True)
     nanoseconds = to_nanoseconds(created_at)

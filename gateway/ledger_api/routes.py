@@ -286,6 +286,7 @@ ERROR_CODES = (
     "request_timeout",
     "reference_conflict",
     "not_final",
+    "upgrade_incomplete",
     "history_removed",
     "too_large",
     "overloaded",

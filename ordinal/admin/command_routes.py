@@ -35,6 +35,7 @@ from ordinal.client.admin_messages import (
     Activate,
     Command,
     CorrectTrade,
+    Halt,
     MoveFunds,
     Quarantine,
     Result,
@@ -87,12 +88,13 @@ async def _send_to_matcher(peer: OperatorPeer, partition: str, command: Operator
     return confirmation.location
 
 
-async def halt_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:
+async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) -> Result:
     """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled.
 
     `why` is public: market data shows it as the reason for the halt.
     """
-    command = InstrumentHalted(parameters.symbol, context.who, body.why)
+    who = f"{context.who} (by {body.by})" if body.by else context.who
+    command = InstrumentHalted(parameters.symbol, who, body.why)
     return Result(await run_emergency_command(context.deployment, command, context.names))
 
 

@@ -62,6 +62,7 @@ from ordinal.config.demo_credentials import check_demo_credentials, find_guarded
 from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
 from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.authors import Author, Origin
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import (
     InvalidKeysError,
@@ -136,9 +137,9 @@ async def claim_log(context: Context, peer: OperatorPeer) -> VenueState:
     """Become the writer of the plan log. Reject a request whose token was revoked while it waited."""
     state = await context.writer.claim(peer)
     context.authorize()
-    kind, _, name = context.who.partition(":")
-    if kind == "token" and name not in state.tokens:  # this process's tokens can be behind the log
-        raise ApiError("unauthorized", f"token {name} was revoked; nothing was changed")
+    author = Author.decode(context.who)
+    if author.origin is Origin.TOKEN and author.name not in state.tokens:  # this process's tokens can be behind the log
+        raise ApiError("unauthorized", f"token {author.name} was revoked; nothing was changed")
     return state
 
 

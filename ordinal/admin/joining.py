@@ -24,6 +24,7 @@ from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import PREFIX, Command, Joining, JoiningResult, Keys, OpenJoining, Result
 from ordinal.config.entity_checks import Entities, check_entities
 from ordinal.errors import CommandError
+from ordinal.exchange.records.authors import Origin
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import InvalidKeysError, Problem, not_allowed
 from ordinal.exchange.records.trading.entities import Participant, Token
@@ -41,7 +42,7 @@ from ordinal.gateway.http.routes import Route
 
 log = logger()
 
-JOINING = "joining"
+JOINING = Origin.JOINING.value
 """The `who` of the records of a join. Their `why` names the operator who has opened joining."""
 WRONG_CODE = "This code is wrong. Check it and try again."
 

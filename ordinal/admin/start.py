@@ -14,9 +14,9 @@ from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.matching.limits import MatcherLimits
+from ordinal.exchange.records.authors import Author, Origin
 from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS
-from ordinal.exchange.records.trading.reference_data import CONFIG
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
@@ -95,7 +95,7 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
     if venue.has_ledger and not state.assets:  # a new ledger would otherwise infer its scales, which are permanent
         held = replace(held, assets=venue.assets, instruments=Entities.of(state).instruments)
     # A token follows the credentials file until a command changes it, so that deleting it there withdraws it.
-    from_file = [name for name, record in state.tokens.items() if record.who == CONFIG]
+    from_file = [name for name, record in state.tokens.items() if Author.decode(record.who).origin is Origin.CONFIG]
     token_hashes = {token.name: sha256 for sha256, token in venue.tokens.items()}
     tokens = tuple(it for it in venue.tokens.values() if it.name in from_file or it.name not in state.tokens)
     participants = {None, *state.participants, *(it.name for it in venue.participants if is_new)}

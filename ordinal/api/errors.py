@@ -27,6 +27,7 @@ HTTP_STATUSES = {
     "request_timeout": 408,
     "reference_conflict": 409,
     "not_final": 409,
+    "upgrade_incomplete": 409,
     "conflict": 409,
     "confirmation_required": 409,
     "overdraft_not_allowed": 409,

@@ -75,6 +75,7 @@ _Removals = Annotated[
     list[str] | None, typer.Option("--unset", metavar="KEY", help="A key to reset to its default. Repeatable.")
 ]
 _Members = Annotated[list[str] | None, typer.Argument(metavar="PARTICIPANT", help="Default: all.")]
+_PrivateBy = Annotated[str, typer.Option("--by", metavar="NAME", help="A name to add to the author. It is not public.")]
 _PublicWhy = Annotated[str, typer.Option("--why", metavar="TEXT", help="The reason, which members and the public see.")]
 _Limit = Annotated[int, typer.Option(min=1, max=10_000, help="The most to list.")]
 _Table = TypeVar("_Table", bound=Table)
@@ -155,12 +156,12 @@ async def change_instrument(
 
 
 @api_command(_instrument, "halt", 'ALFA --why "news pending"', is_direct=True)
-async def halt_instrument(admin: AdminClient, symbol: Symbol, why: _PublicWhy = "") -> Result:
+async def halt_instrument(admin: AdminClient, symbol: Symbol, why: _PublicWhy = "", by: _PrivateBy = "") -> Result:
     """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled.
 
     Needs no valid config, only the data directory.
     """
-    return await admin.halt(symbol, why)
+    return await admin.halt(symbol, why, by)
 
 
 @api_command(_instrument, "resume", "ALFA")

@@ -227,21 +227,27 @@ def api_command(
 ) -> Callable[[_Command], None]:
     """Register a coroutine function as a command. It takes an AdminClient and then its own parameters.
 
-    One that has a parameter `why` also gets `--by` and `--key`, and one with `has_key` only `--key`. `example` has the
-    arguments that its help shows. `is_direct` is that of `AdminTarget.run`.
+    One that has a parameter `why` also gets `--key` and, unless it has its own, `--by`. One with `has_key` gets only
+    `--key`. `example` has the arguments that its help shows. `is_direct` is that of `AdminTarget.run`.
     """
 
     def register(function: _Command) -> None:
-        def command(context: typer.Context, as_json: bool, by: str | None = None, key: str = "", **own: Any) -> None:
+        own_parameters = inspect.signature(function).parameters
+        has_why = "why" in own_parameters
+        adds_by = has_why and "by" not in own_parameters
+
+        def command(context: typer.Context, as_json: bool, key: str = "", **own: Any) -> None:
             target = AdminTarget(context.obj, own.pop("data"), own.pop("port_base"), own.pop("url"))
-            if "why" in own:
-                own["why"] = build_attribution(by, own["why"]).why
+            if adds_by:
+                own["why"] = build_attribution(own.pop("by"), own["why"]).why
             print_response(target.run(lambda admin: function(admin.with_key(key), **own), is_direct), as_json)
 
-        _, *parameters = inspect.signature(function).parameters.values()
+        _, *parameters = own_parameters.values()
         context, *options = inspect.signature(_add_options).parameters.values()
-        if all(each.name != "why" for each in parameters):
-            options = [each for each in options if each.name != "by" and (each.name != "key" or has_key)]
+        if not adds_by:
+            options = [each for each in options if each.name != "by"]
+        if not has_why and not has_key:
+            options = [each for each in options if each.name != "key"]
         signature = inspect.Signature([context, *parameters, *options])
         command.__dict__["__signature__"] = signature
         command.__annotations__ = {each.name: each.annotation for each in signature.parameters.values()}

@@ -8,7 +8,7 @@ from datetime import datetime
 import msgspec
 
 from ordinal.api.errors import ApiError
-from ordinal.client.ledger import LedgerClient, rejects_created_at
+from ordinal.client.ledger import LedgerClient, may_reject_created_at
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.records.ledger.names import UNIX_USERS
 from ordinal.exchange.records.trading.entities import Token
@@ -54,7 +54,7 @@ async def submit_once(
         try:
             submitted = await ledger.submit_batch(timed, wait, created_at)
         except ApiError as error:  # until an upgrade is complete, only the references protect a repeat
-            if not rejects_created_at(error):
+            if not may_reject_created_at(error):
                 raise
             submitted = await ledger.submit_batch([batch[it] for it in unused], wait, created_at)
         outcomes |= zip(unused, submitted, strict=True)

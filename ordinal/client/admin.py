@@ -32,6 +32,7 @@ from ordinal.client.admin_messages import (
     ClearedTrades,
     Command,
     CorrectTrade,
+    Halt,
     InstrumentEntry,
     InstrumentList,
     Joining,
@@ -236,9 +237,9 @@ class AdminClient:
 
     # --- the market
 
-    async def halt(self, symbol: str, why: str = "") -> Result:
-        """Halt an instrument. Members and the public see `why`."""
-        return await self._post("/instruments/{symbol}/halt", Command(why=why), symbol=symbol)
+    async def halt(self, symbol: str, why: str = "", by: str = "") -> Result:
+        """Halt an instrument. Members and the public see `why`, but not the name `by`."""
+        return await self._post("/instruments/{symbol}/halt", Halt(why=why, by=by), symbol=symbol)
 
     async def resume(self, symbol: str, why: str = "") -> Result:
         """Resume a halted instrument."""

@@ -50,6 +50,12 @@ class Command(Request, frozen=True, kw_only=True):
     why: str = ""
 
 
+class Halt(Command, frozen=True, kw_only=True):
+    """A halt. `why` is public. `by` is a name that is recorded after the author's, and is not public."""
+
+    by: str = ""
+
+
 class SetPhase(Command, frozen=True, kw_only=True):
     """The phase for `symbols`, or for all that are not halted. An auction ends after `duration_s`, unless that is 0."""
 

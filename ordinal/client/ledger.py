@@ -177,7 +177,7 @@ class LedgerClient:
         try:
             response = await self._send(LedgerCall(path, {"wait": wait}, msgspec.json.encode(timed)))
         except ApiError as error:
-            if not rejects_created_at(error) or given == timed:
+            if not may_reject_created_at(error) or given == timed:
                 raise
             response = await self._send(LedgerCall(path, {"wait": wait}, msgspec.json.encode(given)))
         return msgspec.json.decode(response, type=schema)
@@ -187,9 +187,12 @@ class LedgerClient:
         return msgspec.json.decode(await self._send(call), type=schema)
 
 
-def rejects_created_at(error: ApiError) -> bool:
-    """Return whether nothing was submitted because of `created_at`, as happens until an upgrade to 1.1 is complete."""
-    return error.code in ("invalid_request", "not_ready") and "created_at" in error.message
+def may_reject_created_at(error: ApiError) -> bool:
+    """Return whether nothing was submitted, possibly because the venue does not take `created_at` yet.
+
+    A service of release 1.0 has no code for an unknown field. A request with another fault just fails again.
+    """
+    return error.code in ("upgrade_incomplete", "invalid_request")
 
 
 @asynccontextmanager
@@ -220,7 +223,7 @@ class RetryingTransport(ABC):
             try:
                 return await self._send_once(call, deadline - time.monotonic())
             except ApiError as error:
-                is_temporary = error.code in TEMPORARY_CODES and self._has_connected and not rejects_created_at(error)
+                is_temporary = error.code in TEMPORARY_CODES and self._has_connected
                 if not is_temporary or time.monotonic() + delay_s >= deadline:
                     if unknown is not None and error.outcome is None:
                         raise unknown from error  # this error would suggest that nothing was executed

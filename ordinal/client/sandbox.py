@@ -11,6 +11,7 @@ from ordinal.exchange.telemetry.reasons import reason_of
 
 PREFIX = "/api/v1/sandbox"
 _TIMEOUT_S = 120
+_RETRIES = 10
 
 
 def call_sandbox(url: str, method: str, path: str, body: object = None, **query: object) -> Any:
@@ -20,21 +21,34 @@ def call_sandbox(url: str, method: str, path: str, body: object = None, **query:
     """
     data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
     parameters = urlencode({name: value for name, value in query.items() if value is not None})
+    target = f"{PREFIX}{path}?{parameters}"
+    status, answer = _send(url, method, target, data)
+    for _ in range(_RETRIES):
+        if status != HTTPStatus.SERVICE_UNAVAILABLE:
+            break
+        status, answer = _send(url, method, target, data)  # the request met a reset or a restart, and had no effect
+    if status == HTTPStatus.OK:
+        return answer
+    if "code" not in answer or (status == HTTPStatus.NOT_FOUND and not _is_sandbox(url)):
+        raise ApiError("unreachable", f"{url} is not a sandbox, and so has none of its controls")
+    raise ApiError(answer["code"], answer.get("message", ""))
+
+
+def _is_sandbox(url: str) -> bool:
+    status, _ = _send(url, "GET", PREFIX, None)
+    return status != HTTPStatus.NOT_FOUND
+
+
+def _send(url: str, method: str, target: str, data: bytes | None) -> tuple[int, Any]:
+    """Return the status and the JSON of a response."""
     try:
         # Without urllib, which would send the request to a CI machine's HTTP proxy.
         connection = HTTPConnection(urlsplit(url).netloc, timeout=_TIMEOUT_S)
         try:
-            connection.request(method, f"{PREFIX}{path}?{parameters}", data)
+            connection.request(method, target, data)
             response = connection.getresponse()
-            answer = json.load(response)
+            return response.status, json.load(response)
         finally:
             connection.close()
     except (OSError, HTTPException, ValueError) as error:
         raise ApiError("unreachable", f"no sandbox answers at {url}: {reason_of(error)}") from error
-    if response.status == HTTPStatus.OK:
-        return answer
-    if answer.get("code") == "not_ready" and "was reset" in answer["message"]:
-        return call_sandbox(url, method, path, body, **query)  # the request met a reset, and had no effect
-    if "no such path" in answer.get("message", "no such path"):
-        raise ApiError("unreachable", f"{url} is not a sandbox, and so has none of its controls")
-    raise ApiError(answer["code"], answer["message"])

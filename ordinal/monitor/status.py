@@ -45,7 +45,6 @@ from ordinal.exchange.telemetry.status import (
 )
 from ordinal.history.venue_log import connect_status, read_log
 from ordinal.polling import (
-    NOT_RUNNING,
     PollResult,
     StatusPoller,
     group_rejected_logons,
@@ -246,7 +245,7 @@ def _combine(
 
 def _explain_silence(polled: Mapping[str, PollResult]) -> str:
     """Return the reason for a venue of which no process has responded. One that is hung or cut off may still run."""
-    is_stopped = all(result.reason == NOT_RUNNING for result in polled.values())
+    is_stopped = all(result.is_stopped for result in polled.values())
     return "the venue is not running" if is_stopped else "no process responds"
 
 

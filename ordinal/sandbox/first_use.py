@@ -17,7 +17,9 @@ from msgspec.structs import replace
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import PREFIX, AdminCall, Apply
+from ordinal.exchange.records.authors import Author, Origin
 from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Participant, Purpose, Session, Token
+from ordinal.exchange.records.trading.reference_data import SessionSet
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.files import write_private_file
@@ -176,12 +178,16 @@ class FirstUse:
 def _describe_session(state: VenueState, identity: Identity, name: str, dialect: Any) -> Session:
     """Return a client's session. One that was declared for its SenderCompID gives the settings."""
     if record := state.sessions.get(name):
-        is_own = record.why == "first use" and record.session.participant == name
+        is_own = _is_from_first_use(record) and record.session.participant == name
         return replace(record.session, dialect=dialect) if is_own else record.session  # a restart may change it
     declared = state.sessions.get(identity.sender_comp_id)
-    if declared and declared.session.purpose == identity.purpose and declared.why != "first use":
+    if declared and declared.session.purpose == identity.purpose and not _is_from_first_use(declared):
         return replace(declared.session, comp_id=name)
     return Session(comp_id=name, participant=name, purpose=identity.purpose, dialect=dialect)
+
+
+def _is_from_first_use(record: SessionSet) -> bool:
+    return Author.decode(record.who).origin is Origin.SANDBOX
 
 
 def _is_current(state: VenueState, session: Session) -> bool:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.record_text import price_text, quantity_text
+from ordinal.exchange.records.authors import Origin
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.order_entry import (
@@ -81,7 +82,7 @@ from ordinal.times import UtcNs
 Records = Iterator[ScriptStep]
 """The records of one step. The consumer must have the outcome of each applied to the order before it takes the next."""
 
-AUTHOR = "sandbox"
+AUTHOR = Origin.SANDBOX.value
 _ANSWERS = ("accept", "match", "reject")
 _SINGLE_LEG = b"%d" % 2
 _CHANGING_EXEC_TYPES = (b"F", b"G", b"H", *(b"%X" % status for status in ENDINGS.values()))

@@ -10,6 +10,7 @@ from typing import Annotated
 
 import msgspec
 
+from ordinal.exchange.records.authors import Origin
 from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE, Payload, try_decode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.entities import (
@@ -47,7 +48,7 @@ RECORDS_PER_S = "records_per_s"
 TICK_INTERVAL_MS = "tick_interval_ms"
 """The name of the LimitSet that tells decoders how much time one clock tick stands for."""
 
-CONFIG = "config"
+CONFIG = Origin.CONFIG.value
 """The `who` of the records that a start publishes."""
 
 _Text = Annotated[str, msgspec.Meta(min_length=1)]

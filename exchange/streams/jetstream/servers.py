@@ -182,7 +182,7 @@ class ServerChooser:
 
     def _explain_rejection(self, url: str, error: Exception) -> StreamClientError | None:
         """Return the error for a failure to connect after which a retry of that server cannot succeed."""
-        if "authorization violation" in reason_of(error).lower():
+        if _is_login_refused(error):
             return StreamClientError(
                 f"{url} rejected this process: process {self._process!r} is not configured, or has another password; "
                 "generate the server's config from the venue's config and credentials"
@@ -194,6 +194,7 @@ class ServerChooser:
         return None
 
     def _handle_error(self, link: ServerLink, error: Exception) -> None:
+        """Handle an error that nats-py reports. A denied subject is only in its text, like a refused login."""
         reason = reason_of(error)
         if isinstance(error, OSError):
             link.socket_error = error
@@ -205,6 +206,14 @@ class ServerChooser:
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
             self._on_denied(StreamClientError(f"NATS user {self._process}: {violation}; {remedy}"))
+
+
+def _is_login_refused(error: Exception) -> bool:
+    """Return whether the server refused the user or the password.
+
+    An `-ERR` of the NATS protocol has no code. Its texts are fixed by the protocol, and nats-py passes them on.
+    """
+    return "authorization violation" in reason_of(error).lower()
 
 
 def _shows_leader(reply: bytes) -> bool:

@@ -32,10 +32,10 @@ def read_reason(market: Market) -> str | None:
         ("Пауза", "Пауза"),
         ("", "Halted by the operator"),
         ("news\r\npending\x01", "news pending"),
-        ("news pending (by ann)", "news pending"),
-        ("by Ann Lee", "Halted by the operator"),
+        ("suspended (by the regulator)", "suspended (by the regulator)"),
+        ("by SEC Order", "by SEC Order"),
         ("by order of the regulator", "by order of the regulator"),
-        ("x" * 5_000 + " (by ann)", "x" * 200),
+        ("x" * 5_000, "x" * 200),
     ],
     ids=range(7),
 )

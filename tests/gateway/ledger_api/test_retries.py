@@ -98,7 +98,7 @@ async def test_tokens_find_the_references_that_they_share(small: Api) -> None:
 
 async def test_old_rules_accept_only_what_they_can_honour(api: Api) -> None:
     old = (datetime.now(UTC) - timedelta(hours=1)).isoformat()
-    assert await api.fail("/v1/operations", {"operation": JSON, "created_at": old}) == (503, "not_ready")
+    assert await api.fail("/v1/operations", {"operation": JSON, "created_at": old}) == (409, "upgrade_incomplete")
     assert await api.fail("/v1/operations", {"operation": JSON}, "bank") == (503, "not_ready")
     assert (await (await api.connect()).submit(WITHDRAWAL)).transaction == 5
 

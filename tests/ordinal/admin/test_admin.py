@@ -32,7 +32,7 @@ async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> No
     await client.cancel("H3", "H1")
     assert summarize_reports(await client.frames(2)) == [("8", "INSTRUMENT_HALTED"), ("4", "")]
     again = "rejected: NOTHING_TO_DO (ALFA is halted already): sym-1 position N\n"
-    assert admin(venue, "instrument", "halt", "ALFA") == (1, again)
+    assert admin(venue, "instrument", "halt", "ALFA", "--why", "public", "--by", "ann") == (1, again)
     assert admin(venue, "instrument", "resume", "ALFA") == (0, "ALFA resumed: sym-1 position N\n")
     await client.order("H4", "buy 10 ALFA 9.90")
     assert summarize_reports(await client.frames(1)) == [("0", "")]
@@ -40,7 +40,7 @@ async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> No
     commands = [*records(venue, "sym-1", "emergency/operator"), *records(venue, "sym-1", "operator")]
     assert [(kind, fields) for _, kind, fields in commands] == [
         ("instrument_halted", {"symbol": "ALFA", "who": USER, "why": "news pending"}),
-        ("instrument_halted", {"symbol": "ALFA", "who": USER, "why": ""}),
+        ("instrument_halted", {"symbol": "ALFA", "who": f"{USER} (by ann)", "why": "public"}),
         ("instrument_resumed", {"symbol": "ALFA", "who": USER, "why": ""}),
     ]
 

@@ -270,6 +270,17 @@ async def test_token_follows_the_credentials_file_until_a_command_changes_it(
         assert await start("B") == {"a": "viewer"}  # the revoked secret under a new name
 
 
+async def test_no_name_or_reason_makes_a_token_follow_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = replace(VENUE, tokens={hash_token("secret"): Token(name="config", role="administrator")})
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(venue, tmp_path)
+        service = OperatorService(resolve_deployment(venue, tmp_path))
+        for name, who in (("a", "token:config"), ("b", "user:config")):
+            await AdminClient(partial(service.call, who)).set_token(Token(name=name, role="viewer"), why="config")
+        await publish_reference_data(replace(venue, tokens={}), tmp_path)
+        assert list((await service.read_state()).tokens) == ["a", "b"]
+
+
 async def test_a_start_skips_a_member_token_without_its_participant(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import quickfix
 
+from ordinal.client import Apply, connect_admin
 from tests.kit.dictionaries import SPECS, validate_frame
 from tests.kit.fix_client import FixClient, framed, utc_now
 from tests.kit.waiting import DEADLINE_S, until
@@ -77,6 +78,11 @@ async def test_dialect_applies_to_all_sessions_and_a_signal_logs_them_out(tmp_pa
         clients = [await sandbox.log_on(name, version="FIXT.1.1") for name in ("A", "B", "OMS")]
         clients.append(await sandbox.log_on("MD", "market_data", "FIXT.1.1"))
         assert [await has_last_update_time(client) for client in clients] == [False, True, False, False]
+        async with connect_admin(sandbox.venue.url, "demo") as admin:  # its reason must not make the session a client's
+            session = {"comp_id": "OWN", "participant": "OWN", "dialect": "strict", "password": "a long enough secret"}
+            await admin.apply(Apply(participant=[{"name": "OWN"}], session=[session], why="first use"))
+        clients.append(await sandbox.log_on("OWN", version="FIXT.1.1"))
+        assert await has_last_update_time(clients[-1])
         clients.append(await sandbox.log_on("RISK", "drop_copy"))
         late = await sandbox.start(rule('{ do = "delay", seconds = 600 }, "accept"'))
         await late.order()
