@@ -15,6 +15,7 @@ INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_CLUSTER := $(VENV)/.installed-cluster
 INSTALLED_BENCH := $(VENV)/.installed-bench
 INSTALLED_MUTATION := $(VENV)/.installed-mutation
+INSTALLED_SITE := $(VENV)/.installed-site
 JSPUREFIX := build/jspurefix/.installed
 BASE_IMAGE := build/base-image
 NEWEST := python3.15
@@ -26,7 +27,7 @@ SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis"
 identify = $(shell $(1) -c 'import sys; print(sys.base_prefix, sys.version)' 2>/dev/null)
 ifneq ($(origin PYTHON),file)
 ifneq ($(call identify,$(PYTHON)),$(call identify,$(BIN)/python))
-.PHONY: $(BIN)/pip $(INSTALLED) $(INSTALLED_TEST) $(INSTALLED_CLUSTER) $(INSTALLED_BENCH) $(INSTALLED_MUTATION)
+.PHONY: $(BIN)/pip $(INSTALLED) $(INSTALLED_TEST) $(INSTALLED_CLUSTER) $(INSTALLED_BENCH) $(INSTALLED_MUTATION) $(INSTALLED_SITE)
 endif
 endif
 
@@ -126,6 +127,11 @@ docs: $(INSTALLED)
 	$(BIN)/python -m docs.generators.decisions_page > docs/decisions/README.md
 	test ! -e docs/figures.json || $(BIN)/python -m docs.generators.performance_pages
 
+# Build the documentation as a site with search, in build/site. A broken link fails the build.
+.PHONY: site
+site: $(INSTALLED_SITE)
+	$(BIN)/python -m docs.generators.site build/site
+
 # Follow the tutorials, and replace their screenshots in docs/images.
 .PHONY: pictures
 pictures: $(INSTALLED_TEST) chromium bytecode
@@ -163,12 +169,13 @@ figures: $(INSTALLED_BENCH)
 	$(BIN)/python -m bench publish $(if $(ONLY),--only $(ONLY))
 	$(MAKE) docs
 
-# Refresh the console's copy of the packages in package.json. Needs npm; running the console does not.
+# Refresh our copies of the packages in package.json. Needs npm; the console and the site do not.
 vendor:
 	mkdir -p build/vendor && cp package.json build/vendor/
 	cd build/vendor && npm install --ignore-scripts --no-package-lock --no-audit --no-fund
 	cp $(addprefix build/vendor/node_modules/uplot/,LICENSE dist/uPlot.iife.min.js dist/uPlot.min.css) \
 		ordinal/web/console/static/vendor/uplot/
+	cp $(addprefix build/vendor/node_modules/iframe-worker/,LICENSE shim/index.js) docs/site/assets/vendor/iframe-worker/
 
 # Precompile, so that a dozen processes starting together do not each compile the same modules.
 bytecode: | $(BIN)/pip
@@ -206,6 +213,9 @@ $(INSTALLED_BENCH): $(INSTALL_INPUTS) | $(BIN)/pip
 
 $(INSTALLED_MUTATION): $(INSTALL_INPUTS) | $(BIN)/pip links
 	$(call install,.[mutation])
+
+$(INSTALLED_SITE): $(INSTALL_INPUTS) | $(BIN)/pip links
+	$(call install,.[site])
 
 $(BIN)/pip:
 	@command -v $(PYTHON) >/dev/null || { echo 'missing: $(PYTHON) (Debian: apt-get install python3 python3-venv)' >&2; exit 1; }
