@@ -64,8 +64,13 @@ class _Api:
 
     def render(self) -> HttpPage:
         title = f"{self._tag['name'].capitalize()} API"
-        overview = [(f"[`{route}`](#{make_anchor(route)})", _escape(it["summary"])) for route, it in self._operations.items()]
-        blocks = [f"# {title}", self._tag["description"] + " See [HTTP APIs](../http.md) for addresses, tokens and guides."]
+        overview = [
+            (f"[`{route}`](#{make_anchor(route)})", _escape(it["summary"])) for route, it in self._operations.items()
+        ]
+        blocks = [
+            f"# {title}",
+            self._tag["description"] + " See [HTTP APIs](../http.md) for addresses, tokens and guides.",
+        ]
         blocks += [_format_table(("Route", "Purpose"), overview), "## Routes"]
         for route, operation in self._operations.items():
             blocks += [f"### {route}", *self._describe_operation(operation)]
@@ -84,7 +89,9 @@ class _Api:
             description = re.sub(r"\b([A-Z]\w+Message)(s?)\b", lambda it: self._link(it[1]) + it[2], description)
         yield description
         if parameters := operation.get("parameters"):
-            rows = [(f"`{it['name']}`", it["in"], *self._describe_value(it["schema"], it["required"])) for it in parameters]
+            rows = [
+                (f"`{it['name']}`", it["in"], *self._describe_value(it["schema"], it["required"])) for it in parameters
+            ]
             yield _format_table(("Parameter", "In", "Type", "Notes"), rows)
         if "requestBody" in operation:
             yield from self._describe_content("Request body", operation["requestBody"]["content"])

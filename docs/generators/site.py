@@ -127,7 +127,9 @@ class _Pages:
             if source.parent.name == "decisions" and source.name != "README.md":
                 text = _NOT_SEARCHED + text  # their index has the titles
             elif self._locate(source) == _HTTP_PAGE:
-                text = re.sub(r"^\| (\w+) API \|", lambda it: f"| [{it[1]} API](http/{it[1].lower()}.md) |", text, flags=re.M)
+                text = re.sub(
+                    r"^\| (\w+) API \|", lambda it: f"| [{it[1]} API](http/{it[1].lower()}.md) |", text, flags=re.M
+                )
         return text.encode()
 
     def _rewrite_links(self, text: str, source: Path, base: Path) -> str:
@@ -148,7 +150,9 @@ class _Pages:
 def _list_directory(directory: Path) -> str:
     """Return a Markdown list of a directory, with links to its programs and configs."""
     files = sorted(file for file in directory.iterdir() if not file.name.startswith((".", "__")))
-    return "".join(f"- [`{it.name}`]({it.name})\n" if it.suffix in (".py", ".toml") else f"- `{it.name}`\n" for it in files)
+    return "".join(
+        f"- [`{it.name}`]({it.name})\n" if it.suffix in (".py", ".toml") else f"- `{it.name}`\n" for it in files
+    )
 
 
 def _format_toml(entry: Path | Navigation) -> str:
