@@ -120,7 +120,7 @@ def _format_row(parameter: Any) -> str:
             sentences.append(f"Default: `{parameter.default}`.")
         if parameter.envvar:
             sentences.append(f"Environment variable: `{parameter.envvar}`.")
-    meaning = " ".join(sentences).strip().replace("|", "\\|").replace("<", "\\<")
+    meaning = " ".join(sentences).strip().replace("|", "\\|").replace("<", "&lt;")
     return f"| `{_format_name(parameter)}` | {meaning} |"
 
 

@@ -21,11 +21,13 @@ Navigation = list[tuple[str, "Path | Navigation"]]
 """Titles, each with the path of its page in the site or with the entries below it."""
 
 _HTTP_PAGE = Path("reference/http.md")
+_API_NAME = re.compile(r"(?<=^\| )(\w+) API(?= \|)", re.MULTILINE)
+"""The first column of that page's table. It becomes a link, because only the site has the page that it names."""
 _PICTURES = {".png", ".svg"}
 _NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
 _COLOR = re.compile(r"\x1b\[[\d;]*m")
 _STRICT_TRACEBACK = re.compile(r"^Traceback .*--strict flag is set\n", re.DOTALL | re.MULTILINE)
-_CODE_OR_LINK = re.compile(r"(`+).+?\1|(?<=\]\()(?P<file>[^)#:\s]+)(?=[#)])", re.DOTALL)
+_CODE_OR_LINK = re.compile(r'(`+).+?\1|(?:(?<=\]\()|(?<=<img src="))(?P<file>[^)#:"\s]+)(?=[#)"])', re.DOTALL)
 
 
 class SiteError(Exception):
@@ -43,13 +45,22 @@ def build_site(root: Path, output: Path) -> None:
         shutil.copy(ROOT / "ordinal" / "web" / "console" / "static" / "icon.svg", work / "pages" / "assets")
         config = (settings / "zensical.toml").read_text()
         (work / "zensical.toml").write_text(config.replace("[project]", f"[project]\nnav = {_format_toml(navigation)}"))
-        command = [sys.executable, "-m", "zensical", "build", "--strict", "--config-file", work / "zensical.toml"]
+        command = [sys.executable, "-m", "zensical", "build", "--strict", "--config-file", f"{work}/zensical.toml"]
         built = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
         if built.returncode != 0:
             report = _COLOR.sub("", built.stdout + built.stderr)
             raise SiteError(_STRICT_TRACEBACK.sub("", report))
         shutil.rmtree(output, ignore_errors=True)
         shutil.copytree(work / "html", output)
+
+
+def adapt_markdown(text: str) -> str:
+    """Remove the backslash that GitHub needs before a pipe in a table's code. Python-Markdown would show it."""
+
+    def adapt_row(row: re.Match[str]) -> str:
+        return re.sub(r"`[^`]*`", lambda code: code[0].replace("\\|", "|"), row[0])
+
+    return re.sub(r"^\|.*", adapt_row, text, flags=re.MULTILINE)
 
 
 class _Pages:
@@ -123,13 +134,11 @@ class _Pages:
         elif source.suffix != ".md":
             text = f"{title}``````{source.suffix.removeprefix('.') or 'text'}\n{source.read_text()}\n``````\n"
         else:
-            text = self._rewrite_links(source.read_text(), source, source.parent)
+            text = self._rewrite_links(adapt_markdown(source.read_text()), source, source.parent)
             if source.parent.name == "decisions" and source.name != "README.md":
                 text = _NOT_SEARCHED + text  # their index has the titles
             elif self._locate(source) == _HTTP_PAGE:
-                text = re.sub(
-                    r"^\| (\w+) API \|", lambda it: f"| [{it[1]} API](http/{it[1].lower()}.md) |", text, flags=re.M
-                )
+                text = _API_NAME.sub(lambda name: f"[{name[0]}](http/{name[1].lower()}.md)", text)
         return text.encode()
 
     def _rewrite_links(self, text: str, source: Path, base: Path) -> str:
