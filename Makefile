@@ -33,7 +33,10 @@ endif
 
 .PHONY: run run-cluster test test-quick test-long test-jetstream test-containers soak soak-rest endurance lock golden docs oracle simulate fuzz check bench figures vendor clean bytecode
 
-run: $(INSTALLED) bytecode
+.PHONY: install
+install: $(INSTALLED) bytecode
+
+run: install
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
 
 # The same venue on three nodes and three NATS servers, all on this machine (docs/venue/cluster.md).

@@ -6,14 +6,17 @@
 import inspect
 from collections import Counter
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any
 
 import typer
 
 from ordinal.cli.app import app
 
-_COMMON_USES = 8
-"""An option that this many commands share is described only once."""
+_SHARED_USES = 3
+"""A parameter that this many commands of a group share is described only once, at the head of the group."""
+_USUAL_SHARE = 0.7
+"""If this share of the commands has a parameter, those without it are the ones that mention it."""
 _TABLE_HEAD = "| Parameter | Meaning |\n|---|---|"
 
 _INTRODUCTION = """\
@@ -24,7 +27,7 @@ release. The page is generated from [`ordinal/cli/`](../../ordinal/cli/app.py) b
 
 Most commands work on a venue, and find it through its config. In the venue's directory, these are the same:
 
-```
+```sh
 ordinal admin venue.toml instrument halt ALFA
 ordinal admin instrument halt ALFA
 ```
@@ -51,47 +54,90 @@ def walk_commands(words: tuple[str, ...] = (), command: Any = None) -> Iterator[
 def cli_page() -> str:
     """Return the text of the page."""
     commands = dict(walk_commands())
-    uses = Counter(_format_row(option) for command in commands.values() for option in _select(command, "option"))
-    common = [row for row, count in uses.items() if count >= _COMMON_USES]
     readers: dict[str, list[str]] = {}
     for (name, *below), command in commands.items():
         if not below:
             readers.setdefault(command.rich_help_panel, []).append(name)
+    common = _Shared([command for words, command in commands.items() if len(words) == 1], "common-options")
 
     blocks = [_INTRODUCTION, "## Commands"]
     blocks.append("\n".join(f"- {reader}: {', '.join(map(_link, names))}" for reader, names in readers.items()))
-    blocks += ["## Common options", "\n".join([_TABLE_HEAD, *common])]
-    for names in readers.values():
-        for name in names:
-            for words in (words for words in commands if words[0] == name):
-                blocks += _describe_command(words, commands, common)
+    blocks += ["## Common options", *common.describe()]
+    for name in chain.from_iterable(readers.values()):
+        blocks += _describe_command((name,), commands, common)
+        if _is_group(commands[(name,)]):
+            group = {words: command for words, command in commands.items() if words[0] == name and words[1:]}
+            shared = _Shared(list(group.values()), f"ordinal-{name}")
+            blocks += shared.describe()
+            for words in group:
+                blocks += _describe_command(words, commands, shared)
     return "\n\n".join(blocks) + "\n"
+
+
+class _Shared:
+    """The parameters that several commands have in common. They are described under the heading `anchor`."""
+
+    def __init__(self, commands: list[Any], anchor: str) -> None:
+        self._anchor = anchor
+        leaves = [command for command in commands if not _is_group(command)]
+        uses = Counter((it.opts[0], _format_row(it)) for command in leaves for it in _list_described(command))
+        # If a name has several meanings, the commands with a rarer one describe it themselves.
+        by_name = {name: row for (name, row), count in reversed(uses.most_common()) if count >= _SHARED_USES}
+        self.rows = [row for name, row in uses if by_name.get(name) == row]
+        self._usual = {
+            name: row for name, row in uses if row in self.rows and uses[name, row] >= _USUAL_SHARE * len(leaves)
+        }
+        self._occasional = [row for row in self.rows if row not in self._usual.values()]
+
+    def describe(self) -> Iterator[str]:
+        if self._usual:
+            yield "Each command of this group takes these, unless it says otherwise:"
+            yield "\n".join([_TABLE_HEAD, *self._usual.values()])
+        if self._occasional:
+            yield "These apply to the commands that name them:"
+            yield "\n".join([_TABLE_HEAD, *self._occasional])
+
+    def compare(self, command: Any) -> Iterator[str]:
+        """Yield sentences that say how the shared options of a command differ from the usual ones."""
+        if added := [f"`{it.opts[0]}`" for it in _select(command, "option") if _format_row(it) in self._occasional]:
+            yield f"[Also takes](#{self._anchor}) {', '.join(added)}."
+        own = {it.opts[0] for it in command.params}
+        if lacking := [f"`{name}`" for name in self._usual if name not in own and name.startswith("--")]:
+            yield f"Does not take {', '.join(lacking)}."
 
 
 def _link(name: str) -> str:
     return f"[`{name}`](#ordinal-{name})"
 
 
-def _describe_command(words: tuple[str, ...], commands: dict[tuple[str, ...], Any], common: list[str]) -> list[str]:
+def _describe_command(words: tuple[str, ...], commands: dict[tuple[str, ...], Any], shared: _Shared) -> list[str]:
     """Return the Markdown blocks of one command."""
     command = commands[words]
     usage = ["ordinal"]
     for depth, word in enumerate(words, 1):
         usage += [word, *map(_format_name, _select(commands[words[:depth]], "argument"))]
-    usage.append("COMMAND" if hasattr(command, "commands") else "[OPTIONS]" if _select(command, "option") else "")
+    if _is_group(command):
+        usage.append("COMMAND")
     text, _, example = inspect.cleandoc(command.help).partition("\n\nExample: ")
-    own = [it for it in command.params if it.name != "config" and _format_row(it) not in common]
-    rows = [_format_row(it) for it in own if it.help or it.param_type_name == "option"]
-    shared = [f"`{it.opts[0]}`" for it in command.params if _format_row(it) in common]
 
-    blocks = [f"{'##' if len(words) == 1 else '###'} ordinal {' '.join(words)}", f"`{' '.join(usage).strip()}`", text]
+    blocks = [f"{'##' if len(words) == 1 else '###'} ordinal {' '.join(words)}"]
+    if usage[1:] != list(words):
+        blocks.append(f"`{' '.join(usage)}`")
+    blocks.append(text)
     if example:
-        blocks.append(f"```\n{example.strip()}\n```")
-    if rows:
+        blocks.append(f"```sh\n{example.strip()}\n```")
+    if rows := [row for row in map(_format_row, _list_described(command)) if row not in shared.rows]:
         blocks.append("\n".join([_TABLE_HEAD, *rows]))
-    if shared:
-        blocks.append(f"[Common options](#common-options): {', '.join(shared)}.")
-    return blocks
+    return blocks if _is_group(command) else [*blocks, *shared.compare(command)]
+
+
+def _is_group(command: Any) -> bool:
+    return hasattr(command, "commands")
+
+
+def _list_described(command: Any) -> list[Any]:
+    """Return the parameters that need a row. The introduction describes the venue's config."""
+    return [it for it in command.params if it.name != "config" and (it.help or it.param_type_name == "option")]
 
 
 def _select(command: Any, kind: str) -> list[Any]:

@@ -20,7 +20,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 _INTRODUCTION = """\
-# Messages
+# FIX messages
 
 Every message between a member and the venue, with its fields in the order in which the venue sends them. Members may
 send the fields of a body in any order. [fix.md](fix.md) describes the session protocol, and
@@ -36,8 +36,7 @@ Other tags are accepted if they are informational, and rejected otherwise: see
 [rules.md](rules.md#other-tags).
 `ordinal dictionary` prints this page as a data dictionary for QuickFIX.
 
-The page is generated from [`message_table.py`](../../gateway/messages/dictionary/message_table.py) by
-`python -m docs.generators.messages_page > docs/reference/messages.md`.
+The page is generated from [`message_table.py`](../../gateway/messages/dictionary/message_table.py) by `make docs`.
 """
 _FRAME = """\
 ## Header and trailer
@@ -121,15 +120,20 @@ def _message(editions: Mapping[Edition, Message], is_outbound: bool) -> str:
 
 def _table(editions: Mapping[Edition, tuple[MessagePart, ...]], is_outbound: bool) -> str:
     paths = {edition: dict(_walk_fields(entries)) for edition, entries in editions.items()}
-    rows = ["| tag | field | required | value | only in |", "|---|---|---|---|---|"]
+    rows = []
     for path in _merge_paths(paths.values()):
         supported = [edition for edition, entries in paths.items() if path in entries]
         field = _FIELDS[supported[0]][path[-1]]
         name = field.name + "".join(f", in each entry of {group}" for group in path[-2:-1])
         required = "yes" if paths[supported[0]][path] else ""
         value = _values(path[-1], supported, is_outbound) or _TYPES[field.type]
-        rows.append(f"| {path[-1]} | {name} | {required} | {value} | {_describe_editions(supported, editions)} |")
-    return "\n".join(rows) + "\n"
+        rows.append((str(path[-1]), name, required, value, _describe_editions(supported, editions)))
+    headings = ["tag", "field", "required", "value"]
+    if any(only_in for *_, only_in in rows):
+        headings.append("only in")
+    lines = [f"| {' | '.join(cells[: len(headings)])} |" for cells in (headings, *rows)]
+    lines.insert(1, "|---" * len(headings) + "|")
+    return "\n".join(lines) + "\n"
 
 
 def _walk_fields(entries: Iterable[MessagePart], above: Path = ()) -> Iterator[tuple[Path, bool]]:

@@ -47,9 +47,8 @@ class _Page:
     def format_struct(self, schema: type[msgspec.Struct]) -> str:
         info = types.type_info(schema)
         assert isinstance(info, types.StructType)
-        bases = [base for base in schema.__mro__[1:] if issubclass(base, msgspec.Struct) and base not in _ROOTS]
-        self.bases.update(bases)
-        text = _describe(schema) + (f"See also {', '.join(map(_link, bases))}.\n\n" if bases else "")
+        self.bases.update(_list_bases(schema))
+        text = _describe(schema)
         if not info.array_like:
             rows = [(f"`{it.encode_name}`", self._format_type(it.type), _format_default(it)) for it in info.fields]
             return text + _table(("Key", "Type", "Default"), rows)
@@ -103,8 +102,16 @@ def records_page() -> str:
     return "\n".join(parts)
 
 
+def _list_bases(schema: type) -> list[type]:
+    """Return the structures whose fields a schema inherits, the nearest first."""
+    return [base for base in schema.__mro__[1:] if issubclass(base, msgspec.Struct) and base not in _ROOTS]
+
+
 def _describe(schema: type) -> str:
-    return f"### {schema.__name__}\n\n{inspect.cleandoc(schema.__doc__ or '')}\n\n"
+    text = f"### {schema.__name__}\n\n{inspect.cleandoc(schema.__doc__ or '')}\n\n"
+    if bases := _list_bases(schema):
+        text += f"Extends {_link(bases[0])}.\n\n"
+    return text
 
 
 def _link(schema: type) -> str:

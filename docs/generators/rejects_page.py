@@ -18,8 +18,7 @@ Codes and numeric reasons are stable. Sentences may change, except that of `MSG_
 engines parse. The metric `ordinal_rejects_total{gateway,code}` counts rejects.
 
 This page is generated from [`rejects.py`](../../gateway/messages/rejects.py) and
-[`reject_reasons.py`](../../gateway/fix/reject_reasons.py) by
-`python -m docs.generators.rejects_page > docs/reference/rejects.md`.
+[`reject_reasons.py`](../../gateway/fix/reject_reasons.py) by `make docs`.
 """
 
 _REQUESTS = """\
@@ -40,7 +39,8 @@ orders and IDs, which matters for `DUPLICATE_CL_ORD_ID` and `UNKNOWN_ORDER`: see
 _MEMBER_API = """\
 ## Rejects in the member API
 
-The [member API](../bots/member-api.md#errors-and-retries) has the same codes. Its `message` names the JSON fields.
+The [member API](../bots/member-api.md#errors-and-retries) has the same codes, and its `message` is the text above.
+For these codes it differs, because it names JSON fields in place of FIX tags.
 """
 
 _SESSION = {
@@ -86,8 +86,7 @@ the request ID in 379; 380 is 2 for `MD_UNKNOWN_SYMBOL`, 1 for `MD_UNKNOWN_REQUE
 def render_rejects_page() -> str:
     """Return the page as Markdown."""
     parts = [_INTRODUCTION, _REQUESTS, _table(("code", "text", "103", "102", "remedy"), _request_rows())]
-    messages = ((f"`{RejectReason(it).name}`", describe_reject(RejectReason(it))) for it in REJECT_MAPPINGS)
-    parts += [_MEMBER_API, _table(("code", "message"), messages)]
+    parts += [_MEMBER_API, _table(("code", "message"), _member_api_rows())]
     for msg_type, text in _SESSION.items():
         reason = {REJECT: ("373",), BUSINESS_MESSAGE_REJECT: ("380",), MARKET_DATA_REQUEST_REJECT: ("281",)}.get(
             msg_type, ()
@@ -100,6 +99,12 @@ def _request_rows() -> Iterable[tuple[str, ...]]:
     for number, (ord_rej_reason, cxl_rej_reason, sentence, remedy, _) in REJECT_MAPPINGS.items():
         reasons = ("" if reason is None else str(reason) for reason in (ord_rej_reason, cxl_rej_reason))
         yield f"`{RejectReason(number).name}`", sentence, *reasons, remedy
+
+
+def _member_api_rows() -> Iterable[tuple[str, ...]]:
+    for number, (_, _, sentence, _, _) in REJECT_MAPPINGS.items():
+        if (message := describe_reject(RejectReason(number))) != sentence:
+            yield f"`{RejectReason(number).name}`", message
 
 
 def _session_rows(msg_type: bytes, with_reason: bool) -> Iterable[tuple[str, ...]]:
