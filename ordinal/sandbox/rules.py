@@ -99,7 +99,7 @@ _Tags = Annotated[
 
 
 class Step(Table, frozen=True, kw_only=True):
-    """One thing that the sandbox does, `after` some seconds (docs/testing/sandbox.md)."""
+    """One thing that the sandbox does, `after` some seconds (docs/testing/sandbox-reference.md)."""
 
     do: Action
     after: Seconds = "0"

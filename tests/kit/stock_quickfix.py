@@ -14,7 +14,7 @@ from tests.kit.wire import framed
 
 _DEADLINE_S = 20.0
 PAGE = (Path(__file__).parents[2] / "docs" / "testing" / "engines.md").read_text().partition("\n## QuickFIX for")[2]
-FOR_4_4, *OTHERS, TLS = re.findall(r"```\n(.*?)```", PAGE.partition("\n## ")[0], re.DOTALL)
+FOR_4_4, *OTHERS, TLS = re.findall(r"```ini\n(.*?)```", PAGE.partition("\n## ")[0], re.DOTALL)
 """The documented QuickFIX settings: a complete FIX 4.4 file, sessions for FIX 4.2 and 5.0 SP2, and TLS."""
 
 

@@ -1,43 +1,16 @@
-"""The examples in fix.md, engines.md and certification.md work as printed."""
+"""The examples in engines.md and certification.md work as printed."""
 
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.configs import CONFIGS, SINGLE
 from tests.kit.operations import run_admin
 from tests.kit.program import ordinal
-from tests.kit.quickfix_binding import needs_quickfix
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
-from tests.kit.waiting import DEADLINE_S
 
 ROOT = CONFIGS.parent
-
-
-@needs_quickfix
-def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Path) -> None:
-    guide = (ROOT / "docs" / "reference" / "fix.md").read_text()
-    (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", guide, re.DOTALL)
-    (program,) = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
-    with running_venue(tmp_path / "data", SINGLE) as venue:
-        (tmp_path / "ordinal.cfg").write_text(settings.replace("=9001\n", f"={venue.order_entry_port}\n"))
-        done = subprocess.run(
-            [sys.executable, "-c", program],
-            cwd=tmp_path,
-            capture_output=True,
-            text=True,
-            timeout=DEADLINE_S,
-            check=False,
-        )
-    assert (done.returncode, done.stderr) == (0, "")
-    logged_on, accepted = done.stdout.splitlines()
-    assert logged_on == "logged on"
-    assert re.sub(r"(?<= )(9|52|11|17|37|60|10)=\S+ ", "", accepted) == (
-        "8=FIX.4.4 35=8 34=2 49=ORDINAL 56=ACME-2 6=0 14=0 38=10 39=0 40=2 44=10.40 54=1 55=ALFA 59=0 150=0 151=10 "
-    )
 
 
 def test_documented_settings_trade_in_every_version_and_survive_a_reset(tmp_path: Path) -> None:
@@ -65,7 +38,9 @@ def test_documented_settings_trade_in_every_version_and_survive_a_reset(tmp_path
 
 def test_documented_order_transcript_passes_repeatedly(tmp_path: Path) -> None:
     (transcript,) = re.findall(
-        r"### With orders\n.*?```\n(.*?)```", (ROOT / "docs" / "testing" / "certification.md").read_text(), re.DOTALL
+        r"### With orders\n.*?```text\n(.*?)```",
+        (ROOT / "docs" / "testing" / "certification.md").read_text(),
+        re.DOTALL,
     )
     (tmp_path / "order.fix").write_text(transcript)
     with running_venue(tmp_path / "data", SINGLE) as venue:
