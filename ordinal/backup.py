@@ -17,6 +17,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, ConfigErrors, UnreachableError, UsageError
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.hosting.local_storage import (
     SEQUENCERS,
     copy_file,
@@ -96,7 +97,7 @@ def save_manifest(backup: Path, manifest: Manifest) -> None:
 
 
 def load_backup(backup: Path) -> Manifest:
-    """Compare a backup's files with its manifest, and return the manifest. Nothing is written.
+    """Compare a backup's files and log with its manifest, and return the manifest. Nothing is written.
 
     Raises UsageError if the directory is not a backup, and CheckFailedError if it is incomplete or damaged.
     """
@@ -120,7 +121,30 @@ def load_backup(backup: Path) -> Manifest:
     problems += (f"{backup / name}: not in the manifest; remove it" for name in found if name not in manifest.files)
     if problems:
         raise CheckFailedError(problems)
+    try:
+        contradiction = _find_contradiction(backup, manifest)
+    except LogError as error:
+        raise CheckFailedError(f"{reason_of(error)}; {_REMEDY}") from error
+    if contradiction:
+        raise CheckFailedError(f"{path}: {contradiction}; {_REMEDY}")
     return manifest
+
+
+def _find_contradiction(backup: Path, manifest: Manifest) -> str:
+    """Return the key of the manifest that the log contradicts, with the reason, or "". Raises LogError.
+
+    The checksums alone would accept a backup that lacks a file together with its line in the manifest.
+    """
+    if manifest.config not in manifest.files:
+        return f"config: {manifest.config} is not among its files"
+    if different := sorted(manifest.partitions.keys() ^ open_local_history(backup).partitions.keys()):
+        return f"partitions: {different[0]} is in the log or in the manifest, but not in both"
+    last_time, has_all_history = verify_logs(backup)
+    if manifest.last_time != last_time:
+        return f"last_time: {manifest.last_time}, but the log has {last_time}"
+    if manifest.has_all_history != has_all_history:
+        return f"has_all_history: {manifest.has_all_history}, but the log has {has_all_history}".lower()
+    return ""
 
 
 def create_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> tuple[Manifest, AuditReport]:

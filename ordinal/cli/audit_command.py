@@ -37,7 +37,8 @@ def audit(
         int | None, typer.Option(min=1, help="Partitions to audit in parallel, without --follow. Default: one per CPU.")
     ] = None,
     verify: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Fail unless the log matches the digests of an earlier audit.")
+        Path | None,
+        typer.Option(metavar="FILE", help="Fail unless each partition matches its digest from an earlier audit."),
     ] = None,
     continue_from: Annotated[
         Path | None,
@@ -117,9 +118,13 @@ def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: b
     trusted_ends = {digest.partition: digest.end for digest in digests.trusted}
     for partition, end in trusted_ends.items():
         print(f"{partition}: the records below {end} are trusted, not verified")
-    for partition, end, _ in digests.verified:
+    for partition, end, _ in (digest for digest in digests.verified if digest.end):
         records = f"from {trusted_ends[partition]} to {end}" if partition in trusted_ends else f"below {end}"
         print(f"{partition}: the records {records} match the published digest")
+    verified_ends = {digest.partition: digest.end for digest in digests.verified}
+    for partition, end, _ in digests.digests:
+        if verified_ends.get(partition, end) < end:
+            print(f"{partition}: the records from {verified_ends[partition]} to {end} are in no published digest")
     for line in (*digests.digests, *(f"no digest: {reason}" for reason in digests.no_digest)):
         print(line)
     suffix = " since the latest checkpoints; earlier records were not checked" if quick else ""

@@ -28,6 +28,10 @@ _RUN_FIELDS = struct.Struct("<qqI")
 """The event time, the sequencing time and the size of the stream's name, which the records of a run share."""
 _LINE = re.compile(r"digest ([a-z0-9-]+) ([0-9]{1,18}) ([0-9a-f]{64})")
 _REPORT_EVERY = 10_000
+_COMPLETE_THE_FILE = (
+    "use all the lines that the audit printed. If a partition began later, append the first digest that was published "
+    "for it. To verify one partition alone, name it"
+)
 
 
 class Digest(NamedTuple):
@@ -67,7 +71,10 @@ class DigestReport(NamedTuple):
 
 
 def load_digests(file: Path | None) -> list[Digest]:
-    """Read the lines of a file that begin with `digest`. Raises UsageError if one is malformed, or there is none."""
+    """Read the lines of a file that begin with `digest`.
+
+    Raises UsageError if one is malformed or there is none, and CheckFailedError if two contradict each other.
+    """
     if file is None:
         return []
     try:
@@ -75,23 +82,27 @@ def load_digests(file: Path | None) -> list[Digest]:
     except OSError as error:
         raise UsageError(f"{file}: {system_reason_of(error).lower()}; allowed: a readable file") from error
     allowed = "allowed: lines `digest PARTITION END SHA-256`, as ordinal audit prints them"
-    digests = []
+    digests: dict[tuple[str, int], Digest] = {}
     for number, line in enumerate(map(str.strip, lines), 1):
         if match := _LINE.fullmatch(line):
-            digests.append(Digest(match[1], int(match[2]), match[3]))
+            digest = Digest(match[1], int(match[2]), match[3])
+            if digests.setdefault((digest.partition, digest.end), digest) != digest:
+                problem = f"has two different digests of {digest.partition} that end at {digest.end}"
+                raise CheckFailedError(f"{file}: {problem}; ask their publisher which is right")
         elif line.startswith("digest"):
             raise UsageError(f"{file}: line {number} is malformed; {allowed}")
     if not digests:
         raise UsageError(f"{file}: has no digest; {allowed}")
-    return digests
+    return list(digests.values())
 
 
 class DigestPlan:
     """Verifies the published digests of one partition or all, and computes each partition's digest at its settled end.
 
     It loads `log`, whose present ends include every record that its digests cover. It raises UsageError if the request
-    does not fit together, and as `read_log` does. Its `tasks` raise CheckFailedError if a digest of the request cannot
-    be verified or continued. Without a request, unreadable records only leave out their partition.
+    does not fit together, and as `read_log` does. It raises CheckFailedError if the published digests omit a partition,
+    and its `tasks` do if a digest cannot be verified or continued. Without a request, unreadable records only leave out
+    their partition.
     """
 
     def __init__(self, venue: Venue, data_dir: Path, only: str | None, request: DigestRequest) -> None:
@@ -109,8 +120,10 @@ class DigestPlan:
             settled = {name: stored.end for name, stored in log.partitions.items()}
         named = [digest.partition for digest in (*request.published, *request.trusted)]
         partitions = [name for name in dict.fromkeys([*log.partitions, *named]) if only in (None, name)]
-        if request.published and not any(digest.partition in partitions for digest in request.published):
-            raise UsageError(f"--verify: has no digest of {only}; choose another file or partition")
+        if unknown := [name for name in partitions if name in named and name not in log.partitions]:
+            raise CheckFailedError(f"{unknown[0]}: has a digest, but the log has no such partition")
+        if request.published:
+            _check_none_omitted(request.published, only, partitions)
         self.tasks: dict[str, Task[DigestReport]] = {
             f"{name} digest": partial(_digest_partition, log, name, settled.get(name), request) for name in partitions
         }
@@ -126,14 +139,42 @@ class DigestPlan:
         if self._request.published and report.trusted and not any(digest.end for digest in report.verified):
             problem = "--verify: no digest ends after that of --continue-from"
             raise UsageError(f"{problem}; continue from an earlier digest")
+        _check_empty_digests(self.log, report.verified)
         return report
+
+
+def _check_none_omitted(published: Sequence[Digest], only: str | None, partitions: Iterable[str]) -> None:
+    """Raise unless each audited partition has a digest. The log cannot prove that one was added later (decision 220)."""
+    covered = {digest.partition for digest in published}
+    if only is not None and only not in covered:
+        raise UsageError(f"--verify: has no digest of {only}; choose another file or partition")
+    if omitted := sorted(name for name in partitions if name not in covered):
+        raise CheckFailedError(f"--verify: the file has no digest of {', '.join(omitted)}; {_COMPLETE_THE_FILE}")
+
+
+def _check_empty_digests(log: History, verified: Sequence[Digest]) -> None:
+    """Raise CheckFailedError if a partition has only the digest of no records, which anyone can compute.
+
+    That digest is accepted if the partition's first record is newer than every record that the other digests cover.
+    """
+    covering = [digest for digest in verified if digest.end]
+    empty = {digest.partition for digest in verified} - {digest.partition for digest in covering}
+    for name in sorted(name for name in empty if log.partitions[name].end):
+        began = _read_time(log, name, 0)
+        if not covering or any(_read_time(log, digest.partition, digest.end - 1) >= began for digest in covering):
+            problem = f"the digest of {name} covers none of its {log.partitions[name].end} records"
+            raise CheckFailedError(f"--verify: {problem}; {_COMPLETE_THE_FILE}")
+
+
+def _read_time(log: History, partition: str, position: int) -> int:
+    """Return the sequencing time of the record at a position, or 0 if that is in a lost range."""
+    records = log.records(partition, Position(position), End(position + 1))
+    return next((record.sequencing_time for record in records), 0)
 
 
 def _digest_partition(
     log: History, partition: str, settled: End | None, request: DigestRequest, progress: Progress
 ) -> DigestReport:
-    if partition not in log.partitions:
-        raise CheckFailedError(f"{partition}: has a digest, but the log has no such partition")
     try:
         return _follow_chain(log, partition, settled, request, progress)
     except LogError as error:

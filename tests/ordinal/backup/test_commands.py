@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import json
 import shutil
 import stat
 from collections.abc import Callable
@@ -92,6 +93,23 @@ def test_damaged_backup_is_rejected(ordinal: Command, name: str, content: bytes 
         code, output = ordinal(*command)
         assert (code, output[: len(error)]) == (1, error)
     assert not Path("restored").exists()
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "error"),
+    [
+        ("partitions", {"sym-1": "."}, "partitions: command is in the log or in the manifest, but not in both"),
+        ("config", "../venue.toml", "config: ../venue.toml is not among its files"),
+        ("last_time", 1, "last_time: 1, but the log has "),
+        ("has_all_history", False, "has_all_history: false, but the log has true"),
+    ],
+)
+def test_manifest_must_describe_the_log(ordinal: Command, key: str, value: object, error: str) -> None:
+    path = Path("backup/manifest.json")
+    path.write_text(json.dumps(json.loads(path.read_text()) | {key: value}))
+    for command in (("audit", "backup"), RESTORE):
+        code, output = ordinal(*command)
+        assert (code, output.startswith(f"{path}: {error}")) == (1, True), output
 
 
 def test_backup_that_fails_its_audit_has_no_manifest(ordinal: Command) -> None:

@@ -128,6 +128,49 @@ def test_truncated_log_and_missing_partition_are_evident(ordinal: Command) -> No
     assert ordinal("audit --verify other") == (1, "sym-3: has a digest, but the log has no such partition\n")
 
 
+def test_file_must_have_a_digest_of_every_partition(ordinal: Command) -> None:
+    lines = select_lines(Path("monday").read_text(), "digest")
+    Path("partial").write_text("\n".join(line for line in lines if line.split()[1] not in ("session", "sym-2")))
+    assert ordinal("backup backup")[0] == 0
+    for command in ("audit", "audit backup", "audit --from-checkpoint", "audit --continue-from monday"):
+        code, output = ordinal(f"{command} --verify partial")
+        assert (code, output.partition(";")[0]) == (1, "--verify: the file has no digest of session, sym-2")
+    assert ordinal("audit sym-1 --verify partial")[0] == 0
+
+    # The remedy for a partition that was added later. Repeated lines do no harm.
+    Path("partial").write_text(Path("partial").read_text() + "\n" + Path("monday").read_text())
+    assert ordinal("audit --verify partial") == ordinal("audit --verify monday")
+
+
+def test_empty_digest_does_not_stand_for_a_partition_that_had_records(ordinal: Command) -> None:
+    lines = [line for line in select_lines(Path("monday").read_text(), "digest") if " sym-1 " not in line]
+    Path("empty").write_text("\n".join([*lines, f"digest sym-1 0 {digest_export('sym-1', '')}"]))
+    for command in ("audit", "audit sym-1"):
+        code, output = ordinal(f"{command} --verify empty")
+        assert (code, output.partition(";")[0]) == (1, "--verify: the digest of sym-1 covers none of its 13 records")
+
+
+def test_records_after_the_published_digests_are_named(ordinal: Command) -> None:
+    append_journal(b"later")
+    assert select_lines(ordinal("audit --verify monday")[1], "session:") == [
+        "session: the records from 0 to 2 are in no published digest"
+    ]
+
+
+def test_contradicting_lines_fail(ordinal: Command) -> None:
+    Path("both").write_text(Path("monday").read_text() + f"digest sym-1 13 {'0' * 64}\n")
+    for option in ("--verify", "--continue-from"):
+        assert ordinal(f"audit {option} both") == (
+            1, "both: has two different digests of sym-1 that end at 13; ask their publisher which is right\n",
+        )  # fmt: skip
+
+
+def test_digests_of_another_venue_fail(ordinal: Command) -> None:
+    asyncio.run(write_derived_log(Path("other").absolute(), ORDERS))
+    code, output = ordinal("audit --data other --verify monday")
+    assert (code, "are not those of the published digest" in output) == (1, True)
+
+
 def test_workers_compute_the_same_digests(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
     _, alone = ordinal("audit")
     monkeypatch.setattr("ordinal.history.audit.workers.MIN_RECORDS", 0)
@@ -194,7 +237,7 @@ def test_archives_keep_the_digests_and_removal_needs_a_later_one(ordinal: Comman
         (f"\ndigest sym-1 13 {'0' * 63}\n", "--verify file", "file: line 2 is malformed"),
         ("", "--continue-from absent", "absent: no such file or directory"),
         (f"digest sym-1 13 {'0' * 64}", "sym-2 --verify file", "--verify: has no digest of sym-2"),
-        (f"digest sym-1 12 {'0' * 64}", "--verify file --continue-from monday", "--verify: the digest of sym-1 ends"),
+        (f"digest sym-1 12 {'0' * 64}", "sym-1 --verify file --continue-from monday", "--verify: the digest of"),
         ("", "sym-1 --verify monday --continue-from monday", "--verify: no digest ends after that of --continue-from"),
         ("", "--verify monday --follow", "--follow: not allowed with --verify"),
     ],
