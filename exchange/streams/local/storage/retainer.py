@@ -7,24 +7,26 @@ not change. The default is to keep everything, because an audit needs the input.
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 
 from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE
 from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER
+from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, DamagedBlockError
 from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import Disk, Worker
 from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
-from ordinal.exchange.streams.local.storage.log_table import LoggedStream
+from ordinal.exchange.streams.local.storage.log_table import LoggedStream, LogTable
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
     SegmentBytes,
     encode_index,
     load_index,
+    read_blocks,
     write_archive,
 )
 from ordinal.exchange.streams.retention import (
@@ -96,6 +98,7 @@ def retain(disk: Disk, segment: Segment, retention: Retention, journals: Mapping
     kept = [(0, SEGMENT_HEADER_SIZE if removes else file.size)]
     if removes:
         in_file = SEGMENT_HEADER_SIZE - segment.base
+        kept += [(in_file + offset, in_file + end) for offset, end in _find_epoch_blocks(disk, segment, table)]
         for partition in table.partitions.values():
             for stream in partition.streams.values():
                 first = _find_first_kept(partition.name, stream, retention, journals)
@@ -110,6 +113,16 @@ def retain(disk: Disk, segment: Segment, retention: Retention, journals: Mapping
     if removes:
         write_file(disk, segment.index_path, encode_index(index, table))
     return True
+
+
+def _find_epoch_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterator[tuple[int, int]]:
+    """Yield the log offset range of each block that begins an epoch. A reader without the index needs their names."""
+    for start in (start for start in table.starts if start.offset >= segment.base):
+        with suppress(DamagedBlockError):  # accepted damage must not stop retention
+            for offset, header, block in read_blocks(disk, segment, start.offset):
+                if header.record_count:
+                    break
+                yield offset, offset + len(block)
 
 
 def _find_first_kept(partition: str, stream: LoggedStream, retention: Retention, journals: Mapping[int, int]) -> int:

@@ -1,14 +1,21 @@
 """What an auditor does without Ordinal's code, following docs/reference/formats.md."""
 
 import json
+import struct
 import subprocess
 import sys
+from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgpack
+import zstandard
 
 from tests.tidy.sources import ROOT
 
 READER = ROOT / "examples" / "daily_volume.py"
+STREAM_BOUND = 1
 
 
 def run_reader(backup: Path) -> subprocess.CompletedProcess[str]:
@@ -30,3 +37,74 @@ def digest_export(partition: str, export: str) -> str:
         header = b"".join(it.to_bytes(8, "little", signed=True) for it in numbers) + len(stream).to_bytes(4, "little")
         digest = sha256(digest + header + stream + bytes.fromhex(record["payload"])).digest()
     return digest.hex()
+
+
+class Record(NamedTuple):
+    """A record without its times."""
+
+    partition: str
+    position: int
+    stream: str
+    stream_position: int
+    payload: bytes
+
+    @property
+    def fields(self) -> list[Any]:
+        return msgpack.unpackb(self.payload, strict_map_key=False)
+
+
+def check_manifest(backup: Path) -> dict[str, Any]:
+    """Return a backup's manifest, after comparing the files with it."""
+    manifest = json.loads((backup / "manifest.json").read_text())
+    files = (path for path in backup.rglob("*") if path.is_file() and path.name != "manifest.json")
+    assert {str(path.relative_to(backup)): sha256(path.read_bytes()).hexdigest() for path in files} == manifest["files"]
+    return manifest
+
+
+def read_ranges(segment: Path) -> list[bytes]:
+    """Return each range of consecutive bytes that remains of a segment. The first begins with the segment's header."""
+    if segment.exists():
+        return [segment.read_bytes()]
+    archive = segment.with_suffix(".archive").read_bytes()
+    (rows,) = struct.unpack("<I", archive[-20:-16])
+    ranges: list[bytes] = []
+    end = -1
+    for start, size, offset, compressed_size, _ in struct.iter_unpack("<QIQII", archive[-28 * (rows + 1) : -28]):
+        chunk = zstandard.decompress(archive[offset : offset + compressed_size])
+        ranges.append(ranges.pop() + chunk if start == end else chunk)
+        end = start + size
+    return ranges
+
+
+def read_blocks(log: Path) -> Iterator[tuple[int, int, int, Any]]:
+    """Yield the partition number, first position, record count and body of each block that remains."""
+    for segment in sorted({path.with_suffix(".log") for path in log.glob("segment-*")}):
+        first, *others = read_ranges(segment)
+        for data in (first[24:], *others):
+            offset = 0
+            while offset < len(data):
+                magic, number, position, count, size = struct.unpack_from("<4s2xH4xQ8xII", data, offset)
+                assert magic == b"ORDB"
+                yield number, position, count, msgpack.unpackb(data[offset + 48 : offset + 48 + size])
+                offset += 48 + size
+
+
+def read_records(log: Path) -> Iterator[Record]:
+    """Yield every record that remains in a log, also after retention."""
+    partitions = {number: body[0] for number, _, count, body in read_blocks(log) if not count}
+    streams = {(number, 0): "streams" for number in partitions}
+    for number, first, count, body in read_blocks(log):
+        if not count:
+            continue
+        for stream_number, stream_first, _, payloads, preceding in body:
+            stream = streams[number, stream_number]
+            for index, payload in enumerate(payloads):
+                record = Record(partitions[number], first + preceding + index, stream, stream_first + index, payload)
+                if stream == "streams" and record.fields[0] == STREAM_BOUND:
+                    streams[number, record.fields[1]] = record.fields[2]
+                yield record
+
+
+def select_fields(records: Iterable[Record], stream: str, kind: int) -> list[list[Any]]:
+    """Return the fields of the records of one kind in the streams of one name."""
+    return [record.fields for record in records if record.stream == stream and record.fields[0] == kind]

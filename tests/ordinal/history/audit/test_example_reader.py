@@ -46,11 +46,12 @@ async def test_volumes_follow_trading_days_busts_and_corrections(tmp_path_factor
         await market.tick("2030-01-01T22:00:00")
         await market.order("ACME-1", "S3", "SELL 7 ALFA 990")
         await market.order("BOLT-1", "B4", "BUY 7 ALFA 990")
+        await amend(market, "sym-1", 2, "0")  # a bust belongs to the day of its trade
     copy_logs(market.data, backup, lambda: market.now)
     assert run_reader(backup).stderr == f"{backup}: not a complete backup\n"
     (backup / "manifest.json").touch()
     assert select_lines(run_reader(backup).stdout, "volume") == [
-        "volume 2030-01-01 ALFA 83",
+        "volume 2030-01-01 ALFA 80",
         "volume 2030-01-01 GAMA 1.250",
         "volume 2030-01-02 ALFA 7",
     ]

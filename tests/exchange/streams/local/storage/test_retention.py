@@ -21,6 +21,7 @@ from ordinal.exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.storage.sealed_log import LIMITS, SEALED, files, read_all, retain, write
 from tests.kit.local_streams import Recorder, append, client, open_log, sequencer
 from tests.kit.waiting import until
+from tests.ordinal.history.audit.outsider import read_blocks, read_records
 
 
 async def test_archived_history_reads_back_unchanged(tmp_path: Path) -> None:
@@ -72,6 +73,14 @@ async def test_removal_leaves_little_more_than_the_permanent_records(tmp_path: P
         next(log.stream_records("sym-1", "orders/A/1", 700))
     with pytest.raises(HistoryRemovedError):
         next(log.blocks_of_streams(log.partitions["sym-1"].number, frozenset([orders]), Position(700)))
+
+
+async def test_outsider_reads_the_kept_records_and_their_partition_names(tmp_path: Path) -> None:
+    await write(tmp_path)
+    tape = [record for record in read_records(tmp_path / "log") if record.stream == "tape"]
+    await retain(tmp_path, REMOVE, SEALED)
+    assert next(read_blocks(tmp_path / "log")) == (1, 0, 0, ["sym-1", 1])  # the block that begins the first epoch
+    assert [record for record in read_records(tmp_path / "log") if record.stream == "tape"] == tape != []
 
 
 async def test_damage_in_a_block_that_removal_has_kept_is_found(tmp_path: Path) -> None:
