@@ -137,8 +137,8 @@ def test_clearing_record_with_the_id_of_the_report_books_nothing(database, tmp_p
     assert (result.booked, result.matched, result.conflicts, booked(books)) == (0, 1, 1, [*BOTH, "F3 2 11"])
 
 
-def book_with_release_1_0(database, monkeypatch, report):
-    books = Books(database)
+def book_with_release_1_0(database, monkeypatch, report, profile="generic"):
+    books = Books(database, profile)
     with monkeypatch.context() as patch:
         patch.setattr(messages, "read_fill_group", lambda fields: [])
         books.book(report)
@@ -155,6 +155,14 @@ def test_books_of_release_1_0_stop_if_the_log_cannot_show_that_no_group_was_igno
     with database.write() as connection:  # as after `prune`
         connection.execute(delete(dropcopy_log))
     assert books.consume()[1] == "CONFIG_CHANGED"
+
+
+@on_sqlite
+def test_pruned_books_of_an_ordinal_venue_continue_after_release_1_0(database, monkeypatch):
+    books = book_with_release_1_0(database, monkeypatch, fill("E1", 5, "10.4", "14=5"), "ordinal")
+    with database.write() as connection:
+        connection.execute(delete(dropcopy_log))
+    assert books.consume()[1] is None
 
 
 @pytest.mark.parametrize(
