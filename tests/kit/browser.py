@@ -38,3 +38,10 @@ async def expect_rows(page: Page, selector: str, *rows: str) -> None:
         re.compile("^" + r"\s+".join(map(re.escape, row.split())).replace(r"\*", ".*") + "\t?$") for row in rows
     ]
     await expect(page.locator(selector)).to_have_text(patterns, use_inner_text=True)
+
+
+async def press(page: Page, *buttons: str) -> None:
+    """Press a button of the page, and then those of the dialogs that it opens."""
+    await page.get_by_role("button", name=buttons[0], exact=True).click()
+    for name in buttons[1:]:
+        await page.locator("dialog").get_by_role("button", name=name, exact=True).click()

@@ -13,7 +13,7 @@ import pytest
 from playwright.async_api import Browser, Page, Route, async_playwright, expect
 
 from ordinal import Client
-from tests.kit.browser import FLAGS, expect_rows, find_chromium, watch_page
+from tests.kit.browser import FLAGS, expect_rows, find_chromium, press, watch_page
 from tests.kit.running_game import RunningGame
 from tests.kit.waiting import DEADLINE_S
 
@@ -117,13 +117,6 @@ async def room(game: RunningGame) -> AsyncIterator[Classroom]:
 async def enter_name(phone: Page, name: str) -> None:
     await phone.get_by_label("Your name").fill(name)
     await phone.get_by_role("button", name="Join").tap()
-
-
-async def press(page: Page, *buttons: str) -> None:
-    """Press a button of the page, and then those of the dialogs that it opens."""
-    await page.get_by_role("button", name=buttons[0], exact=True).click()
-    for name in buttons[1:]:
-        await page.locator("dialog").get_by_role("button", name=name, exact=True).click()
 
 
 async def expect_notice(phone: Page, text: str) -> None:
