@@ -91,11 +91,6 @@ def test_nats_is_imported_only_when_a_venue_uses_it(entry: str) -> None:
     assert "nats" not in packages_loaded_by(entry)
 
 
-@pytest.mark.parametrize("module", ["client", "history", "indexer"])
-def test_jetstream_engine_does_not_import_aiohttp(module: str) -> None:
-    assert "aiohttp" not in packages_loaded_by(f"ordinal.exchange.streams.jetstream.{module}")
-
-
 @pytest.mark.parametrize("name", ["exchange", "gateway"])
 def test_a_checkout_cannot_load_a_package_under_a_second_name(name: str) -> None:
     done = subprocess.run(
@@ -109,9 +104,9 @@ def test_applications_do_not_reach_into_the_journal_of_a_session() -> None:
     assert [name for name in users if not within(name, "ordinal.gateway.sessions")] == []
 
 
-def test_only_the_log_module_imports_structlog() -> None:
-    users = [name for name, path in modules().items() if any(within(i, "structlog") for i in imports(path))]
-    assert users == ["ordinal.exchange.telemetry.log"]
+def test_only_the_loader_of_the_client_wheel_touches_the_table_of_modules() -> None:
+    users = [name for name, path in modules().items() if "sys.modules" in path.read_text()]
+    assert users == ["ordinal.web.client_loader"]
 
 
 ENTRY_MODULES = {

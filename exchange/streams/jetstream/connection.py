@@ -14,9 +14,11 @@ from contextlib import suppress
 from typing import Any
 
 import msgspec
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from nats.errors import Error as NatsError
 
 from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.jetstream.nats_library import Client, Msg, NatsError
 from ordinal.exchange.streams.jetstream.servers import (
     CLOSE_TIMEOUT_S,
     PING_INTERVAL_S,

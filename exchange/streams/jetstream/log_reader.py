@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 import zstandard
+from nats.aio.msg import Msg
 
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ReadRun
@@ -28,7 +29,6 @@ from ordinal.exchange.streams.jetstream.fold import (
 )
 from ordinal.exchange.streams.jetstream.log_info import INFO_API, LEASE_S, LogInfo
 from ordinal.exchange.streams.jetstream.messages import FORMAT, Append, NatsLogEntry, decode_attempt
-from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of

@@ -11,11 +11,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from nats.aio.msg import Msg
+
 from ordinal.exchange.streams.api import ReadRun, StreamClientError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_info import decode_api_error
 from ordinal.exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
-from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.telemetry.log import logger

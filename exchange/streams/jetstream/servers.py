@@ -14,11 +14,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 import msgspec
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from nats.errors import Error as NatsError
+from nats.errors import NoServersError
 
 from ordinal.exchange.streams.address import OLDEST_SERVER, JetStreamAddress
 from ordinal.exchange.streams.api import StreamClientError
 from ordinal.exchange.streams.jetstream.log_info import INFO_API, LogInfo
-from ordinal.exchange.streams.jetstream.nats_library import Client, Msg, NatsError, NoServersError
 from ordinal.exchange.streams.jetstream.subjects import Subjects
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of

@@ -10,6 +10,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
 
+from nats.aio.msg import Msg
+
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
@@ -17,7 +19,6 @@ from ordinal.exchange.streams.jetstream.fold import PartitionFold
 from ordinal.exchange.streams.jetstream.log_info import LogInfo
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
-from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of

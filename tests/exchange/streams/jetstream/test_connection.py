@@ -2,8 +2,9 @@
 
 import asyncio
 
+from nats.aio.msg import Msg
+
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.nats_library import Msg
 
 
 async def test_request_waits_as_long_as_replies_keep_arriving(admin: Connection) -> None:
