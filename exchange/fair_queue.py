@@ -37,7 +37,8 @@ class FairQueue:
 
     def count(self, holder: str) -> int:
         """Return the number of a holder's requests that have a turn or wait for one."""
-        return (holder in self._running) + len(self._waiting.get(holder, ()))
+        running = 1 if holder in self._running else 0
+        return running + len(self._waiting.get(holder, ()))
 
     @asynccontextmanager
     async def take_turn(self, holder: str) -> AsyncIterator[None]:

@@ -63,5 +63,10 @@ def format_cell(cell: Cell) -> str:
     """Format a number with three significant digits, or two decimals if it is below one."""
     if cell is None or isinstance(cell, str):
         return cell or ""
-    decimals = 0 if cell >= 100 or cell == 0 else 1 if cell >= 10 else 2
+    if cell >= 100 or cell == 0:
+        decimals = 0
+    elif cell >= 10:
+        decimals = 1
+    else:
+        decimals = 2
     return f"{float(f'{cell:.3g}'):,.{decimals}f}"

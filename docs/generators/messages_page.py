@@ -100,7 +100,12 @@ def messages_page() -> str:
     sections: dict[str, list[str]] = {_SESSION: [], _INBOUND: [], _OUTBOUND: []}
     for msg_type, editions in by_type.items():
         is_admin = next(iter(editions.values())).is_admin
-        section = _SESSION if is_admin else _INBOUND if msg_type in inbound else _OUTBOUND
+        if is_admin:
+            section = _SESSION
+        elif msg_type in inbound:
+            section = _INBOUND
+        else:
+            section = _OUTBOUND
         sections[section].append(_message(editions, is_outbound=section is not _INBOUND))
     frame = {edition: (*parts(HEADER, edition[0]), *parts(TRAILER, edition[0])) for edition in _EDITIONS}
     written = (part for section, texts in sections.items() for part in (section, *texts))
@@ -113,8 +118,12 @@ def _message(editions: Mapping[Edition, Message], is_outbound: bool) -> str:
     ports = [name for port, name in _PORTS.items() if message.msg_type in APPLICATION_MESSAGES[port]]
     only = _describe_editions(editions, _EDITIONS)
     names = " and ".join(ports).replace(" and ", ", ", len(ports) - 2).capitalize()
-    where = [names] * bool(ports) + [f"only in {only}"] * bool(only)
-    heading = f"### {message.name}({message.msg_type})\n\n" + f"{', '.join(where)}.\n\n" * bool(where)
+    where = [names] if ports else []
+    if only:
+        where.append(f"only in {only}")
+    heading = f"### {message.name}({message.msg_type})\n\n"
+    if where:
+        heading += f"{', '.join(where)}.\n\n"
     return heading + _table({edition: it.parts for edition, it in editions.items()}, is_outbound)
 
 
@@ -167,7 +176,8 @@ def _values(tag: int, editions: Iterable[Edition], is_outbound: bool) -> str:
     descriptions = []
     for (value, name), entries in supported.items():
         only = _describe_editions(entries, editions)
-        descriptions.append(f"`{value}` {name.replace('_', ' ').lower()}" + f" ({only})" * bool(only))
+        description = f"`{value}` {name.replace('_', ' ').lower()}"
+        descriptions.append(f"{description} ({only})" if only else description)
     return ", ".join(descriptions)
 
 
@@ -178,8 +188,11 @@ def _describe_editions(supported: Iterable[Edition], among: Iterable[Edition]) -
     only = [_NAMES[version] for version in Version if version in versions] if versions != all_versions else []
     is_extended = {dialect for _, dialect in own} != {dialect for _, dialect in others}
     if not is_extended and (some := [it for it in Version if it in versions and (it, Dialect.STRICT) in others - own]):
-        only = [_NAMES[it] + " extended" * (it in some) for it in Version if it in versions]
-    return " and ".join(only) + (", extended" if only else "extended") * is_extended
+        only = [f"{_NAMES[it]} extended" if it in some else _NAMES[it] for it in Version if it in versions]
+    text = " and ".join(only)
+    if not is_extended:
+        return text
+    return f"{text}, extended" if only else "extended"
 
 
 if __name__ == "__main__":

@@ -164,7 +164,8 @@ class DecoderDriver:
                 self._take_checkpoint(run)
             if run.stream in self._unread_ticks:
                 return
-            for part in (run,) if len(run.payloads) <= _PROGRESS_RECORDS else _split_run(run):
+            parts = (run,) if len(run.payloads) <= _PROGRESS_RECORDS else _split_run(run)
+            for part in parts:
                 self._runner.receive(part)
                 if (now := time.monotonic_ns()) >= self._progress_due_ns:
                     self._progress_due_ns = now + _PROGRESS_INTERVAL_NS

@@ -68,7 +68,11 @@ class BookView(Struct, frozen=True, omit_defaults=True):
     @property
     def status(self) -> str:
         """The trading phase in lowercase, such as `opening_auction`."""
-        return self.phase or ("halted" if self.halted else "delisted" if self.delisted else "continuous")
+        if self.phase:
+            return self.phase
+        if self.halted:
+            return "halted"
+        return "delisted" if self.delisted else "continuous"
 
 
 class PresentBook(Struct, frozen=True):

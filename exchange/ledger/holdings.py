@@ -86,7 +86,8 @@ def record_trade(holdings: Holdings, transaction: Transaction) -> None:
     trade, entries = transaction.operation, transaction.entries
     assert isinstance(trade, TradeExecuted)
     base, is_own = entries[0].asset, trade.buyer == trade.seller
-    for side, account in enumerate((trade.buyer,) if is_own else (trade.buyer, trade.seller)):
+    accounts = (trade.buyer,) if is_own else (trade.buyer, trade.seller)
+    for side, account in enumerate(accounts):
         try:
             holding = holdings[account][base]
         except KeyError:

@@ -222,7 +222,9 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     def sum_collateral(self, account: str) -> dict[str, int]:
         """Return the minor units that an account's short positions lock, by the asset in which they are locked."""
         sums: dict[str, int] = {}
-        for asset, (total, _) in self.accounts[account].balances.items() if self.max_prices else ():
+        if not self.max_prices:
+            return sums
+        for asset, (total, _) in self.accounts[account].balances.items():
             if collateral := self.find_collateral(asset, int(total)):
                 quote = self.contracts[asset].quote
                 sums[quote] = sums.get(quote, 0) + collateral

@@ -451,7 +451,9 @@ def _public_side(side: Side) -> Side:
 
 def publish_trade(trade: Trade) -> PublicTrade:
     """Return a trade without its parties."""
-    aggressor = None if trade.is_auction else _BUY if trade.taker.attributes.side is _BUY else _SELL
+    aggressor = None
+    if not trade.is_auction:
+        aggressor = _BUY if trade.taker.attributes.side is _BUY else _SELL
     return PublicTrade(
         trade.cause, trade.number, trade.transact_time, trade.price, trade.quantity, aggressor, trade.units
     )

@@ -6,7 +6,7 @@ Prices and quantities are decimals, and not ticks and lots, because an instrumen
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from decimal import Context, Decimal, localcontext
+from decimal import Decimal, localcontext
 from heapq import nlargest
 from itertools import accumulate
 
@@ -14,6 +14,7 @@ import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.trade_window import TradeKey
+from ordinal.exchange.records.amounts import EXACT
 from ordinal.exchange.records.trading.market_data import MarkChanged, PublicTrade
 from ordinal.exchange.records.trading.trade_tape import TradeAmended
 from ordinal.times import SECOND_NS, UtcNs
@@ -27,7 +28,6 @@ PRICES_PER_MINUTE = 100
 
 _MINUTE_NS = 60 * SECOND_NS
 _PART = "marks"
-_EXACT = Context(prec=100)
 _ZERO = Decimal(0)
 
 
@@ -57,7 +57,7 @@ class _RecentTrades(msgspec.Struct, array_like=True):
     def add(self, trades: Iterable[PublicTrade]) -> None:
         """Include the next trades. The loop calls no function for most of them, because it runs for every trade."""
         minutes = self.minutes
-        with localcontext(_EXACT):
+        with localcontext(EXACT):
             for trade in trades:
                 if not minutes or not 0 <= trade.time - minutes[-1].start < _MINUTE_NS:
                     self._start_minute(trade)
@@ -87,7 +87,7 @@ class _RecentTrades(msgspec.Struct, array_like=True):
         if minute is None:
             return
         tick, tick_decimals, lot, lot_decimals = record.units
-        with localcontext(_EXACT):
+        with localcontext(EXACT):
             for ticks, lots in ((record.price, record.quantity), (record.old_price, -record.old_quantity)):
                 price, change = Decimal(ticks * tick).scaleb(-tick_decimals), Decimal(lots * lot).scaleb(-lot_decimals)
                 minute.volumes[price] = minute.volumes.get(price, _ZERO) + change
@@ -96,7 +96,7 @@ class _RecentTrades(msgspec.Struct, array_like=True):
 
     def find_mark(self, symbol: str) -> MarkChanged:
         """Return the mark of the latest minutes that have as much volume as the busiest ones."""
-        with localcontext(_EXACT):
+        with localcontext(EXACT):
             sizes = [sum(minute.volumes.values(), _ZERO) for minute in self.minutes]
             needed = sum(nlargest(BUSIEST_MINUTES, sizes))
             count, volume = next(it for it in enumerate(accumulate(reversed(sizes)), 1) if it[1] >= needed)

@@ -143,10 +143,11 @@ def _count_lots(side: BookSide) -> int:
 
 def _list_collected(instrument: TradedInstrument) -> list[Order]:
     """Return the orders that last only for the auction: those in the book, then the market orders outside it."""
-    in_book = [
-        order
-        for order in (instrument.book.orders() if instrument.has_auction_orders else ())
-        if order.attributes.order_type == MARKET or order.attributes.time_in_force in (AT_THE_OPENING, AT_THE_CLOSE)
-    ]
+    in_book = []
+    if instrument.has_auction_orders:
+        for order in instrument.book.orders():
+            attributes = order.attributes
+            if attributes.order_type == MARKET or attributes.time_in_force in (AT_THE_OPENING, AT_THE_CLOSE):
+                in_book.append(order)
     outside = [*instrument.waiting.market_buys.orders(), *instrument.waiting.market_sells.orders()]
     return in_book + sorted(outside, key=lambda order: order.position)

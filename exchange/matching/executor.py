@@ -101,7 +101,12 @@ class Executor:
             self._cancel_through_band(instrument, order, opposite, limit)
             band_limit = restrict_to_band(instrument, opposite, limit)
         options, traded = attributes.options, 0
-        minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
+        if time_in_force == FILL_OR_KILL:
+            minimum = order.leaves
+        elif options is not None:
+            minimum = options.min_qty
+        else:
+            minimum = 0
         spends_cash = attributes.side is Side.BUY or instrument.max_price is not None
         # The funds of such an order are its only bound.
         is_limited = attributes.order_type == MARKET and spends_cash and order.participant in self._market.credit

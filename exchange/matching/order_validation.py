@@ -162,7 +162,10 @@ def validate_options(attributes: OrderAttributes, named: OrderOptions, now: UtcN
     order_type, time_in_force = attributes.order_type, attributes.time_in_force
     if options.post_only and (order_type != LIMIT or time_in_force not in RESTING):
         return RejectReason.UNSUPPORTED_TERM
-    if bool(options.expire_time) + bool(options.expire_date) != (time_in_force == GOOD_TILL_DATE):
+    if options.expire_time and options.expire_date:
+        return RejectReason.INVALID_EXPIRY
+    has_expiry = options.expire_time != 0 or options.expire_date != 0
+    if has_expiry != (time_in_force == GOOD_TILL_DATE):
         return RejectReason.INVALID_EXPIRY
     if 0 < named.expire_time <= now or 0 < named.expire_date < today:
         return RejectReason.INVALID_EXPIRY

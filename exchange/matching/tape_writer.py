@@ -356,7 +356,9 @@ class TapeWriter:
     def write_indicated(self, symbol: str, outcome: AuctionPrice | None) -> None:
         """Write an AuctionIndicated. It takes no ordinal."""
         price, volume, surplus = outcome or (None, 0, 0)
-        side = None if not surplus else Side.BUY if surplus > 0 else Side.SELL
+        side = None
+        if surplus:
+            side = Side.BUY if surplus > 0 else Side.SELL
         quantities = pack_notional(volume), pack_notional(abs(surplus))
         self._append(AuctionIndicated(*self._header(), symbol, price, *quantities, side), 0)
 

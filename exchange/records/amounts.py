@@ -1,5 +1,6 @@
 """Amounts of money: integers in the minor units of an asset. With a scale of 2, 1050 is 10.50."""
 
+from decimal import Context
 from typing import Annotated
 
 import msgspec
@@ -11,6 +12,9 @@ MAX_AMOUNT = 2**127 - 1
 
 EXACT_DECIMALS = 2 * MAX_SCALE
 """An exact amount is an integer with this many decimal places, which can represent any price times any quantity."""
+
+EXACT = Context(prec=200)
+"""A decimal context with enough digits for the product of any amount and any price."""
 
 Scale = Annotated[int, msgspec.Meta(ge=0, le=MAX_SCALE)]
 """A number of decimal places."""

@@ -22,7 +22,9 @@ def to_date_number(day: int) -> int:
     centuries, quarter_days = divmod(4 * (day + 719_468) + 3, 146_097)
     years, quarter_days = divmod(quarter_days | 3, 1_461)
     month, fifth_days = divmod(quarter_days // 4 * 5 + 2, 153)
-    year = 100 * centuries + years + (month >= 10)
+    year = 100 * centuries + years
+    if month >= 10:  # January and February
+        year += 1
     return year * 10_000 + ((month + 2) % 12 + 1) * 100 + fifth_days // 5 + 1
 
 

@@ -139,7 +139,8 @@ class DropCopyFeedState:
                     message, copied = stream.wrap(position, session, stream.report(record, session)), record
             elif isinstance(record, _StatusResponse) and record.session == self._name:
                 message = self._render(stream, position, record)
-                self.completed_requests += position >= counted and not isinstance(record, OrderListed)
+                if position >= counted and not isinstance(record, OrderListed):
+                    self.completed_requests += 1
             elif isinstance(record, NotDelivered) and scopes.latest.reads(name):
                 message = self._render(stream, position, record)
             elif scopes.has_settlement(record, name):
@@ -186,7 +187,8 @@ class DropCopyFeedState:
         if isinstance(record, MassCanceled):
             return self._mass_cancels.on_record(stream, position, record, scope)
         report = self._mass_status.on_record(stream.symbol_partition, record, MonotonicNs(0))
-        self.completed_requests += report is not None
+        if report is not None:
+            self.completed_requests += 1
         return report
 
     def render_resend(self, name: str, position: int, record: UserFeedPayload, dialect: str, replayed: bool) -> Message:

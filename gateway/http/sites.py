@@ -44,7 +44,10 @@ class Site(NamedTuple):
 
 def list_hosts(configured: Iterable[str], tls: TlsEntry | None = None) -> frozenset[str]:
     """Return the names of a port: those of its config, and those for which it has a certificate. Raises OSError."""
-    return frozenset(map(str.lower, (*configured, *(() if tls is None else list_certificate_names(tls)))))
+    names = list(configured)
+    if tls is not None:
+        names += list_certificate_names(tls)
+    return frozenset(map(str.lower, names))
 
 
 def protect_site(application: web.Application, site: Site) -> None:

@@ -225,7 +225,8 @@ class _Statement:
 
     def _write_balances(self, row_type: str) -> None:
         accounts = self._state.accounts
-        for name in sorted(accounts if self._account is None else accounts.keys() & {self._account}):
+        selected = accounts if self._account is None else accounts.keys() & {self._account}
+        for name in sorted(selected):
             for asset, (total, held) in sorted(accounts[name].balances.items()):
                 self._writer.writerow(self._build_row(row_type, name, asset, total, held))
 

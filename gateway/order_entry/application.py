@@ -192,7 +192,8 @@ class OrderEntryHandler(SessionHandler):
             if not message.fields.keys().isdisjoint(echo_tags):
                 request = add_echo(targets if isinstance(targets, str) else targets[0], request, message, echo_tags)
             payload = encode(_hold(request, message) if holds_requests else request)
-            for partition in (targets,) if isinstance(targets, str) else targets:
+            partitions = (targets,) if isinstance(targets, str) else targets
+            for partition in partitions:
                 if partition in staged:
                     staged[partition][1].append(payload)
                 else:

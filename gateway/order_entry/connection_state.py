@@ -102,7 +102,9 @@ class SessionConnectionState:
         if latest is None:
             return []
         payload = encode(DisconnectCompleted(sequence_index, last_number, latest.canceled_for, latest.good_till_cancel))
-        lagging = [*self._lagging(), *(self.unanswered if timed_out else ())]
+        lagging = list(self._lagging())
+        if timed_out:
+            lagging += self.unanswered
         due = [partition for partition in lagging if self._completed.get(partition, 0) < latest.canceled_for]
         self._completed |= dict.fromkeys(due, latest.canceled_for)
         return [(partition, payload) for partition in due]

@@ -137,7 +137,8 @@ async def read_runs_between(
         record = decode_journal_record(payload)
         runs = record.runs if isinstance(record, MessagesSent) else []
         for number, run in enumerate(runs, 1):
-            yield run, position + (number == len(runs))
+            next_position = position + 1 if number == len(runs) else position
+            yield run, next_position
 
 
 async def read_retained(

@@ -584,7 +584,8 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
     passwords = {str(table.get("comp_id")): table.pop("password") for table in body.session if "password" in table}
     hashes = body.password_hashes | (await _find_hashes(context, passwords) if passwords else {})
     given_hashes = body.password_hashes.items()
-    if problems := [Problem(f"passwords.{name}", it) for name, text in given_hashes if (it := find_hash_problem(text))]:
+    problems = [Problem(f"passwords.{name}", it) for name, text in given_hashes if (it := find_hash_problem(text))]
+    if problems:
         raise InvalidKeysError(problems)
     if find_guarded_host(context.venue) is not None:
         await context.run_hash(check_demo_credentials, replace(context.venue, password_hashes=body.password_hashes))

@@ -33,7 +33,8 @@ async def publish_news(context: Context, parameters: Request, body: PublishNews)
     """Send a news item to some participants, or to all and to the public. It cannot be changed or withdrawn."""
     item_id = await context.news.publish(body, context.who, context.idempotency_key)
     count = len(set(body.participants or ()))
-    recipients = f"{count} participant{'s' * (count > 1)}" if count else "all"
+    noun = "participant" if count == 1 else "participants"
+    recipients = f"{count} {noun}" if count else "all"
     return NewsResult(f"news {item_id} sent to {recipients}", id=item_id)
 
 

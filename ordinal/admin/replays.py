@@ -218,7 +218,9 @@ class FindTradePrice(_Query, frozen=True):
 
 def _find_trade(log: History, partition: str, cause: Position, number: int) -> trade_tape.Trade | None:
     end = log.partitions[partition].end
-    for run in log.runs(partition, cause, end, trade_tape.STREAM.__eq__) if cause < end else ():
+    if cause >= end:
+        return None
+    for run in log.runs(partition, cause, end, trade_tape.STREAM.__eq__):
         for record in map(trade_tape.decode_tape, run.payloads):
             if record.cause > cause:
                 return None

@@ -126,7 +126,9 @@ class VenueWriter:
         plan, problems = await self.plan(wanted, who, why), []
         halted = await lock_halts(peer, {interruption.partition for interruption in plan.interruptions})
         for symbol, _, changes in plan.interruptions:
-            for key, _, old, new in () if symbol in halted else changes:
+            if symbol in halted:
+                continue
+            for key, _, old, new in changes:
                 action = "delisting" if old is None else f"changing {old} to {new}"
                 explanation = explain_halt(self._venue, self._data_dir, symbol)
                 problems.append(Problem(key, f"{action} {explanation}", is_conflict=True))

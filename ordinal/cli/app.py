@@ -266,7 +266,9 @@ def trace(
             print("\n".join(json.dumps({"order_id": match.order_id, **entry.to_json()}) for entry in traced))
             continue
         if match.order_id != identifier:
-            print("\n" * bool(number) + str(match), flush=True)
+            if number:
+                print()
+            print(match, flush=True)
         print_trace(traced, units, console())
 
 

@@ -100,7 +100,9 @@ def apply(
     except msgspec.ValidationError as error:
         raise ConfigError(f"{source}: {reason_of(error)}") from error
     request = msgspec.structs.replace(request, why=build_attribution(by, why).why)
-    changed = [] if files else None if url else _compare_with_start(config, data)
+    changed: list[str] | None = []
+    if not files:
+        changed = None if url else _compare_with_start(config, data)
     if changed:
         remedy = "; `ordinal admin token` adds or revokes a token at once" if "tokens" in changed else ""
         print(f"{config}: {', '.join(changed)}: changed, but applied only by a restart{remedy}", file=sys.stderr)
@@ -126,7 +128,9 @@ def _list_start_tables(config: Path) -> list[str]:
     """Return the tables of a config and its credentials file that only a start reads."""
     text = parse_toml(config)
     credentials_file = _find_credentials(config, text.get("venue", {}))
-    names = [*text, *(parse_toml(credentials_file) if credentials_file.exists() else ())]
+    names = list(text)
+    if credentials_file.exists():
+        names += parse_toml(credentials_file)
     return [name for name in names if name not in (*_ENTITY_TABLES, "venue", "schedule", "passwords")]
 
 
@@ -239,7 +243,8 @@ def _format_table(path: str, table: Mapping[str, Any]) -> Iterator[str]:
             yield f"{_format_key(key)} = {_format_value(value)}"
     for key, value in nested.items():
         name = f"{path}{_format_key(key)}"
-        for each in value if isinstance(value, list) else [value]:
+        items = value if isinstance(value, list) else [value]
+        for each in items:
             yield from ("", f"[[{name}]]" if isinstance(value, list) else f"[{name}]")
             yield from _format_table(f"{name}.", each)
 

@@ -399,7 +399,8 @@ def _load(file: Path, db: str | None, connect: str | None = None, http: str | No
     # "demo" is the published password of the example config.
     if config.source.password not in (None, "demo") or (db is None and _URL_PASSWORD.search(config.database)):
         warn_if_readable(file, "a password")
-    if (tls := config.source.tls) is not None and (key := tls.key or tls.certificate) is not None:
+    tls = config.source.tls
+    if tls is not None and (key := tls.key or tls.certificate) is not None:
         warn_if_readable(Path(key), "a private key")
     return config
 

@@ -71,8 +71,9 @@ async def _look_up(
     """
     deferred = set(numbered[_SAMPLE:]) - set(numbered[:: -(len(numbered) // _SAMPLE + 1)])
     uses = [[] if it in deferred else await _find_uses(ledger, item.reference or "") for it, item in enumerate(batch)]
-    for index in sorted(deferred) if any(uses) else ():
-        uses[index] = await _find_uses(ledger, batch[index].reference or "")
+    if any(uses):
+        for index in sorted(deferred):
+            uses[index] = await _find_uses(ledger, batch[index].reference or "")
     return uses
 
 

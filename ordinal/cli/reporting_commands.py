@@ -82,7 +82,8 @@ def messages(
         entries: Iterable[MessageLogEntry] = read_session(directories, session)
         if grep is not None:
             entries = search_messages(entries, grep)
-        for entry in entries if last is None else deque(entries, last):
+        shown = entries if last is None else deque(entries, last)
+        for entry in shown:
             print(json.dumps(entry_to_json(entry)) if as_json else format_entry(entry, raw))
             is_empty = False
     except OSError as error:
@@ -123,7 +124,12 @@ def export(
     check_format(file_format)
     cut = None if after is None else parse_cut(after)
     with _open_tape(config, data, port_base, day, cut, all_days) as tape, progress_bars() as progress:
-        label = ["all"] if all_days else [] if tape.day is None else [str(tape.day)]
+        if all_days:
+            label = ["all"]
+        elif tape.day is None:
+            label = []
+        else:
+            label = [str(tape.day)]
         if cut is not None:
             label += ["after", *(str(cut[partition]) for partition in sorted(cut))]
         if participant is None:

@@ -293,7 +293,12 @@ class AsyncClient:
 
         The default is 100. Logs a warning, once per client, if that default or retention leaves out older fills.
         """
-        wanted = _DEFAULT_FILLS + 1 if limit is ... else sys.maxsize if limit is None else limit
+        if limit is ...:
+            wanted = _DEFAULT_FILLS + 1
+        elif limit is None:
+            wanted = sys.maxsize
+        else:
+            wanted = limit
         fills = make_rows(Fill, [])
         cursor, is_removed = None, False
         while len(fills) < wanted:
@@ -390,7 +395,12 @@ class AsyncClient:
         if limit is not ... and limit is not None and limit < 1:
             raise ApiError("invalid_request", f"limit: {limit} is not allowed; allowed: 1 or more, or None for all")
         is_default_limit = limit is ... and start is None
-        wanted = _DEFAULT_ROWS + 1 if is_default_limit else sys.maxsize if limit is ... or limit is None else limit
+        if is_default_limit:
+            wanted = _DEFAULT_ROWS + 1
+        elif limit is ... or limit is None:
+            wanted = sys.maxsize
+        else:
+            wanted = limit
         query["start"] = format_bound("start", "1970-01-01" if start is None else start)
         if end is not None:
             query["end"] = format_bound("end", end)

@@ -38,7 +38,9 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
             errors.extend(check_one_of(f"partition.{name}.home", partition.home, sequencers))
     for name, projection in venue.projections.items():
         errors.extend(check_one_of(f"projection.{name}.partition", projection.partition, symbol + user))
-        targets = (projection.partition, *(user if projection.partition in symbol else ()))
+        targets = [projection.partition]
+        if projection.partition in symbol:
+            targets += user
         errors.extend(check_one_of(f"projection.{name}.into", projection.into, targets))
 
 
@@ -101,7 +103,9 @@ def _colocated_replicas(process: Process) -> list[tuple[str, str | None]]:
 
 
 def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[tuple[str, str]]:
-    for kind in (INDEXER if venue.jetstream else "sequencer", "ledger" if venue.is_ledger_only else "gateway"):
+    log_kind = INDEXER if venue.jetstream else "sequencer"
+    input_kind = "ledger" if venue.is_ledger_only else "gateway"
+    for kind in (log_kind, input_kind):
         if kind not in running:
             yield "process", f"no process runs {kind}; add at least one"
     homes = {partition.home for partition in venue.partitions.values()}
@@ -189,7 +193,8 @@ def check_plain_tcp(venue: Venue, allowed: bool, errors: ConfigErrors) -> None:
     public = {"venue.public_host": venue.public_host} if venue.public_host else {}
     if public and not any("public" in process.ports for process in venue.processes.values()):
         errors.add("venue.public_host", "unused; give a monitor a public_port, or remove it")
-    for key, host in (({"venue.host": venue.host} if venue.host else nodes) | public).items():
+    own_hosts = {"venue.host": venue.host} if venue.host else nodes
+    for key, host in (own_hosts | public).items():
         if venue.tls is None and not allowed and not is_loopback(host):
             others = "a loopback address such as 127.0.0.1, a table [tls], or venue.plain_tcp = true (--plain-tcp)"
             errors.add(key, f"{format_value(host)} is not allowed with plain TCP; allowed: {others}")

@@ -106,16 +106,19 @@ def check_entities(state: VenueState, given: Entities, facts: VenueFacts, is_par
         *_check_rebates(state, given),
     ]
     references = References(state, given)
-    for account in () if is_partial else given.accounts:
-        problems += check_one_of(f"account[{account.name}].participant", account.participant, references.participants)
     if not is_partial:
+        owners = references.participants
+        for account in given.accounts:
+            problems += check_one_of(f"account[{account.name}].participant", account.participant, owners)
         problems += _check_participant_tables(state, given, facts)
-    for token in () if is_partial else given.tokens:
-        if token.participant is not None:
-            problems += check_one_of(f"token[{token.name}].participant", token.participant, references.participants)
+        for token in given.tokens:
+            if token.participant is not None:
+                problems += check_one_of(f"token[{token.name}].participant", token.participant, owners)
     for session in given.sessions:
         unresolved = list(references.check(session))
-        found = [*_check_deployment(session, facts), *(() if is_partial else unresolved)]
+        found = list(_check_deployment(session, facts))
+        if not is_partial:
+            found += unresolved
         problems += (Problem(f"session[{session.comp_id}].{each.key}", each.message) for each in found)
         if not found and not unresolved:
             problems += _check_size(references.build_record(session, "-"), facts)
@@ -204,9 +207,10 @@ def _check_participants(given: Entities, facts: VenueFacts) -> Iterator[Problem]
             yield Problem(f"{key}.credit_check", message, is_conflict=True)
         if participant.credit_check and facts.has_ledger and not facts.supports_credit:
             yield Problem(f"{key}.credit_check", "true requires the risk decoder; add the role risk:clearing:a")
-        for name in () if facts.has_ledger else ("credit_check", "credit_lines", "opening_balances"):
-            if getattr(participant, name):
-                yield Problem(f"{key}.{name}", _NEEDS_LEDGER)
+        if not facts.has_ledger:
+            for name in ("credit_check", "credit_lines", "opening_balances"):
+                if getattr(participant, name):
+                    yield Problem(f"{key}.{name}", _NEEDS_LEDGER)
 
 
 def _check_rebates(state: VenueState, given: Entities) -> Iterator[Problem]:
@@ -228,7 +232,9 @@ def _check_own_rates(
 ) -> Iterator[Problem]:
     """Check a participant's rates against the rebates that any other participant gets, and against its own."""
     key, makers, takers = f"participant[{participant.name}]", participant.maker_fees, participant.taker_fees
-    for each in instruments if makers or takers else ():
+    if not makers and not takers:
+        return
+    for each in instruments:
         maker, taker = (own.get(each.symbol, own.get(ALL_SYMBOLS)) for own in (makers, takers))
         if taker is not None:
             remedy = f"raise its rate for {each.symbol}, or give that instrument's rebate only to named participants"
@@ -265,7 +271,9 @@ def _check_participant_tables(state: VenueState, given: Entities, facts: VenueFa
             for symbol in getattr(participant, table):
                 if symbol != ALL_SYMBOLS:
                     yield from check_one_of(f"{key}.{table}", symbol, instruments)
-        for table in ("credit_lines", "opening_balances") if facts.has_ledger else ():
+        if not facts.has_ledger:
+            continue
+        for table in ("credit_lines", "opening_balances"):
             for asset, amount in getattr(participant, table).items():
                 scale = state.assets[asset].asset.scale if asset in state.assets else given_scales.get(asset)
                 mantissa, decimals = parse_decimal(amount)
@@ -407,9 +415,9 @@ def _check_assets(state: VenueState, given: Entities, facts: VenueFacts) -> Iter
             yield Problem(f"{key}.lot", f"{problem}; allowed: at most {scales[base]}, the scale of the asset")
         if instrument.max_price is not None:
             yield from _check_collateral(key, instrument, instrument.max_price, scales[quote], facts)
-    if (new := scales.keys() - state.assets.keys()) and (
-        count := len(new.union(state.assets, facts.booked_scales))
-    ) > facts.ledger_assets:
+    new = scales.keys() - state.assets.keys()
+    count = len(new.union(state.assets, facts.booked_scales))
+    if new and count > facts.ledger_assets:
         message = f"{facts.ledger_assets} is too small; allowed: at least {count}, one per asset"
         yield Problem("limits.ledger_assets", message, is_conflict=True)
 

@@ -47,7 +47,8 @@ def add_layout(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
     layout = str(venue.get("layout")) if str(venue.get("layout")) in _PROCESSES else "standard"
     home = _PROCESSES[layout]["sequencer"]
     names = (DEFAULT_SYMBOL_PARTITION, DEFAULT_USER_PARTITION, *declared, *_list_named_partitions(text))
-    tables = {name: declared.get(name, {}) for name in (*names, *([CLEARING] if text.get("asset") else []))}
+    all_names = [*names, CLEARING] if text.get("asset") else names
+    tables = {name: declared.get(name, {}) for name in all_names}
     partitions = {name: {"home": home} | it if isinstance(it, dict) else it for name, it in tables.items()}
     base = venue.get("port_base")
     if not isinstance(base, int) or not 1 <= base <= 65535 - max(PORT_OFFSETS.values()):
@@ -88,7 +89,10 @@ def _list_groups(
     symbol = PartitionKind.SYMBOL.select(partitions)
     matching = [f"{kind}:{name}" for kind in ("matcher", "partitioner", "clock") for name in symbol]
     following = [*(f"marketdata:{name}" for name in symbol), *(f"{PROJECTION}:{name}" for name in projections)]
-    services = _Group(["gateway", "monitor"], ["market_data", "http", *(["public"] if has_public_port else [])])
+    service_ports = ["market_data", "http"]
+    if has_public_port:
+        service_ports.append("public")
+    services = _Group(["gateway", "monitor"], service_ports)
     if CLEARING in partitions:
         following += [f"clearer:{name}" for name in symbol]
         following += [f"{kind}:{CLEARING}" for kind in ("transactor", "risk", "clock")]

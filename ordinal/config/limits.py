@@ -109,7 +109,8 @@ def check_limits(limits: LimitTable, errors: ConfigErrors) -> None:
     """Check each limit against the limits that it depends on."""
     streams, http = limits.select(StreamLimits), limits.select(HttpLimits)
     _check_tick_interval(limits, errors)
-    if (stale_ms := limits.select(SupervisionLimits).stale_after_ms) < (least_ms := 2 * streams.delivery_interval_ms):
+    stale_ms, least_ms = limits.select(SupervisionLimits).stale_after_ms, 2 * streams.delivery_interval_ms
+    if stale_ms < least_ms:
         errors.add("limits.stale_after_ms", f"{stale_ms} is too small; allowed: at least {least_ms}")
     market_data = limits.select(MarketDataLimits)
     if market_data.conflation_ms > (longest_ms := market_data.market_data_stale_ms // 2):

@@ -476,5 +476,6 @@ def _table_at(location: tuple[str | int, ...]) -> type[BaseModel]:
     for part in location:
         if isinstance(part, str):
             annotation = table.model_fields[part].annotation
-            table = (*get_args(annotation), annotation)[0]  # unwraps `T | None` and `tuple[T, ...]`
+            arguments = get_args(annotation)
+            table = arguments[0] if arguments else annotation  # unwraps `T | None` and `tuple[T, ...]`
     return table  # type: ignore[no-any-return]

@@ -148,8 +148,15 @@ def assess_health(facts: Facts, config: DropCopyConfig, now: UtcNs) -> Ingestion
         *(_check_consumer(consumers.get(name, ConsumerFacts(name)), facts, config, now) for name in config.consumers),
     )
     failing = {check.name for check in checks if check.code}
+    status: Literal["ok", "degraded", "failed"]
+    if failing - {"reporting"}:
+        status = "failed"
+    elif failing:
+        status = "degraded"
+    else:
+        status = "ok"
     return IngestionHealth(
-        "failed" if failing - {"reporting"} else "degraded" if failing else "ok",
+        status,
         checks,
         facts.source.last_position,
         facts.consumers,

@@ -217,7 +217,8 @@ class _Trial:
             self.result.positions = read_positions(connection, self._config)
             facts = read_facts(connection)
         # Health gives one reason per component, and an unmatched amendment hides the others.
-        for variant in (facts, replace(facts, pending_amendment=None)) if facts.pending_amendment else (facts,):
+        variants = (facts, replace(facts, pending_amendment=None)) if facts.pending_amendment else (facts,)
+        for variant in variants:
             checks = assess_health(variant, self._config, now).checks
             self.result.gate_reasons += (f"{it.code}: {it.reason}" for it in checks if it.code and it.name == "trades")
         self.result.stops = list(self._groups.values())

@@ -396,4 +396,4 @@ def _next_seq_num(message: str, current: int) -> int:
     number = parse_unsigned(text.encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
     if values.get(Tag.POSS_DUP_FLAG) == "Y" or number < 0:
         return current
-    return number + (not is_reset)
+    return number if is_reset else number + 1

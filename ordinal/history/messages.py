@@ -128,7 +128,8 @@ def describe_entry(entry: MessageLogEntry, is_raw: bool) -> str:
     if entry.kind is ChunkKind.EVENT:
         return _escape(entry.data)
     if entry.is_garbled or is_raw:
-        return f"{'garbled ' * entry.is_garbled}{_format_raw(entry.data)}"
+        prefix = "garbled " if entry.is_garbled else ""
+        return prefix + _format_raw(entry.data)
     msg_type = _find_value(entry, Tag.MSG_TYPE)
     omitted = _OMITTED_TAGS if msg_type == LOGON else _OMITTED_TAGS + _LOGON_ONLY_TAGS
     fields = (_format_field(tag, value) for tag, value in split_message(entry.data) if tag not in omitted)

@@ -289,7 +289,8 @@ class _Search:
         if payload is None:
             return
         if record.stream == self._user_stream or (is_home and record.stream == trade_tape.STREAM):
-            for response in split_tape_record(payload) if isinstance(payload, Trade | TradeAmended) else (payload,):
+            responses = split_tape_record(payload) if isinstance(payload, Trade | TradeAmended) else (payload,)
+            for response in responses:
                 if isinstance(response, TapeRecord):
                     self._on_response(partition, record, payload.kind.name.lower(), response)
         elif (

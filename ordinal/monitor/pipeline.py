@@ -91,7 +91,13 @@ class EventLog:
                 self._down.remove(name)
                 self._add(now, "info", name, f"{name} is running again")
         if health.status != self._health and (self._health or health.status != FAILED):  # a venue starts as failed
-            severity: Severity = "info" if health.status == OK else "error" if health.status == FAILED else "warning"
+            severity: Severity
+            if health.status == OK:
+                severity = "info"
+            elif health.status == FAILED:
+                severity = "error"
+            else:
+                severity = "warning"
             self._add(now, severity, None, f"health is {health.status}")
             self._health = health.status
 
@@ -113,7 +119,8 @@ class EventLog:
         """Detect a restart by a new start time."""
         restarts = self.processes[name].restarts if name in self.processes else 0
         if result.status is not None:
-            restarts += self._started.get(name, result.status.started) != result.status.started
+            if self._started.get(name, result.status.started) != result.status.started:
+                restarts += 1
             self._started[name] = result.status.started
         return ProcessRow(name, result.status is not None, restarts, None)
 
@@ -292,7 +299,9 @@ class _StageBuilder:
             return self._describe(name, process, None, None)
         rate = 0.0
         for row in status.sessions:
-            number = (row.next_in if inbound else row.next_out) if row.connected else None
+            number = None
+            if row.connected:
+                number = row.next_in if inbound else row.next_out
             rate += self._measure_rate((name, row.name, inbound), status, number) or 0
         in_flight = sum(row.in_flight for row in status.sessions) if inbound else None
         return self._describe(name, process, round(rate, 1), in_flight)
@@ -328,7 +337,13 @@ class _StageBuilder:
         self, name: str, process: str, rate: float | None, lag: int | None, role: Role = _NO_ROLE
     ) -> Component:
         check = self._checks[name]
-        state: Literal["ok", "degraded", "down"] = "down" if not check.alive else "degraded" if check.reason else "ok"
+        state: Literal["ok", "degraded", "down"]
+        if not check.alive:
+            state = "down"
+        elif check.reason:
+            state = "degraded"
+        else:
+            state = "ok"
         return Component(name, process, role.partition, role.tag, state, check.reason, rate, lag)
 
     def _measure_rate(self, key: Hashable, status: ProcessStatus | None, count: int | None) -> float | None:

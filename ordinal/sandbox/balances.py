@@ -2,13 +2,13 @@
 
 from collections import Counter
 from collections.abc import Callable
-from decimal import Context, Decimal
+from decimal import Decimal
 from pathlib import Path
 
 import msgspec
 
 from ordinal.api.errors import ApiError
-from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
+from ordinal.exchange.records.amounts import EXACT, EXACT_DECIMALS, Amount
 from ordinal.files import write_private_file
 from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked, Holding
 from ordinal.gateway.public_api.source import MarketDataSource
@@ -18,7 +18,6 @@ from ordinal.web.valuation import Valuer
 
 MAX_DEPOSITS = 10_000
 """Maximum pairs of a participant and an asset that have had a deposit."""
-_EXACT = Context(prec=200)
 
 _Deposits = dict[str, dict[str, Decimal]]
 
@@ -38,7 +37,7 @@ class SandboxValuer(Valuer):
         own = self._deposits.get(participant, {})
         if asset not in own and sum(map(len, self._deposits.values())) >= MAX_DEPOSITS:
             raise ApiError("too_large", f"the sandbox has deposits for {MAX_DEPOSITS} balances; reset it")
-        self._deposits[participant] = own | {asset: _EXACT.add(own.get(asset, 0), amount)}
+        self._deposits[participant] = own | {asset: EXACT.add(own.get(asset, 0), amount)}
         write_private_file(self._file, msgspec.json.encode(self._deposits).decode())
 
     async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Booked:
@@ -53,14 +52,14 @@ class SandboxValuer(Valuer):
         deposits, balances = self._deposits.get(participant, {}), {}
         for asset in sorted({*traded, *deposits}):
             deposited = deposits.get(asset, Decimal(0))
-            total = _format(_EXACT.add(deposited, _EXACT.scaleb(traded[asset], -EXACT_DECIMALS)))
+            total = _format(EXACT.add(deposited, EXACT.scaleb(traded[asset], -EXACT_DECIMALS)))
             balances[asset] = Balance(total, "0", "0", total, "0", _format(deposited))
         return Booked(Balances(participant, balances), {}, {}, None, holdings)
 
 
 def _format_exact(amount: Amount) -> str:
-    return _format(_EXACT.scaleb(int(amount), -EXACT_DECIMALS))
+    return _format(EXACT.scaleb(int(amount), -EXACT_DECIMALS))
 
 
 def _format(amount: Decimal) -> str:
-    return f"{_EXACT.normalize(amount):f}"
+    return f"{EXACT.normalize(amount):f}"

@@ -443,8 +443,9 @@ class RuleDriver:
             await self._inject(run, step)
             return
         if script.kept or step.do == "send" or order is None or script.exceeds_matcher(step):
-            for kept in script.kept if step.do == "fill" else ():
-                self._check_phase(kept.entry.symbol)
+            if step.do == "fill":
+                for kept in script.kept:
+                    self._check_phase(kept.entry.symbol)
             await self._publish_own(run, script.plan(step))
             return
         is_entry = order.entry is script.request and not run.is_manual

@@ -86,7 +86,7 @@ class FaultScript:
         return Outcome(frames, self._delay_s + sum(float(fault.seconds) for fault in due), list(names))
 
     def _count(self, names: tuple[str, ...]) -> list[Fault]:
-        counted = [(fault, left - (fault.fault in names)) for fault, left in self._pending]
+        counted = [(fault, left - 1 if fault.fault in names else left) for fault, left in self._pending]
         self._pending = [(fault, left) for fault, left in counted if left]
         return [fault for fault, left in counted if not left]
 

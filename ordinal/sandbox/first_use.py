@@ -197,6 +197,8 @@ def _is_current(state: VenueState, session: Session) -> bool:
 
 def _read_listings(file: Path) -> Iterator[Listing]:
     """Yield each state of each instrument, oldest first."""
-    for line in file.read_bytes().splitlines() if file.exists() else ():
+    if not file.exists():
+        return
+    for line in file.read_bytes().splitlines():
         with suppress(msgspec.DecodeError):  # the first line is empty, and a crash may have cut one short
             yield msgspec.json.decode(line, type=Listing)

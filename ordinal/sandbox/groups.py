@@ -76,16 +76,17 @@ def split_group(fields: Sequence[Field], count: bytes, is_last: bool = False) ->
     expected = parse_unsigned(fields[start][1], 9)
     members = None if is_last or count not in MEMBERS else set(_list_nested_members(count))
     entries: list[list[Field]] = []
-    for field in fields[start + 1 :] if expected > 0 else ():
-        if field[0] == fields[start + 1][0]:
-            if len(entries) == expected:
+    if expected > 0:
+        for field in fields[start + 1 :]:
+            if field[0] == fields[start + 1][0]:
+                if len(entries) == expected:
+                    break
+                entries.append([])
+            elif members is not None and len(entries) == expected and field[0] not in members:
                 break
-            entries.append([])
-        elif members is not None and len(entries) == expected and field[0] not in members:
-            break
-        elif members is not None:
-            members.add(field[0])  # a custom member, which the last entry may have too
-        entries[-1].append(field)
+            elif members is not None:
+                members.add(field[0])  # a custom member, which the last entry may have too
+            entries[-1].append(field)
     return entries, [*fields[:start], *fields[start + 1 + sum(map(len, entries)) :]]
 
 

@@ -111,7 +111,12 @@ class KeptOrder:
 
     def describe_state(self, answered: Request | None = None) -> dict[bytes, bytes]:
         """Return the fields of a report that give its status and totals, once a request is `answered`."""
-        implied = OrdStatus.FILLED if not self.is_open else OrdStatus.PARTLY_FILLED if self.cum_qty else OrdStatus.NEW
+        if not self.is_open:
+            implied = OrdStatus.FILLED
+        elif self.cum_qty:
+            implied = OrdStatus.PARTLY_FILLED
+        else:
+            implied = OrdStatus.NEW
         return {
             Tag.ORD_STATUS: b"%X" % (self.find_status(answered) or implied),
             Tag.LEAVES_QTY: format_number(max(Fraction(), self.quantity - self.cum_qty)) if self.is_open else b"0",
@@ -218,4 +223,5 @@ def format_number(value: Fraction) -> bytes:
     """Format a price or quantity, rounded to 12 decimals."""
     scaled = round(value * 10**_DECIMALS)
     whole, rest = divmod(abs(scaled), 10**_DECIMALS)
-    return (b"%b%d.%0*d" % (b"-" * (scaled < 0), whole, _DECIMALS, rest)).rstrip(b"0").rstrip(b".")
+    sign = b"-" if scaled < 0 else b""
+    return (b"%b%d.%0*d" % (sign, whole, _DECIMALS, rest)).rstrip(b"0").rstrip(b".")

@@ -557,7 +557,9 @@ class ClientOrders:
     def find_quote(self, fields: Fields) -> Fraction | None:
         """Return the quoted price at which an order with these fields can trade, if there is one."""
         named = describe(fields.items())
-        for symbol in () if named is None else self._instruments.list_price_sources(named):
+        if named is None:
+            return None
+        for symbol in self._instruments.list_price_sources(named):
             if (price := self.house.find_price(symbol, fields.get(Tag.SIDE) in _BUYING_SIDES)) is not None:
                 return price
         return None

@@ -106,7 +106,12 @@ class Script:
     ) -> None:
         self.request = request
         self.order = order if isinstance(order, ClientOrder) else None
-        self._kept = [order] if isinstance(order, KeptOrder) else request.kept if request else []
+        if isinstance(order, KeptOrder):
+            self._kept = [order]
+        elif request:
+            self._kept = request.kept
+        else:
+            self._kept = []
         self._settings = settings
         self._find_quote = find_quote
         self._to = to
@@ -233,7 +238,9 @@ class Script:
     def render(self, step: Step) -> list[list[Field]]:
         """Return the messages of a `send` step. A tag that the request lacks is taken from its order."""
         order = self._first_order
-        terms = [*(self.request.terms if self.request else ()), *(order.terms if order else ())]
+        terms = list(self.request.terms) if self.request else []
+        if order:
+            terms += order.terms
         messages = parse_template(step.message or "").render(terms, self._look_up)
         if (size := max(map(len, map(encode_all, messages)), default=0)) > MAX_MESSAGE_BYTES:
             raise StepError(f"the message has {size} bytes; allowed: {MAX_MESSAGE_BYTES}")

@@ -91,7 +91,8 @@ def selects(name: str, session: str) -> bool:
 def present_entry(entry: MessageLogEntry) -> LoggedMessage:
     """Convert an entry of a WireLog, which has its session as `gateway` and its number as `connection`."""
     values = entry_to_json(entry) | {"time": time_text(entry.time), "line": format_entry(entry, is_raw=False)}
-    if values.get("name") == "UnsupportedMessage" and (found := _UNSUPPORTED.search(line := str(values["line"]))):
+    line = str(values["line"])
+    if values.get("name") == "UnsupportedMessage" and (found := _UNSUPPORTED.search(line)):
         name = _OTHER_NAMES.get(found[1], "Message")
         values |= {"name": name, "line": line.replace(found[0], name, 1)}
     return msgspec.convert(values | {"number": entry.connection, "session": entry.gateway}, LoggedMessage)

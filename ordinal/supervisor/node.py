@@ -124,8 +124,9 @@ def check_ports_free(venue: Venue, node: str | None = None, servers: bool = Fals
         for kind in PORTS
         if kind.name in process.ports and node in (None, process.node)
     }
-    for name, table in venue.nodes.items() if servers else ():
-        addresses |= {f"node.{name}.{key}": (table.host, port) for key, port in table.ports.items()}
+    if servers:
+        for name, table in venue.nodes.items():
+            addresses |= {f"node.{name}.{key}": (table.host, port) for key, port in table.ports.items()}
     for key, (host, port) in addresses.items():
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

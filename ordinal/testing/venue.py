@@ -79,7 +79,9 @@ class TemporaryVenue:
         dialect: str = "strict",
         tls: bool = False,
     ) -> None:
-        self._options = ["--dialect", dialect, *(["--tls"] if tls else [])]
+        self._options = ["--dialect", dialect]
+        if tls:
+            self._options.append("--tls")
         self._start: dict[str, Any] = {"instruments": instruments, "sessions": sessions, "book": book, "rules": rules}
         self._directory = directory
         self._awaited: set[int] = set()
@@ -120,7 +122,8 @@ class TemporaryVenue:
         lists the resting orders, in the syntax of `enter_orders`; its default applies only to the default instruments.
         For `rules`, see `set_rules`. Raises ConfigError for an invalid table or rule, and ValueError as `enter_orders`.
         """
-        book = (BOOK if instruments is INSTRUMENTS else ()) if book is None else book
+        if book is None:
+            book = BOOK if instruments is INSTRUMENTS else ()
         self._awaited.clear()
         body = {"instrument": instruments, "session": sessions, "orders": book, "rules": _format_rules(rules)}
         self._call("POST", "/reset", body | {"keep_sessions": keep_sessions}, invalid=ConfigError)
@@ -320,7 +323,10 @@ def _run_sandbox(directory: Path, options: Sequence[str]) -> Iterator[str]:
         )
     try:
         deadline = time.monotonic() + _DEADLINE_S
-        while not (found := re.search(r"(http://\S+)/health/ready\n", text := log.read_text(errors="replace"))):
+        while True:
+            text = log.read_text(errors="replace")
+            if found := re.search(r"(http://\S+)/health/ready\n", text):
+                break
             if process.poll() is not None or time.monotonic() > deadline:
                 raise CheckFailedError(f"the sandbox did not start; its log ends with:\n{text[-2000:]}")
             time.sleep(_POLL_S)

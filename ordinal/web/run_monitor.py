@@ -81,7 +81,9 @@ def build_applications(
 ) -> tuple[web.Application, web.Application, web.Application]:
     """Return the applications of the monitor's own port, of the public port and of the Unix socket."""
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
-    documented = (*ADMIN_ROUTES, SIGN_IN_ROUTE, *(() if extension is None else extension.routes))
+    documented = (*ADMIN_ROUTES, SIGN_IN_ROUTE)
+    if extension is not None:
+        documented += extension.routes
     main, public = build_application(monitor, api, documented), build_public_application(monitor, api)
     local = create_application(OPENAPI_PATH, partial(build_document, ADMIN_ROUTES), timeout_ms, None)
     operator_api = OperatorApi(operator, monitor, valuer, timeout_ms)

@@ -16,6 +16,7 @@ from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.state import InstrumentState, MarketState
 from ordinal.exchange.record_text import price_text
+from ordinal.exchange.records.amounts import EXACT
 from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
@@ -37,8 +38,6 @@ MEMBER_LEDGER_WAIT_S = 4
 """Time for which a read waits for one ledger service to book a member's trades. It then tries the next one."""
 _SHORTEST_PAUSE_S = 0.01
 
-_EXACT = Context(prec=200)
-"""Enough digits for the product of any amount and any price."""
 _CROSS_RATE = Context(prec=28)
 
 _Result = TypeVar("_Result")
@@ -63,7 +62,7 @@ class Prices(NamedTuple):
 
     def format_value(self, value: Decimal) -> str:
         """Round an amount of the currency to its scale, half to even."""
-        rounded = _EXACT.quantize(value, Decimal(1).scaleb(-self.scale))
+        rounded = EXACT.quantize(value, Decimal(1).scaleb(-self.scale))
         return f"{rounded or abs(rounded):f}"  # never -0.00
 
     def format_sum(self, amounts: Mapping[str, Decimal]) -> str | None:
@@ -71,7 +70,7 @@ class Prices(NamedTuple):
         needed = {asset: amount for asset, amount in amounts.items() if amount}
         if not needed.keys() <= self.by_asset.keys():
             return None
-        with localcontext(_EXACT):
+        with localcontext(EXACT):
             return self.format_value(sum((it * self.by_asset[asset] for asset, it in needed.items()), Decimal(0)))
 
 
@@ -168,7 +167,7 @@ def sum_balances(participant: str, balances: Mapping[str, Balance], prices: Pric
     """Return a member's totals, without a rank. An asset without a price counts as 0."""
     equity = deposits = Decimal(0)
     unpriced = 0
-    with localcontext(_EXACT):
+    with localcontext(EXACT):
         for asset, balance in balances.items():
             total, deposited = Decimal(balance.total), Decimal(balance.net_deposits)
             if (price := prices.by_asset.get(asset)) is not None:
@@ -208,7 +207,7 @@ def _add_pnl(position: Position, holding: Holding, prices: Prices) -> Position:
     """Return a position with as much of its average price and PnL as is known."""
     flows = None if holding.flows is None else {asset: Decimal(it) for asset, it in holding.flows.items()}
     position = replace(position, pnl=None if flows is None else prices.format_sum(flows))
-    traded = _EXACT.subtract(Decimal(position.quantity), Decimal(position.net_deposits))
+    traded = EXACT.subtract(Decimal(position.quantity), Decimal(position.net_deposits))
     if traded != Decimal(holding.quantity):  # the asset has also paid for trades or fees, which have no price in it
         return position
     gain: dict[str, Decimal] = {}
@@ -216,11 +215,11 @@ def _add_pnl(position: Position, holding: Holding, prices: Prices) -> Position:
         if holding.average_price is None or holding.quote is None:
             return position
         average = Decimal(holding.average_price)
-        gain = {position.asset: traded, holding.quote: _EXACT.multiply(traded, average).copy_negate()}
+        gain = {position.asset: traded, holding.quote: EXACT.multiply(traded, average).copy_negate()}
         position = replace(position, average_price=_format_average(average), quote=holding.quote)
     realized = None
     if flows is not None:
-        rest = {asset: _EXACT.subtract(flows.get(asset, 0), gain.get(asset, 0)) for asset in flows.keys() | gain.keys()}
+        rest = {asset: EXACT.subtract(flows.get(asset, 0), gain.get(asset, 0)) for asset in flows.keys() | gain.keys()}
         realized = prices.format_sum(rest)
     return replace(position, unrealized_pnl=prices.format_sum(gain), realized_pnl=realized)
 
@@ -228,7 +227,7 @@ def _add_pnl(position: Position, holding: Holding, prices: Prices) -> Position:
 def _format_average(price: Decimal) -> str:
     """Round half up to the decimals of an order's average price, or to as many significant digits if that is finer."""
     places = max(AVG_PX_DECIMALS, AVG_PX_DECIMALS - 1 - price.adjusted())
-    return f"{price.quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP, _EXACT).normalize(_EXACT):f}"
+    return f"{price.quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP, EXACT).normalize(EXACT):f}"
 
 
 def rank_by_pnl(members: Iterable[Standing]) -> list[Standing]:

@@ -74,8 +74,9 @@ class Containers:
     def __exit__(self, *_: object) -> None:
         for process in self._processes.values():
             with suppress(psutil.NoSuchProcess):
-                for init in psutil.Process(process.pid).children() if process.poll() is None else ():
-                    init.kill()  # which ends every process in its namespace
+                if process.poll() is None:
+                    for init in psutil.Process(process.pid).children():
+                        init.kill()  # which ends every process in its namespace
             process.wait()
         for namespace in self._namespaces:
             _run("ip", "netns", "delete", namespace)

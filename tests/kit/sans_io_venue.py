@@ -108,7 +108,8 @@ class SansIoVenue:
     def _report(self, partition: str, payload: bytes) -> None:
         record = decode_user_feed(payload)
         for name, request_sequence_index in recipients(record):
-            self.unanswered[name] -= request_sequence_index is not None
+            if request_sequence_index is not None:
+                self.unanswered[name] -= 1
             if isinstance(record, MassResponse):
                 message = self.mass_requests[name].on_record(partition, record, self.now)
             else:

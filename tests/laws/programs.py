@@ -272,10 +272,11 @@ def user_program(seed: int, length: int, partition: str = "sym-1") -> list[Recor
     user_records: list[Record] = []
     ends: Counter[str] = Counter()
     for record in program(seed, length):
-        for (_, stream), payload in partitioner.apply(*record) if partitioner.reads(record.stream) else ():
-            location = Position(len(user_records)), stream, StreamPosition(ends[stream])
-            user_records.append(Record(*location, record.event_time, record.sequencing_time, payload))
-            ends[stream] += 1
+        if partitioner.reads(record.stream):
+            for (_, stream), payload in partitioner.apply(*record):
+                location = Position(len(user_records)), stream, StreamPosition(ends[stream])
+                user_records.append(Record(*location, record.event_time, record.sequencing_time, payload))
+                ends[stream] += 1
     return user_records
 
 

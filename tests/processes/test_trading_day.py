@@ -75,9 +75,10 @@ class TradingDay:
 
         wait_for(list_missing, [])
         self.venue.wait_until_healthy()
-        for trader in self.traders if self.venue.find("gateway") in names else ():
-            trader.client.wait_for("logout", DEADLINE_S)
-            trader.client.wait_for("logon", DEADLINE_S)
+        if self.venue.find("gateway") in names:
+            for trader in self.traders:
+                trader.client.wait_for("logout", DEADLINE_S)
+                trader.client.wait_for("logon", DEADLINE_S)
 
     def read_feed(self, path: str) -> dict[str, Any]:
         status, body = self.venue.http(f"/api/v1/{path}?symbol=ALFA")

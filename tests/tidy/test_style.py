@@ -71,6 +71,46 @@ def _text_of(node: ast.AST) -> str:
     return ""
 
 
+def test_no_line_hides_an_if_statement() -> None:
+    """Each of these forms saves a line or two, and costs a second reading."""
+    violations = [
+        f"{name}, line {node.lineno}: {form}"
+        for name, path in modules().items()
+        for node in ast.walk(tree(path))
+        if isinstance(node, ast.stmt | ast.expr) and (form := _name_compressed_form(node))
+    ]
+    assert violations == []
+
+
+def _name_compressed_form(node: ast.AST) -> str:
+    match node:
+        case ast.For(iter=ast.IfExp()) | ast.AsyncFor(iter=ast.IfExp()):
+            return "a loop over a conditional expression"
+        case ast.IfExp(body=ast.IfExp()) | ast.IfExp(orelse=ast.IfExp()) | ast.IfExp(test=ast.IfExp()):
+            return "nested conditional expressions"
+        case ast.Expr(value=ast.BoolOp() | ast.IfExp()):
+            return "a condition as a statement"
+        case ast.Subscript(slice=index) if _is_boolean(index):
+            return "a boolean as an index"
+        case ast.BinOp(left, ast.Add() | ast.Sub() | ast.Mult(), right) if _is_boolean(left) or _is_boolean(right):
+            return "arithmetic on a boolean"
+        case ast.AugAssign(_, ast.Add() | ast.Sub() | ast.Mult(), value) if _is_boolean(value):
+            return "arithmetic on a boolean"
+        case ast.If(test) | ast.While(test) if sum(isinstance(each, ast.NamedExpr) for each in ast.walk(test)) > 1:
+            return "several assignments in one condition"
+    return ""
+
+
+def _is_boolean(node: ast.expr) -> bool:
+    """Return whether the syntax alone shows that an expression is a boolean."""
+    match node:
+        case ast.Compare() | ast.UnaryOp(op=ast.Not()) | ast.Call(func=ast.Name("bool" | "isinstance")):
+            return True
+        case ast.BoolOp(values=values):
+            return all(map(_is_boolean, values))
+    return False
+
+
 def test_no_module_has_a_vague_name() -> None:
     assert [name for name in modules() if name.rpartition(".")[2] in VAGUE_NAMES] == []
 

@@ -237,7 +237,8 @@ class Checkpointer:
             await self._snapshots.wait_settled()
             outputs = await self._settled_outputs(cut)
         except (ChildFailedError, ConnectionError) as error:
-            self._child_failures += isinstance(error, ChildFailedError)
+            if isinstance(error, ChildFailedError):
+                self._child_failures += 1
             self._log.warning("checkpoint failed", position=cut.end, reason=reason_of(error))
         else:
             digest = digest_of(stored)

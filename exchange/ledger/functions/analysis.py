@@ -189,8 +189,10 @@ class _ModuleReader:
             self._opcodes.append(opcode)
             if opcode in _IMMEDIATES:
                 self._skip_integers(_IMMEDIATES[opcode])
-                depth -= opcode == _END
-                self._branches += opcode in _BRANCHES
+                if opcode == _END:
+                    depth -= 1
+                if opcode in _BRANCHES:
+                    self._branches += 1
             elif opcode in _BLOCKS:
                 self._read_block_type()
                 self._branches += 1

@@ -97,10 +97,12 @@ class HostCall:
         self.debit(account, asset, _join(low, high))
 
     def get_balance_128(self, account: int, asset: int, half: int) -> int:
-        return split(self._read_balance(account, asset))[half != 0]
+        low, high = split(self._read_balance(account, asset))
+        return high if half else low
 
     def get_state_128(self, account: int, asset: int, key: int, half: int) -> int:
-        return split(self._read_state(account, asset, key))[half != 0]
+        low, high = split(self._read_state(account, asset, key))
+        return high if half else low
 
     def set_state_128(self, account: int, asset: int, key: int, low: int, high: int) -> None:
         self.set_state(account, asset, key, _join(low, high))

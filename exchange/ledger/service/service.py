@@ -218,7 +218,8 @@ class LedgerService:
         self._waiting[holder] += 1
         try:
             payloads = _encode_submissions(self._order_freezes(await self._complete_reversals(submissions, holder)))
-            if (size := sum(map(len, payloads))) > (allowed := self._limits.ledger_in_flight_bytes):
+            size, allowed = sum(map(len, payloads)), self._limits.ledger_in_flight_bytes
+            if size > allowed:
                 raise TooLargeError(f"operations: {size} bytes in one request; allowed: {allowed}")
             async with self._admission.take_turn(holder):  # so that small batches do not starve a large one
                 while not self._is_closing and not self._pipeline.has_room(count, size):

@@ -231,7 +231,8 @@ class TransactionBuilder:
         if not self._has_overdraft:
             return
         earlier = self._balances_at(since) if since.entries else {}
-        for key in self._list_changed(since) if since.entries else self._balances:
+        keys = self._list_changed(since) if since.entries else self._balances
+        for key in keys:
             total, held = self._balances[key]
             if total < held and key[0] not in RESERVED_ACCOUNTS:
                 before = earlier.get(key) or self._stored_balance(*key)

@@ -158,12 +158,21 @@ class _PendingLedger:
         for key, value in writes.items():
             before = self.value(key)
             if value != before:
-                growth += bool(value) - bool(before)
+                growth += _count_growth(before, value)
                 builder.effects.append(ValueSet(*key, pack_amount(value)))
         if growth > 0:
             count = sum(map(len, builder.state.values.values()))
-            count += sum(bool(value) - bool(self._read_stored(key)) for key, value in self._values.items())
+            count += sum(_count_growth(self._read_stored(key), value) for key, value in self._values.items())
             check_capacity(count + growth - 1, builder.ledger.limits.function_values, "function_values")
 
     def _read_stored(self, key: StateKey) -> int:
         return int(self._builder.state.values.get(key[0], {}).get(key[1:], 0))
+
+
+def _count_growth(before: int, after: int) -> int:
+    """Return how a write changes the number of stored values. A zero is not stored."""
+    if after and not before:
+        return 1
+    if before and not after:
+        return -1
+    return 0

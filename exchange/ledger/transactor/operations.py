@@ -279,7 +279,12 @@ def place_hold(builder: TransactionBuilder, operation: PlaceHold) -> None:
     if _find_hold(builder, name) is not Status.UNKNOWN_HOLD:
         raise RejectedError(Status.HOLD_EXISTS, f"hold {name!a} is open or was closed recently; choose another name")
     _check_not_frozen(builder, source, target)
-    pending = sum(isinstance(effect, Hold) - isinstance(effect, HoldClosed) for effect in builder.effects)
+    pending = 0
+    for effect in builder.effects:
+        if isinstance(effect, Hold):
+            pending += 1
+        elif isinstance(effect, HoldClosed):
+            pending -= 1
     check_capacity(len(builder.state.holds) + pending, builder.ledger.limits.open_holds, "open_holds")
     expires_at = builder.time + operation.timeout_s * SECOND_NS if operation.timeout_s else 0
     builder.effects.append(Hold(name, source, target, asset, pack_amount(amount), expires_at, operation.timeout_s))

@@ -343,10 +343,11 @@ class CreditHandler:
 
     def on_tick(self) -> None:
         """Report the reservations that have changed, and request funds for market buys that cannot wait for them."""
-        for instrument in self._market.instruments.values() if self._funds.credit else ():
-            auction = instrument.auction
-            if auction is not None and auction.indicated is not None and instrument.max_price is None:
-                self._request_for_auction(instrument, auction.indicated.price)
+        if self._funds.credit:
+            for instrument in self._market.instruments.values():
+                auction = instrument.auction
+                if auction is not None and auction.indicated is not None and instrument.max_price is None:
+                    self._request_for_auction(instrument, auction.indicated.price)
         for participant, asset in self._funds.changed:
             credit = self._funds.credit[participant]
             budget = credit.budgets[asset]

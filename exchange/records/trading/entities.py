@@ -376,7 +376,9 @@ class Session(Table, frozen=True, kw_only=True):
     def find_problems(self) -> Iterator[Problem]:
         keys = list_keys(Session)
         for purpose, names in _KEYS_BY_PURPOSE.items():
-            for name in names if self.purpose != purpose else ():
+            if purpose == self.purpose:
+                continue
+            for name in names:
                 if getattr(self, name) != keys[name].default:
                     yield Problem(name, f'unused; requires purpose = "{purpose}"')
         for address in self.addresses:

@@ -634,7 +634,8 @@ class LocalClient(asyncio.Protocol):
             if not runs:
                 continue
             hosted = self._partitions[partition]
-            for group in (runs,) if fits_one_frame else _group_runs(runs, self.run_bytes):
+            groups = (runs,) if fits_one_frame else _group_runs(runs, self.run_bytes)
+            for group in groups:
                 if self._memory is None:
                     frames.append(publish_frame(hosted.number, hosted.epoch, encode_runs(group)))
                 else:

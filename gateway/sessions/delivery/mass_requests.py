@@ -209,7 +209,10 @@ class MassRequests:
         return messages
 
     def _unanswered(self) -> list[_OpenRequest]:
-        return [*self._open.values(), *(() if self._at_logon is None else (self._at_logon,))]
+        requests = list(self._open.values())
+        if self._at_logon is not None:
+            requests.append(self._at_logon)
+        return requests
 
     def state(self, max_bytes: int = MAX_STATE_BYTES) -> bytes:
         """Encode the open requests, for failover. The result is empty if there are none.
@@ -228,7 +231,9 @@ class MassRequests:
 
     def restore(self, state: bytes, now: MonotonicNs) -> None:
         """Restore the output of `state`. The `mass_timeout_s` timeouts restart at `now`."""
-        for saved in _decode_state(state) if state else ():
+        if not state:
+            return
+        for saved in _decode_state(state):
             request = _OpenRequest(saved.request, None if saved.is_partly_answered else now)
             request.responses = saved.responses
             self._open[saved.request.sequence_index, saved.request.msg_seq_num] = request

@@ -102,7 +102,12 @@ def _split_with_data(raw: bytes) -> tuple[list[bytes], list[str]]:
 
 def build_error(name: str, value: str | None, remedy: str) -> BookingError:
     """Return the error for an invalid value. SOH separates the values of a repeated tag."""
-    shown = "missing" if not value else "repeated" if "\x01" in value else ascii(value[:64])
+    if not value:
+        shown = "missing"
+    elif "\x01" in value:
+        shown = "repeated"
+    else:
+        shown = ascii(value[:64])
     return BookingError(f"{name} is {shown}; {remedy}")
 
 

@@ -125,7 +125,8 @@ class MessageReader:
         if not _is_status_answer(fields):
             action = parse_choice("ExecTransType(20)", trans_type, _AMENDMENTS)
             action = action or parse_choice("ExecType(150)", exec_type, _EXEC_TYPES)
-        if (fills := self._read_fill_group(fields)) and (report := self._read_grouped_report(action, fields, fills)):
+        fills = self._read_fill_group(fields)
+        if fills and (report := self._read_grouped_report(action, fields, fills)):
             return [report]
         return self._read_without_group(action, fields)
 
@@ -273,15 +274,23 @@ class MessageReader:
             parse_choice("TradeReportType(856)", fields.get(Tag.TRADE_REPORT_TYPE), _TRADE_REPORT_TYPES),
             parse_choice("ExecType(150)", fields.get(Tag.EXEC_TYPE, "F"), _TRADE_EXEC_TYPES),
         )
-        action: Action = "bust" if "bust" in actions else "correction" if "correction" in actions else "fill"
+        action: Action
+        if "bust" in actions:
+            action = "bust"
+        elif "correction" in actions:
+            action = "correction"
+        else:
+            action = "fill"
         if fields.get(Tag.TRD_RPT_STATUS, "0") != "0" and action != "bust":
             raise build_error("TrdRptStatus(939)", fields[Tag.TRD_RPT_STATUS], "only an accepted trade can be booked")
         if not sides or fields[Tag.NO_SIDES].lstrip("0") != str(len(sides)):
             raise build_error("NoSides(552)", fields.get(Tag.NO_SIDES), f"the group has {len(sides)} Side(54) fields")
-        if (fills := self._read_fill_group(fields)) and action != "bust" and not is_itemized(fields, fills):
+        fills = self._read_fill_group(fields)
+        if fills and action != "bust" and not is_itemized(fields, fills):
             raise BookingError("a TradeCaptureReport has a FillsGrp(1362) that differs from its LastQty(32)")
         entries = []
-        for side in [fields] if len(sides) == 1 else self._select_own_sides(sides):
+        own_sides = [fields] if len(sides) == 1 else self._select_own_sides(sides)
+        for side in own_sides:
             tag = b"%d" % self._profile.trade_capture_id_tag
             exec_id = side.get(Tag.SIDE_EXEC_ID) or side.get(tag) or fields.get(tag)
             if not exec_id:

@@ -99,7 +99,8 @@ class BookingSettings:
         if (stored := connection.execute(_STORED).first()) is None:
             connection.execute(insert(booking_settings).values(**values, revision=int(is_forced)))
         elif is_forced or stored.digest != self._digest:
-            connection.execute(update(booking_settings).values(**values, revision=stored.revision + is_forced))
+            revision = stored.revision + 1 if is_forced else stored.revision
+            connection.execute(update(booking_settings).values(**values, revision=revision))
 
     def list_changed_keys(self, connection: Connection) -> list[str]:
         """Return the keys outside [[instrument]] whose stored value differs, such as `profile.symbol_tag`."""

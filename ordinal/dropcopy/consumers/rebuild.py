@@ -394,7 +394,8 @@ def _compare_fills(live: Connection, new: Connection) -> tuple[int, int, int]:
         for row in page:
             if versions := rebuilt.get((row.exec_id, describe_execution(row))):
                 kept += 1
-                changed += [row[index] for index in _COMPARED] not in versions
+                if [row[index] for index in _COMPARED] not in versions:
+                    changed += 1
             else:
                 removed += 1
     total = new.execute(select(func.count()).where(_IS_BOOKED)).scalar_one()

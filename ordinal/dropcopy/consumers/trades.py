@@ -52,7 +52,8 @@ class TradeConsumer:
             bookkeeper = Bookkeeper(journal, self._rules)
             duplicates = 0
             for row, report in reports:
-                duplicates += not bookkeeper.book(report, row.received_at)
+                if not bookkeeper.book(report, row.received_at):
+                    duplicates += 1
         except BookingError as error:
             raise ConsumerStopError(row.position, error.code, reason_of(error)) from None
         try:

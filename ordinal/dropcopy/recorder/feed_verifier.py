@@ -213,7 +213,8 @@ class FeedVerifier:
         if row.msg_type in ("8", "B"):
             # In FIX 4.2, only ExecTransType(20) tells a bust or correction from a fill.
             is_amendment = fields.get(Tag.EXEC_TRANS_TYPE) in (b"1", b"2")
-            stream.fills += fields.get(Tag.EXEC_TYPE) in (b"F", b"1", b"2") and not is_amendment
+            if fields.get(Tag.EXEC_TYPE) in (b"F", b"1", b"2") and not is_amendment:
+                stream.fills += 1
             stream.digest = (stream.digest + crc32(fields.get(Tag.EXEC_ID, b""))) % 2**32
         return None
 

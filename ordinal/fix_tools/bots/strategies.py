@@ -29,7 +29,8 @@ def make_market(trader: Trader, market: MarketModel, random: Random, elapsed_s: 
 
 def _best_price(market: MarketModel, side: FixSide) -> int:
     """Return the most aggressive price at which a maker quotes."""
-    return math.floor(market.fair_value) + (side is FixSide.SELL)
+    best_bid = math.floor(market.fair_value)
+    return best_bid + 1 if side is FixSide.SELL else best_bid
 
 
 def _cancel_quotes(trader: Trader, market: MarketModel, side: FixSide, random: Random, elapsed_s: float) -> None:

@@ -169,7 +169,8 @@ class Player:
         elif isinstance(request, Cancel):
             self.summary.cancels += 1
         else:
-            self.summary.orders += exec_type == b"0"
+            if exec_type == b"0":
+                self.summary.orders += 1
             self._last_orders[order.symbol] = order
             if pending.completes and fields[Tag.ORD_STATUS] not in TERMINAL_STATUSES:
                 return  # the IOC order stays pending until its last report

@@ -173,8 +173,10 @@ class _LedgerFees:
         ):
             if record.stream == trade_tape.STREAM:
                 other = decode_tape_at(event.partition, record.position, record.payload)
-                if isinstance(other, TradeAmended):
-                    count += (other.trade_cause, other.trade_number) == (last.trade_cause, last.trade_number)
+                if not isinstance(other, TradeAmended):
+                    continue
+                if (other.trade_cause, other.trade_number) == (last.trade_cause, last.trade_number):
+                    count += 1
         return count
 
     def _search(self, partition: str, cause: int, time: UtcNs, value: int | str) -> Iterator[_Booking]:

@@ -186,7 +186,9 @@ class MergedTape:
                         is_exact = False
                         break
                     if isinstance(record, Trade):
-                        trades += participant in (None, record.maker.participant, record.taker.participant)
+                        parties = record.maker.participant, record.taker.participant
+                        if participant is None or participant in parties:
+                            trades += 1
                     has_orders = has_orders or isinstance(record, OrderReport | OrderRejected | RequestRejected)
         except HistoryRemovedError:
             return "retention has removed records of earlier trading days; pass --day, or --all with a backup as --data"

@@ -193,7 +193,9 @@ def build_trade_row(event: TapeEvent, trade: Trade | TradeAmended) -> TradeRow:
     """Build the row of `trade`, which is the event's record."""
     partition, is_buy = event.partition, trade.taker.attributes.side is Side.BUY
     maker, taker = split_trade(trade) if isinstance(trade, Trade) else split_amendment(trade)
-    aggressor = None if taker.liquidity is Liquidity.AUCTION else "BUY" if is_buy else "SELL"
+    aggressor = None
+    if taker.liquidity is not Liquidity.AUCTION:
+        aggressor = "BUY" if is_buy else "SELL"
     buy, sell = (taker, maker) if is_buy else (maker, taker)
     either_fee = buy.fee or sell.fee
     return TradeRow(
@@ -230,7 +232,8 @@ def build_order_rows(event: TapeEvent) -> Iterator[OrderEventRow]:
     """Yield the order events of a tape record: two for a trade, maker first, and none for a status report."""
     record = event.record
     if isinstance(record, Trade | TradeAmended):
-        for fill in split_trade(record) if isinstance(record, Trade) else split_amendment(record):
+        fills = split_trade(record) if isinstance(record, Trade) else split_amendment(record)
+        for fill in fills:
             yield _build_order_event(event, fill)
     elif isinstance(record, OrderReport) and type(record) in _ORDER_EVENTS:
         yield _build_order_event(event, record)

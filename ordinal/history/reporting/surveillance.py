@@ -111,7 +111,8 @@ class _Activity:
     def apply(self, position: int, report: OrderReport) -> None:
         order = self._live.pop(report.order_position, None) or _LiveOrder(report.leaves_qty)
         if isinstance(report, Fill):
-            self._transactions += not order.has_traded
+            if not order.has_traded:
+                self._transactions += 1
             self._traded_volume += report.last_qty
             order.has_traded = True
             self._first_trade = self._first_trade or (report.cause, report.trade_number)

@@ -235,10 +235,11 @@ class OrderDesk:
     def _end_attempt(self, cl_ord_id: str, attempt: Attempt, done: asyncio.Future[Responses]) -> None:
         """Forget an attempt that has left no doubt, even if its request has timed out since."""
         is_resolved = done.exception() is not None and not attempt.is_resend
-        for partition, response in [] if done.exception() else done.result():
-            if uses_id := _uses_id(response):
-                self.reports.streams[partition].note_terms(cl_ord_id, attempt.terms)
-            is_resolved = uses_id or not attempt.is_resend
+        if not done.exception():
+            for partition, response in done.result():
+                if uses_id := _uses_id(response):
+                    self.reports.streams[partition].note_terms(cl_ord_id, attempt.terms)
+                is_resolved = uses_id or not attempt.is_resend
         if is_resolved and self._attempts.get(cl_ord_id) is attempt:
             del self._attempts[cl_ord_id]
 

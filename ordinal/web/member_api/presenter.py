@@ -176,7 +176,8 @@ def present_fill(partition: str, record: user_feed.Fill | user_feed.FillAmended)
     texts, fee, amount = UNIT_TEXTS[record.units], record.fee, None
     if fee is not None:
         units = int(fee.amount) if quantity else 0  # the record of a bust has the fee that is reversed
-        amount = as_number("-" * (units < 0) + decimal_text(abs(units), fee.decimals).decode())
+        sign = "-" if units < 0 else ""
+        amount = as_number(sign + decimal_text(abs(units), fee.decimals).decode())
     return Fill(
         kind=kind,
         exec_id=format_exec_id(partition, record.cause, record.ordinal),

@@ -5,7 +5,7 @@ A page starts from the account's balances after one transaction, and follows the
 
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import date, datetime, timedelta
-from decimal import Context, Decimal
+from decimal import Decimal
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -16,6 +16,7 @@ from ordinal.api.schemas import Request, matching
 from ordinal.client.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.record_text import UNIX_EPOCH, to_datetime
+from ordinal.exchange.records.amounts import EXACT
 from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
 from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.trading_calendar import DayRule
@@ -31,7 +32,6 @@ STATEMENT_READS = 2
 REMEMBERED_PAGES = 256
 """The pages whose opening balances are kept, so that the next page needs no replay of the log."""
 _YEARS = range(1971, 2200)
-_EXACT = Context(prec=200)
 
 _KINDS: dict[object, EntryKind] = {
     "trade_executed": "trade",
@@ -107,7 +107,7 @@ class StatementReader:
         entries = [entry for it in page.transactions[:count] for entry in present_entries(account, it)]
         opening = dict(closing)
         for entry in entries:
-            opening[entry.asset] = f"{_EXACT.subtract(Decimal(entry.balance), Decimal(entry.amount)):f}"
+            opening[entry.asset] = f"{EXACT.subtract(Decimal(entry.balance), Decimal(entry.amount)):f}"
         if previous:
             self._remembered[account, previous] = opening
             if len(self._remembered) > REMEMBERED_PAGES:
@@ -212,14 +212,15 @@ def _classify(entry: Entry, operation: Mapping[str, object]) -> EntryKind:
     if entry.fee:
         return "fee"
     steps = operation.get("operations")
-    for step in steps if isinstance(steps, list) else ():  # a chain does not say which step made an entry
+    if isinstance(steps, list):
         is_credit = not entry.amount.startswith("-")
-        is_same = (step.get("asset"), step.get("amount")) == (entry.asset, entry.amount.removeprefix("-"))
-        holder = step.get("account") or step.get("target" if is_credit else "source")
-        if (
-            is_same
-            and holder == entry.account
-            and step["type"] in ("transfer", "deposit" if is_credit else "withdrawal")
-        ):
-            return _KINDS[step["type"]]
+        for step in steps:  # a chain does not say which step made an entry
+            is_same = (step.get("asset"), step.get("amount")) == (entry.asset, entry.amount.removeprefix("-"))
+            holder = step.get("account") or step.get("target" if is_credit else "source")
+            if (
+                is_same
+                and holder == entry.account
+                and step["type"] in ("transfer", "deposit" if is_credit else "withdrawal")
+            ):
+                return _KINDS[step["type"]]
     return _KINDS.get(operation["type"], "other")

@@ -780,18 +780,19 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.use_for_rejected(participant, request.request_id, reject_reason)
         requester = Requester(session, request.sequence_index, request.msg_seq_num, request.request_id)
         tape: list[Any] = []
-        for order in self.live_in_order() if reject_reason is None else []:
-            if (
-                order.participant == participant
-                and (request.whole_participant or order.session == session)
-                and request.symbol in (None, order.symbol)
-                and (request.side in (None, order.side) or (request.side == SELL and order.side != BUY))
-            ):
-                if cancels:
-                    tape.append(self.mark_canceled(order, requester, CancelReason.MASS_CANCEL))
-                else:
-                    status = self.status_of(order, session, request)
-                    tape.append(OrderListed(*structs.astuple(status)))
+        if reject_reason is None:
+            for order in self.live_in_order():
+                if (
+                    order.participant == participant
+                    and (request.whole_participant or order.session == session)
+                    and request.symbol in (None, order.symbol)
+                    and (request.side in (None, order.side) or (request.side == SELL and order.side != BUY))
+                ):
+                    if cancels:
+                        tape.append(self.mark_canceled(order, requester, CancelReason.MASS_CANCEL))
+                    else:
+                        status = self.status_of(order, session, request)
+                        tape.append(OrderListed(*structs.astuple(status)))
         response = (
             participant, session, request.route, request.sequence_index, request.msg_seq_num, request.request_id,
             request.scope, request.symbol, request.side, request.whole_participant, request.targets, len(tape),

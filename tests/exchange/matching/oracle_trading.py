@@ -154,11 +154,12 @@ class SlowTrading(SlowCredit):
         if self.is_limited_by_funds(order) and self.count_affordable(order, price) < lots:
             return [self.mark_canceled(order, UNSOLICITED, self.explain_unfunded(order))]
         tape, ahead = [], 0
-        for maker in makers[:FILL_OR_KILL_ORDERS] if self.prevention_of(order) else []:
-            if not self.is_own(order, maker):
-                ahead += maker.leaves
-            elif ahead < order.leaves:
-                tape += self.prevent(order, maker)
+        if self.prevention_of(order):
+            for maker in makers[:FILL_OR_KILL_ORDERS]:
+                if not self.is_own(order, maker):
+                    ahead += maker.leaves
+                elif ahead < order.leaves:
+                    tape += self.prevent(order, maker)
         if order.leaves:
             tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
             cause, met = (makers[0], order) if self.is_through_band(makers[0]) else (order, makers[0])

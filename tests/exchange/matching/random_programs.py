@@ -555,8 +555,9 @@ class RandomProgram:
             keys["max_open_orders"] = self.choice.choice((None, 1, 4, 10))
             modes = (None, None, "cancel_newest", "cancel_oldest", "cancel_both", "decrement")
             keys["self_trade_prevention"] = self.choice.choice(modes)
-        for key in ("maker_fees", "taker_fees") if self.has_fees else ():
-            keys[key] = {symbol: self.choice.choice(RATES) for symbol in ("*", "ALFA", "BETA") if self.one_in(3)}
+        if self.has_fees:
+            for key in ("maker_fees", "taker_fees"):
+                keys[key] = {symbol: self.choice.choice(RATES) for symbol in ("*", "ALFA", "BETA") if self.one_in(3)}
         return 0, "refdata", participant_set(self.choice.choice(("ACME", "BOLT")), **keys)
 
     def change_budget(self) -> Step:

@@ -281,18 +281,19 @@ def test_drop_copies_match_order_entry_in_random_trading(seed: int) -> None:
     partitioner = UserPartitioner("sym-1")
     reported, copied, copied_by_session = set(), [], set()
     for record in program(seed, 1_500):
-        for (_, name), payload in partitioner.apply(*record) if partitioner.reads(record.stream) else ():
-            event = decode_user_feed(payload)
-            participant = name.partition("/")[2]
-            reports = order_entry_reports(name, event)
-            copy = copy_at(6, event, Scope(frozenset({participant})), name)
-            assert (copy is not None) == bool(reports)
-            copied += [] if copy is None else [original(name, copy)]
-            reported |= reports
-            for _, session, _ in reports:
-                copy = copy_at(6, event, Scope(frozenset(), sessions=frozenset({(session, participant)})), name)
-                assert copy is not None
-                copied_by_session.add(original(name, copy))
+        if partitioner.reads(record.stream):
+            for (_, name), payload in partitioner.apply(*record):
+                event = decode_user_feed(payload)
+                participant = name.partition("/")[2]
+                reports = order_entry_reports(name, event)
+                copy = copy_at(6, event, Scope(frozenset({participant})), name)
+                assert (copy is not None) == bool(reports)
+                copied += [] if copy is None else [original(name, copy)]
+                reported |= reports
+                for _, session, _ in reports:
+                    copy = copy_at(6, event, Scope(frozenset(), sessions=frozenset({(session, participant)})), name)
+                    assert copy is not None
+                    copied_by_session.add(original(name, copy))
     assert len(copied) == len(set(copied)) > 500, "a participant's drop copy has each event once"
     assert set(copied) < reported
     assert copied_by_session == reported, "a session's drop copy has every report of the session"

@@ -115,8 +115,9 @@ class VenueLayout:
         for number in range(1, self.gateways + 1):
             ports = f"order_entry_port = {PORT_BASE + ORDER_ENTRY_OFFSET}\n"
             yield _gateway(f"gateway-{number}", ports if self.drop_copy_gateways else ports + drop_copy_port)
-        for number in range(1, self.drop_copy_gateways + 1) if drop_copy_port else ():
-            yield _gateway(f"copies-{number}", drop_copy_port)
+        if drop_copy_port:
+            for number in range(1, self.drop_copy_gateways + 1):
+                yield _gateway(f"copies-{number}", drop_copy_port)
         if self.market_data_count:
             yield _gateway("gateway-md", f"market_data_port = {PORT_BASE + MARKET_DATA_OFFSET}\n")
         yield f'[process.monitor]\nruns = ["monitor"]\nhttp_port = {PORT_BASE + HTTP_OFFSET}\n'

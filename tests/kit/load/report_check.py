@@ -117,7 +117,8 @@ def _read_session(
 
 
 def _add_fill(fields: Fields, filled: dict[bytes, int], ledger: _Ledger, result: RunReports) -> None:
-    result.trades += fields[b"54"] == b"1"
+    if fields[b"54"] == b"1":
+        result.trades += 1
     ledger.add(fields)
     order_id = fields.get(b"41", fields[b"11"])
     if order_id not in filled:

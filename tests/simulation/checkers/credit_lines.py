@@ -131,7 +131,8 @@ class _Budgets:
             case BudgetReported(report=BudgetsClosed(account)) if account in self._since:  # the operator's reset
                 self._since[account] = position
             case GrantBudget() | RevokeBudget():
-                self._revocations[record.account, record.asset] += isinstance(record, RevokeBudget)
+                if isinstance(record, RevokeBudget):
+                    self._revocations[record.account, record.asset] += 1
                 if record.account in self._since and record.request >= self._since[record.account]:
                     self._grant(position, record)
 

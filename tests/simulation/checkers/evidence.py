@@ -116,10 +116,11 @@ class Evidence:
         """Every report that the log has for each session, as a member reads it."""
         reports: dict[str, set[ReportBody]] = {}
         for source, _, report in self.user_records:
-            for session, _ in () if isinstance(report, ControlReport) else recipients(report):
-                _, body = render(report, source, session)
-                tags = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
-                reports.setdefault(session, set()).add(body_of(tags))
+            if not isinstance(report, ControlReport):
+                for session, _ in recipients(report):
+                    _, body = render(report, source, session)
+                    tags = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
+                    reports.setdefault(session, set()).add(body_of(tags))
         return reports
 
 

@@ -345,8 +345,9 @@ class SlowLedger:
         name = participant.name
         for asset in self.scales:
             self.lines[name, asset] = int(self._to_minor(asset, Fraction(participant.credit_lines.get(asset, 0))))
-        for asset, amount in () if name in self._participants else participant.opening_balances.items():
-            self._move(_EXTERNAL, name, asset, self._to_minor(asset, Fraction(amount)))
+        if name not in self._participants:
+            for asset, amount in participant.opening_balances.items():
+                self._move(_EXTERNAL, name, asset, self._to_minor(asset, Fraction(amount)))
         self._participants.add(name)
         self.checked = self.checked | {name} if participant.credit_check else self.checked - {name}
         self._accounts.add(name)

@@ -72,8 +72,9 @@ class Stage:
         end = self.log.settled if self.level is ReadLevel.SETTLED else len(self.log.records)
         for record in self.log.records[self.position : end][:count]:
             self.position += 1
-            for destination, payload in self.decoder.apply(*record) if self.decoder.reads(record.stream) else ():
-                self.outputs[destination].append(payload)
+            if self.decoder.reads(record.stream):
+                for destination, payload in self.decoder.apply(*record):
+                    self.outputs[destination].append(payload)
 
     def checkpoint(self) -> None:
         parts = {part.name: part.encode() for part in self.decoder.snapshot()}

@@ -40,8 +40,9 @@ class Payouts:
     def __init__(self, rules: int = LATEST_RULES, has_budgets: bool = True) -> None:
         self.partition = funded(rules, A=1000, B=1000, C=1000, BANK=1000, SHOP=1000)
         self.partition.submit(RegisterFunction("split", load_example("split_payment")))
-        for member in MEMBERS if has_budgets else ():
-            self.partition.put(TRADES, BudgetRequested(member, "USD", 1, exact(1000)))
+        if has_budgets:
+            for member in MEMBERS:
+                self.partition.put(TRADES, BudgetRequested(member, "USD", 1, exact(1000)))
         self._start = len(self.partition.transactions)
         self._first_position = sum(record.stream == OPERATIONS for record in self.partition.records)
         self._answered = 0

@@ -86,11 +86,12 @@ async def test_recorder_heals_without_an_operator(
             await expect_healed(database, 10)
         assert ("session_reset", "proved_empty") in read_holes(database)
         assert query(database, "SELECT raw FROM dropcopy_log WHERE msg_type = 'AQ'") == []
-        for name in ("restored.db", "fresh.db") if version != "FIX.4.2" else ():
-            with closing(Database(f"sqlite:///{scratch / name}")) as other:
-                other.create(IDENTITY)
-                async with recording(other, address, "ordinal", fix_version=version):
-                    await expect_healed(other, 10)
+        if version != "FIX.4.2":
+            for name in ("restored.db", "fresh.db"):
+                with closing(Database(f"sqlite:///{scratch / name}")) as other:
+                    other.create(IDENTITY)
+                    async with recording(other, address, "ordinal", fix_version=version):
+                        await expect_healed(other, 10)
 
 
 async def start_proxy(port: int, is_hidden: Callable[[str], bool]) -> asyncio.Server:
