@@ -17,9 +17,9 @@ _WHOLE: int = 10**RATE_DECIMALS
 
 
 class Budget(msgspec.Struct, gc=False):
-    """What a participant may still spend of one asset. Its live orders need `reserved`.
+    """The `amount` of one asset that a participant may still spend, of which its live orders have `reserved` a part.
 
-    That can exceed `amount` for a moment, when an operator's action has lowered the funds or raised the cost.
+    `reserved` can exceed `amount` for a moment, when an operator's action has lowered the funds or raised the cost.
     """
 
     amount: int = 0
@@ -29,7 +29,10 @@ class Budget(msgspec.Struct, gc=False):
     requested_at: UtcNs = 0
     """The time of the request that the ledger has yet to answer, or 0."""
     refused_through: int = -1
-    """The ledger has granted all free funds, for the requests up to this position."""
+    """The position of the last request to which the ledger answered that it has no more free funds.
+
+    An order up to this position that lacks funds is rejected. A later one asks again, because funds may have arrived.
+    """
     is_frozen: bool = False
 
     @property
@@ -73,7 +76,9 @@ class Exposure:
             self._claims[order.position] = claim
 
     def find_reservation(self, payout: int, without: Order | None = None, added: Claim = NO_CLAIM) -> int:
-        """Return the requirement beyond the collateral, for a position that gets `payout` at `max_price`.
+        """Return what the orders must reserve, which is the requirement minus the position's collateral.
+
+        `payout` is what the position gets if the contract pays its `max_price`.
 
         The claim of the order `without` is left out, and the claim `added` is included.
         """
@@ -108,7 +113,7 @@ class ParkedStop(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_
 
 
 class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """A Credit. The reservations follow from the orders."""
+    """The stored form of a Credit. It omits the reservations, which are computed again from the orders."""
 
     since: int
     budgets: dict[str, tuple[Amount, int, UtcNs, int, bool]]
@@ -144,7 +149,7 @@ class Credit:
         self.reservations: dict[int, int] = {}
         """What each live order reserves of its budget, by order position."""
         self.exposures: dict[str, Exposure] = {}
-        """By symbol. They take the place of the reservations for the orders in collateralized contracts."""
+        """What the orders in each collateralized contract reserve together, by symbol. They have no `reservations`."""
         self.estimates: dict[int, int] = {}
         """The price in ticks at which each live buy order without a limit is reserved, by order position."""
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
@@ -152,11 +157,11 @@ class Credit:
         self.parked_stops: dict[int, ParkedStop] = {}
         """By order position, in the order in which they were triggered. They go before the parked requests."""
         self.is_suspended = False
-        """Whether the budgets may differ from the ledger's account of them, and so are not used."""
+        """Whether the budgets are out of use, because the matcher and the ledger may disagree about their amounts."""
         self.blocked_through = -1
         """The `request` of the last BlockOrders."""
         self.granted_since_block: dict[str, None] = {}
-        """The assets that the ledger has granted for a later request, which shows that the account is not blocked."""
+        """The assets granted for a request after `blocked_through`. Such a grant shows that the block has ended."""
 
     def open_budget(self, asset: str) -> Budget:
         """Return a budget, which is empty on first use."""

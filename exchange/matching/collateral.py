@@ -18,9 +18,9 @@ For example, with M = 1:
 
 A buy whose price plus fee exceeds M loses money even if the contract pays M, so that excess counts in both sums.
 
-No fill takes more from the cash than from the requirement. That keeps every remaining order covered, provided that the
-budget follows the cash outside the collateral in both directions. Unlike in other instruments, the proceeds of a sale
-therefore join the budget at once, and so does released collateral.
+A fill lowers the requirement by at least as much as it lowers the cash, so the remaining orders stay covered. For that
+to hold, the budget must rise and fall with the cash that is not locked as collateral. Unlike in other instruments, the
+proceeds of a sale are therefore added to the budget at once, and so is released collateral.
 """
 
 from bisect import bisect_left
@@ -55,7 +55,7 @@ class Collateral:
         self._changed = changed
 
     def find_claim(self, participant: str, attributes: OrderAttributes, price: int | None, lots: int) -> Claim:
-        """Return what `lots` of an order add to the two sums. Without a price, they may fill at the worst one."""
+        """Return what `lots` of an order can lose in each of the two cases. Without a price, assume the worst one."""
         instrument, is_buy = self._instruments[attributes.symbol], attributes.side is Side.BUY
         assert instrument.max_price is not None
         worst_price = instrument.max_price if is_buy else 0
@@ -69,12 +69,12 @@ class Collateral:
         return self.find_claim(order.participant, order.attributes, order.price or None, lots)
 
     def find_need(self, participant: str, symbol: str, claim: Claim, replaced: Order | None = None) -> int:
-        """Return what a claim adds to the reservation of a participant's other orders, which exclude `replaced`."""
+        """Return how much more a participant must reserve with this claim. The order `replaced` is not counted."""
         exposure, payout = self._find_exposure(participant, symbol), self._find_payout(participant, symbol)
         return exposure.find_reservation(payout, replaced, claim) - exposure.find_reservation(payout, replaced)
 
     def find_share(self, order: Order) -> int:
-        """Return what the end of a live order would free of its participant's budget."""
+        """Return how much of its participant's budget would be freed if a live order were canceled."""
         participant, symbol = order.participant, order.attributes.symbol
         exposure = self._find_exposure(participant, symbol)
         return exposure.reserved - exposure.find_reservation(self._find_payout(participant, symbol), order)
@@ -138,9 +138,9 @@ class Collateral:
         self.follow_position(participant, instrument.symbol)
 
     def find_spare(self, order: Order, price: int, lots: int, fee: int, rest: Claim) -> int:
-        """Return the budget that will be unused after a fill that has yet to change it and the position.
+        """Return how much of the budget would be unused after a fill.
 
-        `rest` is what the order will claim after the fill.
+        Call it before the fill changes the budget and the position. `rest` is what the order will claim afterwards.
         """
         participant, instrument = order.participant, self._instruments[order.attributes.symbol]
         exposure = self._find_exposure(participant, instrument.symbol)

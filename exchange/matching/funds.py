@@ -85,13 +85,14 @@ class Funds:
         self.reserve(order, order.leaves)
 
     def find_increase(self, order: Order, price: int) -> int:
-        """Return what a checked participant's live order would cost at `price` ticks, beyond its reservation."""
+        """Return how much more than its reservation a checked participant's live order would cost at `price` ticks."""
         return self.find_cost(order.participant, order.attributes, price, order.leaves) - self.find_reservation(order)
 
     def spend(self, order: Order, price: int, lots: int, fee: Fee | None) -> None:
         """Deduct a checked participant's fill and a buyer's fee, after the fill has changed its position.
 
-        Rebates become usable only through the ledger. So do proceeds, except those of a collateralized contract.
+        Rebates and the proceeds of a sale are not added to the budget: the ledger must book and grant them first. The
+        exception is the proceeds of a collateralized contract, which can be spent at once.
         """
         attributes = order.attributes
         instrument = self._instruments[attributes.symbol]

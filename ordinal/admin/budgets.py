@@ -1,8 +1,8 @@
 """Suspends and resets the credit budgets of participants (decision 165).
 
-The ledger and each matcher keep their own account of a budget, and exchange only its changes. If a quarantine skips one
-on its way, the two differ for good. The participant is therefore suspended before the record is skipped, until the
-operator starts its budgets afresh.
+The ledger and each matcher keep their own copy of a budget, and send each other only its changes. If a quarantine
+makes a decoder skip such a change, the two copies differ for good. The participant is therefore suspended before the
+record is skipped, and stays so until the operator resets its budgets.
 """
 
 from collections.abc import Iterator
@@ -38,7 +38,7 @@ def list_affected(state: VenueState, decoder: str, record: Record) -> list[str]:
     if decoded is None:
         return checked if record.stream.startswith(_CREDIT_STREAMS) else []
     if decoder == "clearer" and isinstance(decoded, ParticipantSet):
-        return []  # it only passes that by
+        return []  # the clearer does not act on this record
     named = set(_name_participants(decoded))
     return [name for name in checked if name in named]
 

@@ -102,9 +102,10 @@ async def check_announcement(context: Context, symbol: str) -> None:
 async def find_checks_in_use(
     context: Context, peer: OperatorPeer, participants: Iterable[Participant]
 ) -> list[Problem]:
-    """Return a problem for each of these participants that would end its credit check with a collateralized position.
+    """Return a problem for each participant whose credit check would end while it has a collateralized position.
 
-    If a fill overtakes this check, the ledger still locks the collateral, and the matcher accepts no further order.
+    A fill can still create a position just after this check. The ledger then locks its collateral as usual, and the
+    matcher accepts no further order in the contract.
     """
     state = context.writer.log.state
     contracts = [symbol for symbol, it in state.instruments.items() if it.instrument.max_price is not None]
@@ -195,7 +196,7 @@ def _explain_unknown(reason: str) -> ApiError:
 async def _check_booking(
     context: Context, peer: OperatorPeer, partition: str, booking: bytes, checked: list[str]
 ) -> None:
-    """Raise ApiError if a record of a partition's `trades` stream would take a member further beyond a line."""
+    """Raise ApiError if `booking`, a record for a partition's `trades` stream, would cause or deepen an overdraft."""
     end = await _wait_for_ledger(peer)
     if overdrafts := await context.queries.run(FindOverdrafts(partition, end, booking, checked)):
         listed = [f"{member} by {amount} {asset}" for member, amount, asset in overdrafts]
@@ -205,7 +206,7 @@ async def _check_booking(
 
 
 async def _wait_for_ledger(peer: OperatorPeer) -> End:
-    """Wait until the ledger has booked the trades of all partitions so far. Return the end of its input by then."""
+    """Wait until the ledger has booked every trade so far. Return the end of the clearing partition at that time."""
     waiting_for = ""
     try:
         async with asyncio.timeout(LEDGER_WAIT_S):

@@ -131,7 +131,10 @@ OTHER_KEYS: Mapping[type[Table], tuple[str, ...]] = {
 def find_loosened(
     old: Table, new: Table, stated: Mapping[str, Any], state: VenueState
 ) -> Iterator[tuple[str, object, object]]:
-    """Yield the key, the old and the new value of each control that is looser in `new` although `stated` lacks it."""
+    """Yield each risk control that `new` loosens only because the request omits its key.
+
+    `stated` has the keys of the request. Each result is the key, the old value and the new value.
+    """
     controls = CONTROLS.get(type(old), {})
     for name, key in list_keys(type(old)).items():
         before, after = getattr(old, name), getattr(new, name)
@@ -148,7 +151,7 @@ def find_loosened(
 
 
 def _find_lowered_rates(name: str, old: Mapping[str, str], new: Mapping[str, str], state: VenueState) -> Iterator[str]:
-    """Yield the entries that a participant's table of rates has lost, and for which it now pays less."""
+    """Yield each symbol that was dropped from a participant's table of rates, if its fee is lower as a result."""
     side = OWN_RATES.index(name)
     for symbol in (symbol for symbol in old if symbol not in new):
         if ALL_SYMBOLS in new:

@@ -1,6 +1,7 @@
-"""The ledger's account of each credit budget (docs/internals/credit.md). Each function adds to a builder.
+"""The ledger's own record of each credit budget (docs/internals/credit.md). The functions add to a transaction.
 
-A budget falls in the ledger only after it has fallen in the matcher, unless the funds behind it are gone already.
+The ledger normally lowers a budget only after the matcher has reported that it spent or returned the funds, so that no
+funds are promised twice. The exception is a revocation, when the account no longer has the funds behind the budget.
 """
 
 from msgspec.structs import replace
@@ -42,7 +43,8 @@ def spend_budget(
     The cost is negative if a fill in a collateralized contract frees cash.
     """
     if budget := find_budget(builder, partition, account, asset):
-        # Until the matcher's next report, the balance would otherwise show a resting order as both paid and reserved.
+        # A resting order has reserved this cost. Release that now, or the balance would show the fill as both paid
+        # and reserved until the matcher's next report.
         reserved = max(0, int(budget.reserved) - max(0, cost)) if is_maker else int(budget.reserved)
         amount = int(budget.amount) - cost
         builder.effects.append(replace(budget, amount=pack_amount(amount), reserved=pack_amount(reserved)))
@@ -71,10 +73,10 @@ def revoke_budget(builder: TransactionBuilder, budget: BudgetChanged, amount: in
 
 
 def block_orders(builder: TransactionBuilder, account: str, partition: str) -> None:
-    """Instruct a matcher to cancel the orders of a blocked account, and to reject those that it has asked about."""
+    """Instruct a matcher to cancel the orders of a blocked account, and to reject those that wait for funds."""
     state = builder.state
     if state.rules < Rules.RELEASE_1_1:
-        return  # the matcher cancels them after a short grant
+        return  # under these rules, the matcher cancels them when a grant says that no funds are free
     if account in state.frozen:
         detail = "the operator has frozen the ledger account"
     elif overdrafts := state.find_overdrafts(account):
@@ -98,13 +100,15 @@ def find_spare(builder: TransactionBuilder, account: str, asset: str) -> int:
 def choose_grant(builder: TransactionBuilder, budget: BudgetChanged, wanted: int | None) -> tuple[int, bool]:
     """Return the exact amount to grant for a request, and whether that is less than it wants."""
     spare = find_spare(builder, budget.account, budget.asset)
-    # The partition's own matcher receives its revocations before this grant, so only those of the others count.
+    # Other matchers may still spend funds whose revocation has not reached them. This partition's matcher cannot,
+    # because it receives its revocations before this grant.
     spare -= builder.state.find_unconfirmed(budget.account, budget.asset, except_in=budget.partition)
-    # Raising a negative budget to 0 takes no funds, because the balance has paid for it already.
+    # A negative budget was overspent, and the balance already shows that. So raising it to 0 takes no further funds.
     most = max(0, spare) + max(0, -int(budget.amount))
     if wanted is None or wanted > most:
         return most, True
-    # With half of the rest, the next orders need not wait, and another partition's first one needs no recall.
+    # Add half of the remaining funds, so that the next orders need not wait. The other half stays free, so that
+    # another partition can get a budget without a recall.
     unit = to_exact(1, builder.scale(budget.asset))
     return wanted + (most - wanted) // (2 * unit) * unit, False
 

@@ -31,7 +31,7 @@ def list_holders(state: LedgerState, asset: str, limit: int) -> list[str]:
 def convert_positions(builder: TransactionBuilder, contract: Contract, holders: list[str], is_last: bool) -> None:
     """Close the positions of `holders` against `@settlement`, and release their collateral.
 
-    A short position pays, even if that overdraws it.
+    The holder of a short position pays, even if that overdraws its account.
     """
     asset, value = contract.asset, builder.state.find_settlement_value(contract)
     positions = {holder: builder.balance(holder, asset)[0] for holder in holders}

@@ -74,7 +74,10 @@ class CreditHandler:
     def check(
         self, participant: str, attributes: OrderAttributes, position: int, replaced: Order | None = None
     ) -> Reject | Wait | None:
-        """Return None if a checked participant's otherwise valid request can execute, MUST_WAIT, or the reject.
+        """Check the funds for a valid request of a credit-checked participant.
+
+        Return None if it can execute now, MUST_WAIT if the caller must park it, or the reject. It is rejected if the
+        ledger, asked after the request arrived, has no more free funds.
 
         `position` is that of the request, and `replaced` the live order that would get these attributes.
         """
@@ -91,7 +94,8 @@ class CreditHandler:
         if instrument.max_price is not None:
             least, wanted = self._find_needs(participant, attributes, lots, replaced)
             available = budget.unused + (0 if replaced is None else self._funds.collateral.find_share(replaced))
-            # A closing order needs no funds, so only a grant shows that the account is not blocked.
+            # An order that closes a position needs no funds, but a blocked account must not enter it. So ask the
+            # ledger, unless it has granted this asset since it last blocked the account.
             if asset not in credit.granted_since_block:
                 self._request(participant, asset, max(0, wanted - available))
                 return MUST_WAIT
@@ -137,9 +141,10 @@ class CreditHandler:
     def _find_needs(
         self, participant: str, attributes: OrderAttributes, lots: int, replaced: Order | None
     ) -> tuple[int, int]:
-        """Return the cash without which an order in a collateralized contract is rejected, and that it could use.
+        """Return two amounts of cash for an order in a collateralized contract: the least and the most that it needs.
 
-        They differ only for a market order that meets the book at once, which trades for as long as its cash lasts.
+        It is rejected without the least. The two differ only for a market order that meets the book at once, because
+        that trades for as long as its cash lasts.
         """
         collateral, instrument = self._funds.collateral, self._market.instruments[attributes.symbol]
         overdue = find_overdue_fees(self._market, participant, instrument)
@@ -164,7 +169,10 @@ class CreditHandler:
     def _find_costs(
         self, participant: str, attributes: OrderAttributes, lots: int, replaced: Order | None
     ) -> tuple[int, int | None]:
-        """Return the funds without which an order is rejected, and those that it could use: None if any amount."""
+        """Return the least and the most funds that an order needs.
+
+        It is rejected without the least. The most is None if the order could use any amount.
+        """
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
         kept_bound = 0 if replaced is None else replaced.market_bound
         price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
@@ -183,7 +191,7 @@ class CreditHandler:
     def _find_most_cost(
         self, participant: str, attributes: OrderAttributes, bound: int | None, lots: int, sweep_cost: int | None
     ) -> int | None:
-        """Return the funds that a market buy could use, or None if any amount. Usually that is its `sweep_cost`."""
+        """Return the most that a market buy could spend, usually its `sweep_cost`. None means that it has no limit."""
         instrument = self._market.instruments[attributes.symbol]
         best_offer, highest_offer = instrument.book.asks.best(), instrument.book.asks.worst()
         if best_offer is None or highest_offer is None or self._market.rules < Rules.RELEASE_1_1:
@@ -209,7 +217,7 @@ class CreditHandler:
         return any(symbol == attributes.symbol and BOOK_SIDES[side] == Side.SELL for _, symbol, side in own_orders)
 
     def park(self, participant: str, parked: ParkedRequest, order: Order | None = None) -> Reject | None:
-        """Park a request, with the order of a new one. Return a reject instead if too many are parked."""
+        """Park a request, or return a reject if too many are parked. For a NewOrder, `order` is the new order."""
         credit = self._funds.credit[participant]
         if len(credit.parked) >= MAX_PARKED:
             return _TOO_MANY_PARKED
@@ -219,7 +227,7 @@ class CreditHandler:
         return None
 
     def check_release(self, credit: Credit, parked: ParkedRequest, block: BlockOrders | None) -> Reject | None:
-        """Return the reject for a parked request that may not be handled again, whatever the funds."""
+        """Return a reject if a parked request must fail even with enough funds: it is suspended, blocked or late."""
         if credit.is_suspended:
             return _SUSPENDED
         if block is not None and parked.position <= block.request:
@@ -236,7 +244,10 @@ class CreditHandler:
         )
 
     def on_participant(self, participant: Participant) -> Credit | None:
-        """Apply a participant's fee rates, and turn its check on or off. Return its state if that has just ended."""
+        """Apply a participant's fee rates, and turn its credit check on or off.
+
+        If this turns the check off, return the participant's last credit state.
+        """
         name, credit, ended = participant.name, self._funds.credit, None
         self._market.fees.set_participant(participant)
         if not participant.credit_check and name not in credit:
@@ -252,8 +263,8 @@ class CreditHandler:
     def suspend(self, participant: str) -> Credit:
         """Stop using a participant's budgets, cancel its orders, and return its state (decision 165).
 
-        The ledger keeps its account of the budgets, so their funds go nowhere else. The caller must release the parked
-        requests, which are then rejected.
+        The ledger still counts the budgets as granted, so their funds cannot be spent elsewhere. The caller must
+        release the parked requests, which are then rejected.
         """
         ids = self._market.participants[participant]
         credit = self._funds.credit.setdefault(participant, Credit(self._tape.cause, ids))
@@ -264,7 +275,10 @@ class CreditHandler:
         return credit
 
     def reset(self, participant: str) -> None:
-        """Start a participant's budgets afresh, here and in the ledger. If it is checked, suspend it first."""
+        """Start a participant's budgets afresh, here and in the ledger.
+
+        The caller must first suspend a credit-checked participant.
+        """
         if participant in self._funds.credit:
             self._close_budgets(participant)
             self._funds.credit[participant] = Credit(self._tape.cause, self._market.participants[participant])
@@ -326,7 +340,7 @@ class CreditHandler:
         if isinstance(record, RecallBudget):
             budget = None if credit is None else credit.budgets.get(record.asset)
             self._return_unused(record, budget or Budget())
-        # The ledger has already dropped a grant for a request from before the budgets were last closed.
+        # Ignore the answer to a request from before the budgets were last closed: the ledger has dropped that budget.
         elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
                 if record.request > credit.blocked_through and self._market.rules >= Rules.RELEASE_1_1:
@@ -353,7 +367,7 @@ class CreditHandler:
             budget = credit.budgets[asset]
             self._tape.write_budget_report(BudgetReturned(participant, asset, 0, pack_amount(budget.reserved), 0))
             self._request_deficit(participant, asset)
-            if credit.estimates and not budget.unused:  # a recall has left them no margin
+            if credit.estimates and not budget.unused:  # a recall has left its market buys nothing for a higher price
                 self._request(participant, asset, 0)
         self._funds.changed.clear()
 
@@ -370,7 +384,7 @@ class CreditHandler:
     def _return_unused(self, recall: RecallBudget, budget: Budget) -> None:
         if returned := max(0, budget.unused):
             budget.amount -= returned
-            budget.refused_through = -1  # the budget is no longer all that is free
+            budget.refused_through = -1  # the ledger has free funds again, so the next order may ask for them
             if self._funds.credit[recall.account].estimates:
                 self._funds.changed[recall.account, recall.asset] = None
         amounts = pack_amount(returned), pack_amount(budget.reserved)
@@ -400,7 +414,7 @@ class CreditHandler:
                 self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
 
     def _cancel_collateralized(self, participant: str) -> None:
-        """Cancel the orders that only a checked participant may have. Parked ones are rejected when released."""
+        """Cancel the orders in collateralized contracts, which require the check. Parked ones are rejected later."""
         market = self._market
         for _, order in sorted(market.participants[participant].live_positions.items()):
             if market.instruments[order.attributes.symbol].max_price is not None and not market.is_parked(order):

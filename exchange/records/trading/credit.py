@@ -29,7 +29,10 @@ class CreditRecord(Payload, frozen=True):
 
 
 class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value):
-    """The matcher needs `amount` more or, if that is None, all free funds. `request` is the position of its cause."""
+    """The matcher asks for `amount` more or, if that is None, for all free funds.
+
+    `request` is the position of the record that made it ask, such as an order.
+    """
 
     request: int
     amount: WideAmount | None
@@ -38,7 +41,7 @@ class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value
 class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
     """The matcher gives up `amount`, which may be 0, and its open orders need `reserved` of the rest.
 
-    `recall` is that of the RecallBudget to which this responds, or 0 if it only reports a change of `reserved`.
+    `recall` identifies the RecallBudget that this answers. It is 0 if this only reports a change of `reserved`.
     """
 
     amount: WideAmount
@@ -64,8 +67,8 @@ class PositionReported(CreditRecord, frozen=True, tag=Kind.POSITION_REPORTED.val
 class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
     """An effect: adds `amount` to the budget in `partition`, in response to the BudgetRequested `request`.
 
-    `is_short` means that the account has no more free funds anywhere. `scale` is that of the asset, for the text of a
-    reject. The amount is never negative.
+    `is_short` means that the account has no more free funds anywhere. `scale` is the asset's number of decimal places,
+    which the matcher needs for the text of a reject. The amount is never negative.
     """
 
     partition: _Name
@@ -98,7 +101,7 @@ class BlockOrders(Payload, frozen=True, tag=Kind.BLOCK_ORDERS.value):
     """An effect: the matcher of `partition` cancels the orders of an account that is overdrawn or frozen.
 
     `request` is the account's latest BudgetRequested there. The requests that have been parked up to that position are
-    rejected with the text `detail`. The matcher keeps no state: the account has no budget, so each later order asks.
+    rejected with the text `detail`. The account is left without a budget, so each later order asks the ledger again.
     """
 
     account: _Name
@@ -108,7 +111,7 @@ class BlockOrders(Payload, frozen=True, tag=Kind.BLOCK_ORDERS.value):
 
 
 class BlockAccount(Payload, frozen=True, tag=Kind.BLOCK_ACCOUNT.value):
-    """The operation of a transaction in which the transactor has the orders of a newly blocked account canceled."""
+    """The operation of a transaction that tells the matchers to cancel the orders of a newly blocked account."""
 
     account: _Name
 
@@ -118,7 +121,7 @@ class AdjustBudgets(CreditRecord, frozen=True, tag=Kind.ADJUST_BUDGETS.value):
 
 
 class BudgetChanged(CreditRecord, frozen=True, tag=Kind.BUDGET_CHANGED.value):
-    """An effect: the ledger's account of a budget, with its latest request and the last that it knows of `reserved`."""
+    """An effect: the ledger's record of a budget, with its latest request and the last reported `reserved`."""
 
     partition: str
     request: int
