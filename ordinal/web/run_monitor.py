@@ -81,7 +81,7 @@ def build_applications(
 ) -> tuple[web.Application, web.Application, web.Application]:
     """Return the applications of the monitor's own port, of the public port and of the Unix socket."""
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
-    documented = (*ADMIN_ROUTES, SIGN_IN_ROUTE)
+    documented: tuple[Route, ...] = (*ADMIN_ROUTES, SIGN_IN_ROUTE)
     if extension is not None:
         documented += extension.routes
     main, public = build_application(monitor, api, documented), build_public_application(monitor, api)
