@@ -1,116 +1,117 @@
-"""The commands of docs/venue/tutorial.md work as written, from a wheel in an empty directory."""
+"""A venue that is installed from a wheel follows docs/venue/tutorial.md, and then the restore of backup.md."""
 
 import os
 import re
-import signal
-import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+import tomllib
 from pathlib import Path
 
 import pytest
+from playwright.async_api import Page, async_playwright, expect
 
-from tests.kit.ports import PORT_OFFSETS, free_port_base
-from tests.kit.quickfix_binding import needs_quickfix
+from tests.kit.browser import FLAGS, expect_rows, find_chromium
+from tests.kit.guide import Guide, Terminal, take_picture
+from tests.kit.waiting import DEADLINE_S, until_equal
 from tests.processes.wheel import build_wheel
-from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
-
-GUIDE = (ROOT / "docs" / "venue" / "tutorial.md").read_text()
-TIMEOUT_S = 600
-RUN = "ordinal run\n"
-
-
-def blocks(heading: str, language: str = "sh") -> list[str]:
-    """Return the code blocks of one section of the guide."""
-    section = GUIDE.split(f"\n## {heading}\n")[1].partition("\n## ")[0]
-    return re.findall(f"```{language}\n(.*?)```", section, re.DOTALL)
-
-
-class Terminal:
-    """A shell in the operator's directory, with nothing of this repository on its paths."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
-        self.environment["PATH"] = f"{Path(sys.executable).resolve().parent}:{os.defpath}"
-
-    def run(self, commands: str) -> str:
-        """Run commands, which must succeed, and return their output."""
-        done = subprocess.run(
-            ["sh", "-ec", commands], cwd=self.directory, env=self.environment, capture_output=True, text=True,
-            timeout=TIMEOUT_S, check=False,
-        )  # fmt: skip
-        assert done.returncode == 0, f"{commands}\n{done.stdout}{done.stderr}"
-        return done.stdout
-
-    @contextmanager
-    def venue(self) -> Iterator[None]:
-        """Keep `ordinal run` open inside the block, then press Ctrl-C."""
-        log = self.directory / "venue.log"
-        with (
-            log.open("a") as errors,
-            subprocess.Popen(
-                RUN.split(), cwd=self.directory, env=self.environment, stdout=subprocess.PIPE, stderr=errors, text=True
-            ) as process,
-        ):
-            try:
-                assert "Ctrl-C stops it\n" in process.stdout, log.read_text()
-                yield
-            finally:
-                process.send_signal(signal.SIGINT)
-        assert process.returncode == 0, log.read_text()
 
 
 @pytest.fixture
 def terminal(tmp_path: Path) -> Terminal:
-    """Follow the guide up to the first start. Only the ports and the stall timeout differ from it."""
+    """A terminal that has only what the wheel installs."""
     terminal = Terminal(tmp_path / "operator")
     build_wheel(tmp_path / "sources", terminal.directory)
-    terminal.run(*blocks("Install"))
+    terminal.environment["PATH"] = f"{Path(sys.executable).resolve().parent}:{os.defpath}"
+    _, install = Guide("docs/venue/deployment.md").take("Install from a wheel")
+    terminal.run(install)
     terminal.environment["PATH"] = f"{terminal.directory}/.venv/bin:{os.defpath}"
-    terminal.run(*blocks("Create the venue"))
-    base, config = free_port_base(PORT_OFFSETS), terminal.directory / "venue.toml"
-    text = config.read_text().replace("port_base = 9000", f"port_base = {base}")
-    config.write_text(text + "\n[limits]\nstall_timeout_ms = 120_000\n")
-    (settings,), (program,) = blocks("Trade with QuickFIX", "ini"), blocks("Trade with QuickFIX", "python")
-    (terminal.directory / "quickfix.cfg").write_text(settings.replace("=9001", f"={base + 1}"))
-    (terminal.directory / "order.py").write_text(program)
     return terminal
 
 
-@needs_quickfix
-def test_guide_works_from_a_wheel(terminal: Terminal) -> None:
-    start, status = blocks("Start the venue")
-    backup, restore, reopen = blocks("Back up and restore")
-    assert start == RUN and restore.endswith(RUN)
-    with terminal.venue():
-        assert terminal.run(status).startswith("health: ")
-        traded = terminal.run("".join(blocks("Trade with QuickFIX")))
-        changed = terminal.run(*blocks("Change the tick size"))
-        found = terminal.run(*blocks("Find a rejected order"))
-        backed_up = terminal.run(backup)
-        lost = terminal.run("python order.py ACME-1 L1 sell 0.1 60000.50; python order.py BOLT-1 L2 buy 0.1 60000.50")
-    terminal.run(restore.removesuffix(RUN))
-    with terminal.venue():
-        reopened = terminal.run(reopen)
+def is_shown(printed: str, output: str) -> bool:
+    """Return whether `output` has the text that the guide prints, in which `...` stands for anything."""
+    parts = (re.escape(" ".join(part.split())) for part in printed.split("..."))
+    return re.search(".*".join(parts), " ".join(output.split())) is not None
 
-    assert re.findall(r"11=(\w+) 37=\S+ 150=0", traded) == ["S1", "B1"]
-    assert "60000.00 0.3000 1" in " ".join(traded.split())
-    assert "BTC 100.20000000" in " ".join(traded.split())
-    plan = 'instrument[BTC/USD].tick: "0.01" -> "0.50"\ninstrument[BTC/USD]: cancels 1 resting order\n'
-    applied = plan.replace("1 resting order", "its resting orders")
-    assert f"{plan}dry run: nothing was changed\n{applied}published: " in changed
-    report, received, sent = found.splitlines()
-    assert report.endswith(
-        "150=8 58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (60000.25; tick size 0.50)"
-    )
-    assert " in  NewOrderSingle(D) " in received and " ClOrdID(11)=S2 " in received
-    assert " out ExecutionReport(8) " in sent and " ExecType(150)=8(REJECTED) " in sent
-    assert backed_up.count("no difference") == 2
-    lost_ids = [int(number) for number in re.findall(r"11=L\d 37=sym-1-(\d+) 150=0", lost)]
-    (new_id,) = re.findall(r"11=S3 37=sym-1-(\d+) 150=0", reopened)
-    assert len(lost_ids) == 2 and int(new_id) > 10**15 > max(lost_ids)
-    assert "no difference" in reopened.splitlines()[-1]
+
+def enter_orders(terminal: Terminal, command: str) -> str:
+    """Run ACME's `ordinal client` with the password that the reader would paste."""
+    password = tomllib.loads((terminal.directory / "passwords.toml").read_text())["passwords"]["ACME-1"]
+    return terminal.run(command.replace("--session ACME-1", f"--session ACME-1 --password {password}"))
+
+
+def sell(terminal: Terminal) -> int:
+    """Enter an order, and return the number in its OrderID."""
+    output = enter_orders(terminal, "echo sell BTC/USD 0.1 @ 60000.50 | ordinal client 127.0.0.1:9001 --session ACME-1")
+    (number,) = re.findall(r"accepted: .* OrderID sym-1-(\d+)", output)
+    return int(number)
+
+
+async def sign_in(page: Page, label: str, output: str) -> None:
+    await page.locator("#user").click()
+    await page.locator("dialog").get_by_label(label).fill(re.findall(r"ordinal_\S+", output)[0])
+    await page.keyboard.press("Enter")
+
+
+async def follow_tutorial(guide: Guide, terminal: Terminal, page: Page) -> None:
+    def check(heading: str, output: str, block: int = 0) -> None:
+        assert is_shown(guide.take(heading, "text")[block], output), output
+
+    member = terminal.run(*guide.take("Add a member"))
+    orders, balance = guide.take("Trade")
+    check("Trade", enter_orders(terminal, orders))
+    await page.goto(terminal.move_ports("http://127.0.0.1:9080/"))
+    await sign_in(page, "Member token", member)
+    await expect(page.locator(".ticket header")).to_contain_text("CRUX")
+    await page.locator(".ticket").get_by_label("Quantity").fill("0.2")
+    await page.get_by_role("button", name="Buy 0.2 BTC/USD at 60,000.00").click()
+    await expect_rows(page, ".asks .level", "60,000.00 0.3000 *")
+    await expect(page.locator(".report")).to_contain_text("Filled")
+    await until_equal(lambda: is_shown(guide.take("Trade", "text")[1], terminal.run(balance)), True)
+    await take_picture(page, "venue-trade.png")
+
+    check("Answer a member's question", terminal.run(*guide.take("Answer a member's question")))
+
+    add_token, preview, apply = guide.take("Change the tick size")
+    await sign_in(page, "Operator token", terminal.run(add_token))
+    await page.get_by_role("link", name="Operator", exact=True).click()
+    await page.get_by_role("button", name="Halt").click()
+    await page.locator("dialog").get_by_label("Reason").fill("new tick size")
+    await page.locator("dialog button.primary").click()
+    await expect(page.locator("dialog").get_by_role("status")).to_contain_text("halted")
+    await page.locator("dialog").get_by_role("button", name="Close").click()
+    await expect(page.get_by_role("button", name="Resume")).to_be_enabled()
+    await page.set_viewport_size({"width": 1280, "height": 380})
+    await take_picture(page, "venue-halt.png")
+    check("Change the tick size", terminal.run(preview))
+    terminal.run(apply)
+    await expect(page.get_by_role("button", name="Halt")).to_be_visible()
+
+    check("Take a backup", terminal.run(*guide.take("Take a backup")))
+
+
+async def test_tutorial_and_restore_work_from_a_wheel(terminal: Terminal) -> None:
+    chromium, guide = find_chromium(), Guide("docs/venue/tutorial.md")
+    terminal.run(*guide.take("Create the venue"))
+    config = terminal.directory / "venue.toml"
+    terminal.save(config.name, config.read_text() + "\n[limits]\nstall_timeout_ms = 120_000\n")
+    with terminal.keep_running(*guide.take("Start the venue")) as greeting:
+        assert is_shown(terminal.move_ports(*guide.take("Start the venue", "text")), greeting), greeting
+        async with async_playwright() as playwright:
+            browser = await playwright.chromium.launch(executable_path=chromium, args=FLAGS)
+            page = await browser.new_page(viewport={"width": 1280, "height": 760})
+            page.set_default_timeout(DEADLINE_S * 1000)
+            await follow_tutorial(guide, terminal, page)
+            await browser.close()
+        lost_id = sell(terminal)
+    assert guide.list_untested() == []
+
+    backups = Guide("docs/venue/backup.md")
+    assert "no difference" in terminal.run(*backups.take("Verify a backup"))
+    restore, reopen = backups.take("Restore a backup")
+    assert restore.endswith("\nordinal run\n")
+    terminal.run(restore.removesuffix("ordinal run\n"))
+    with terminal.keep_running("ordinal run"):
+        assert "no difference" in terminal.run(reopen)
+        assert sell(terminal) > 10**15 > lost_id
