@@ -53,7 +53,7 @@ CONFIG_DIR = "config"
 _NAME = "manifest.json"
 _REMEDY = "use another backup"
 
-_USE_NATS = "use the NATS tools (docs/venue/backup.md, JetStream)"
+_USE_NATS = "use the NATS tools (docs/venue/backup.md, Back up a cluster)"
 _SETTLE_TIMEOUT_S = 30
 _POLL_S = 0.02
 

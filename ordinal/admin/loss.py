@@ -11,7 +11,7 @@ from ordinal.exchange.hosting.local_storage import NotApplicableError, accept_lo
 from ordinal.history.venue_log import DATA_DIR_HINT
 from ordinal.times import LogTimeNs
 
-_REPLACE_NODE = "replace the node whose store is lost or damaged (docs/venue/cluster.md, Replacing a node)"
+_REPLACE_NODE = "replace the node whose store is lost or damaged (docs/venue/cluster.md, Replace a node)"
 
 
 def check_local_engine(venue: Venue, command: str, remedy: str = _REPLACE_NODE) -> None:

@@ -103,6 +103,25 @@ def test_the_directory_of_a_drop_copy_database_is_durable(tmp_path: Path, syncs:
     assert syncs.list_losable(tmp_path) == ["a/b/books.db"]  # SQLite syncs this entry itself
 
 
+@pytest.mark.parametrize("options", [[], ["--participant", "ACME"], ["--format", "parquet"]])
+async def test_an_export_is_private(tmp_path: Path, public: Path, options: list[str]) -> None:
+    market = Market(tmp_path)
+    async with market.running():
+        await market.order("ACME-1", "A1", "BUY 1 ALFA 990")
+    market.out = public
+    await market.report("export", *options)
+    assert set(map(read_mode, public.iterdir())) == {0o600}
+
+
+def test_a_new_drop_copy_database_is_private_and_an_existing_one_keeps_its_mode(public: Path) -> None:
+    with closing(Database(f"sqlite:///{public}/books.db")) as database:
+        database.create("ACME-DC->ORDINAL")
+        assert [read_mode(public / name) for name in ("books.db", "books.db-wal")] == [0o600, 0o600]
+        (public / "books.db").chmod(0o640)
+        database.create("ACME-DC->ORDINAL")
+        assert read_mode(public / "books.db") == 0o640
+
+
 def test_a_private_file_replaces_a_readable_one(public: Path, syncs: Syncs) -> None:
     (public / "secret").write_text("old")
     write_private_file(public / "secret", "new")

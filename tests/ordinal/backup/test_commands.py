@@ -219,7 +219,7 @@ def test_restore_checks_the_config_and_the_clock(
 @pytest.mark.parametrize("command", ["backup", "restore"])
 def test_cluster_needs_the_nats_tools(tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str) -> None:
     assert run_command([command, str(write_cluster(tmp_path)), str(tmp_path / "backup")]) == 2
-    assert capsys.readouterr().err.endswith("use the NATS tools (docs/venue/backup.md, JetStream)\n")
+    assert capsys.readouterr().err.endswith("use the NATS tools (docs/venue/backup.md, Back up a cluster)\n")
 
 
 @pytest.mark.parametrize("history", [ARCHIVE, REMOVE])

@@ -285,7 +285,7 @@ def test_repairs_of_log_files_are_rejected(command: list[str], capsys: pytest.Ca
     assert run_command(["admin", str(CLUSTER), *command, "--why", "test"]) == 2
     assert capsys.readouterr().err == (
         f"{command[0]}: applies only to the local engine, but {CLUSTER} uses JetStream; "
-        "replace the node whose store is lost or damaged (docs/venue/cluster.md, Replacing a node)\n"
+        "replace the node whose store is lost or damaged (docs/venue/cluster.md, Replace a node)\n"
     )
 
 

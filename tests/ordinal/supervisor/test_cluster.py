@@ -150,7 +150,7 @@ largest_order = 1000
 
 @pytest.mark.long
 def test_restarts_add_a_process_and_a_partition(tmp_path: Path) -> None:
-    """Follow "Changing the config" in docs/venue/cluster.md."""
+    """Follow "Change the config" in docs/venue/cluster.md."""
     config, base = write_cluster(tmp_path), free_port_base((*CLUSTER_PORT_OFFSETS, 21))
     with ExitStack() as stack:
         servers = {it: stack.enter_context(node_server(config, base, it, tmp_path)) for it in ("n1", "n2", "n3")}
