@@ -69,6 +69,7 @@ async def follow_tutorial(guide: Guide, terminal: Terminal, page: Page) -> None:
     await expect_rows(page, ".asks .level", "60,000.00 0.3000 *")
     await expect(page.locator(".report")).to_contain_text("Filled")
     await until_equal(lambda: is_shown(guide.take("Trade", "text")[1], terminal.run(balance)), True)
+    assert await page.locator(".quote").evaluate("it => it.scrollWidth <= it.clientWidth"), "the quote is cut off"
     await take_picture(page, "venue-trade.png")
 
     check("Answer a member's question", terminal.run(*guide.take("Answer a member's question")))
@@ -82,7 +83,7 @@ async def follow_tutorial(guide: Guide, terminal: Terminal, page: Page) -> None:
     await expect(page.locator("dialog").get_by_role("status")).to_contain_text("halted")
     await page.locator("dialog").get_by_role("button", name="Close").click()
     await expect(page.get_by_role("button", name="Resume")).to_be_enabled()
-    await page.set_viewport_size({"width": 1280, "height": 380})
+    await page.set_viewport_size({"width": 1280, "height": 270})
     await take_picture(page, "venue-halt.png")
     check("Change the tick size", terminal.run(preview))
     terminal.run(apply)

@@ -146,7 +146,7 @@ def _replace_file(file: Path, table: Any) -> None:
     # Parquet readers ignore a leading dot. The next attempt overwrites what a crash leaves behind.
     temporary = file.with_name(f".{file.stem}.tmp")
     try:
-        make_directory(file.parent, 0o777)
+        make_directory(file.parent)
         with temporary.open("wb") as stream:
             parquet.write_table(table, stream, compression="zstd", use_dictionary=False)
             stream.flush()

@@ -101,6 +101,8 @@ class Database:
         with self._translate_errors(), ExitStack() as stack:
             if self.file:
                 fcntl.flock(self._open_lock_file(stack, "creation"), fcntl.LOCK_EX)
+                with suppress(OSError):  # it exists already, or SQLite reports the problem
+                    self.file.touch(0o600, exist_ok=False)  # SQLite gives its other files the same mode
                 with self.engine.connect() as connection:
                     connection.exec_driver_sql("PRAGMA journal_mode = WAL")
             with self.write() as connection:

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from enum import StrEnum
-from functools import lru_cache
+from functools import lru_cache, partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -105,14 +105,14 @@ def _explain_failure(directory: Path) -> Iterator[None]:
 
 @contextmanager
 def _replace_files(paths: Sequence[Path]) -> Iterator[list[BinaryIO]]:
-    """Open temporary files. On success, sync them all and rename them to `paths`, which share a directory."""
+    """Open private temporary files. On success, sync them all and rename them to `paths`, which share a directory."""
     make_directory(paths[0].parent, 0o777)
     temporaries = [path.with_name(f".{path.name}.{os.getpid()}.tmp") for path in paths]
     with ExitStack() as stack:
         streams: list[BinaryIO] = []
         for temporary in temporaries:
             stack.callback(temporary.unlink, missing_ok=True)
-            streams.append(stack.enter_context(temporary.open("wb")))
+            streams.append(stack.enter_context(open(temporary, "wb", opener=partial(os.open, mode=0o600))))
         yield streams
         for stream in streams:
             stream.flush()

@@ -101,3 +101,12 @@ def test_missing_pyarrow_is_reported_with_its_remedy(config, monkeypatch):
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     with pytest.raises(InvalidInputError, match="pip install pyarrow"):
         ReportingConsumer(config)
+
+
+def test_a_new_directory_is_private_and_an_existing_one_keeps_its_mode(database, config):
+    directory = config.reporting.directory
+    copy(database, config, 1)
+    assert directory.stat().st_mode & 0o777 == 0o700
+    directory.chmod(0o750)
+    copy(database, config, 1)
+    assert directory.stat().st_mode & 0o777 == 0o750
