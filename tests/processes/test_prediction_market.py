@@ -3,10 +3,8 @@
 import asyncio
 import csv
 import json
-import os
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -18,14 +16,14 @@ import pytest
 from ordinal import AsyncClient, Client, RejectError
 from ordinal.client import Instrument, Session, Token, connect_admin
 from tests.kit.fix_client import values
+from tests.kit.guide import Guide, Terminal
 from tests.kit.program import ORDINAL, ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, until_equal, wait_for
-from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
-GUIDE = (ROOT / "docs" / "venue" / "prediction-market.md").read_text()
+GUIDE = "docs/venue/prediction-market.md"
 INGESTION = """
 [source]
 connect = "127.0.0.1:{port}"
@@ -42,24 +40,9 @@ http = "127.0.0.1:0"
 PASSWORD = "a-password-for-tests"
 
 
-def find_blocks(language: str) -> list[str]:
-    blocks = re.findall(r"^```(\w*)\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
-    return [text for name, text in blocks if name == language]
-
-
-def run_shell(directory: Path, commands: str) -> str:
-    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    done = subprocess.run(
-        ["sh", "-ec", commands], cwd=directory, env=environment,
-        capture_output=True, text=True, timeout=4 * DEADLINE_S, check=False,
-    )  # fmt: skip
-    assert done.returncode == 0, f"{commands}\n{done.stdout}{done.stderr}"
-    return done.stdout
-
-
 @pytest.fixture
 def venue(tmp_path: Path) -> Iterator[RunningVenue]:
-    run_shell(tmp_path, find_blocks("sh")[0])
+    Terminal(tmp_path).run(Guide(GUIDE).take("Create the venue")[0])
     config = tmp_path / "venue.toml"
     config.write_text(config.read_text().replace("# layout", "layout") + "[limits]\nstall_timeout_ms = 120_000\n")
     (tmp_path / "data").mkdir()
@@ -77,18 +60,20 @@ def test_guide_leads_from_the_first_deposit_to_the_last_withdrawal(venue: Runnin
         command, output = block.removeprefix("$ ").split("\n", 1)
         wait_for(lambda: ordinal(*command.split()[1:], cwd=tmp_path).stdout, output)
 
-    _, start, add_members, trade, add_contract, announce, replace, pay_out = find_blocks("sh")
-    (program,), (short_balance, final_balance) = find_blocks("python"), find_blocks("")
+    guide, terminal = Guide(GUIDE), Terminal(tmp_path)
+    _, start = guide.take("Create the venue")
+    (program,), (short_balance,) = guide.take("Trade", "python"), guide.take("Trade", "text")
     assert start == "ordinal run\n"
     (tmp_path / "trade.py").write_text(program.replace("9080", str(venue.http_port)))
-    run_shell(tmp_path, add_members)
+    terminal.run(*guide.take("Add members and their deposits"))
     for name in ("tokens.csv", "passwords.toml", "venue.credentials.toml"):
         assert (tmp_path / name).stat().st_mode & 0o777 == 0o600
-    assert run_shell(tmp_path, trade) == "new\nfilled\n"
+    assert terminal.run(*guide.take("Trade")) == "new\nfilled\n"
     expect_output(short_balance)
     assert "insufficient_funds" in venue.run("ledger", "withdraw", "bob", "40.01", "USD").stderr
 
-    assert run_shell(tmp_path, add_contract.replace("2030-", "2130-")).endswith("new\nfilled\n")
+    (add_contract,) = guide.take("Add a second contract")
+    assert terminal.run(add_contract.replace("2030-", "2130-")).endswith("new\nfilled\n")
     tokens = dict(csv.reader((tmp_path / "tokens.csv").read_text().splitlines()))
     with Client(f"http://127.0.0.1:{venue.http_port}", tokens["ada"]) as ada:
         assert [ada.buy("FINAL", 1, "0.10").reason, ada.sell("FINAL", 1, "0.10").reason] == [None, "SELF_TRADE"]
@@ -98,13 +83,15 @@ def test_guide_leads_from_the_first_deposit_to_the_last_withdrawal(venue: Runnin
         with pytest.raises(RejectError, match="CONTRACT_CLOSED"):
             ada.buy("FINAL", 1, "0.10")
 
-    run_shell(tmp_path, announce)
+    announce, replace = guide.take("Announce the results")
+    terminal.run(announce)
     wait_for(lambda: read_contract(venue, "RAIN", "announced_price", "settlement_price"), ["0", None])
-    run_shell(tmp_path, replace.replace("--after 600", "--after 1"))
-    expect_output(final_balance)
-    run_shell(tmp_path, pay_out)
+    terminal.run(replace.replace("--after 600", "--after 1"))
+    expect_output(*guide.take("Announce the results", "text"))
+    terminal.run(*guide.take("Pay out"))
     assert venue.report("ledger", "balance", "@external")["balances"]["USD"]["total"] == "0.00"
     assert venue.output("ledger", "alerts") == "none\n"
+    assert guide.list_untested() == []
 
 
 @contextmanager
