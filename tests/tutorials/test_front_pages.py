@@ -1,0 +1,129 @@
+"""README.md and docs/getting-started.md work as written, in a fresh copy of the repository."""
+
+import asyncio
+import os
+import re
+import shutil
+import sys
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from playwright.async_api import Page, async_playwright, expect
+
+from tests.kit.browser import FLAGS, find_chromium, watch_page
+from tests.kit.guide import Guide, Terminal, take_picture
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.tidy.sources import PACKAGES, ROOT
+
+pytestmark = pytest.mark.long
+
+CLONE = "git clone URL ordinal\n"
+ACTIVATE = ". .venv/bin/activate\n"
+
+
+@pytest.fixture(scope="module")
+def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Follow the section "Install". A copy stands in for the clone, so that uncommitted changes are tested too."""
+    clone = tmp_path_factory.mktemp("reader") / "ordinal"
+    for name in (*PACKAGES, "config"):
+        shutil.copytree(ROOT / name, clone / name, symlinks=True)
+    for name in ("Makefile", "pyproject.toml", "setup.py", "constraints.txt", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, clone)
+    [install] = Guide("docs/getting-started.md").take("Install")
+    found = open_terminal(clone.parent, clone).run(install.removeprefix(CLONE) + "command -v ordinal")
+    assert found.endswith(f"{clone}/.venv/bin/ordinal\n")
+    return clone
+
+
+def open_terminal(directory: Path, clone: Path) -> Terminal:
+    """Return a terminal that has the reader's installation on its PATH, and not that of the tests."""
+    terminal = Terminal(directory)
+    terminal.environment = {name: it for name, it in terminal.environment.items() if not name.startswith("MAKE")}
+    terminal.environment["PATH"] = f"{clone}/.venv/bin:{os.defpath}:{Path(sys.executable).resolve().parent}"
+    return terminal
+
+
+@pytest.fixture
+async def page() -> AsyncIterator[Page]:
+    problems: list[str] = []
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=find_chromium(), args=FLAGS)
+        page = await browser.new_page(viewport={"width": 1280, "height": 800}, color_scheme="dark")
+        watch_page(page, problems, [])
+        yield page
+        await browser.close()
+    assert problems == []
+
+
+async def buy_from_the_bots(page: Page, terminal: Terminal) -> None:
+    await page.goto(terminal.move_ports("http://127.0.0.1:9080/"))
+    if os.environ.get("TAKE_PICTURES"):
+        await asyncio.sleep(150)  # the bots draw the chart
+    await page.locator(".ticket").get_by_role("button", name=re.compile(r"^Buy 10 [A-Z]+ at \d")).click()
+    await expect(page.locator(".report")).to_contain_text("Buy 10 ")
+    await expect(page.locator(".ticket")).to_contain_text("ACME")
+
+
+def hide_ids(text: str) -> str:
+    return re.sub(r"sym-[\d-]+", "ID", text)
+
+
+async def test_getting_started(clone: Path, page: Page, tmp_path: Path) -> None:
+    guide, terminal = Guide("docs/getting-started.md"), open_terminal(tmp_path, clone)
+    guide.take("Install")
+    [demo], [greeting] = guide.take("Start the demo"), guide.take("Start the demo", "text")
+    [balance], [balances] = guide.take("Check the result"), guide.take("Check the result", "text")
+    with terminal.serve(demo) as printed:
+        assert set(terminal.move_ports(greeting).splitlines()) <= set(printed.splitlines())
+
+        await buy_from_the_bots(page, terminal)
+        await page.get_by_role("button", name="Fills").click()
+        await take_picture(page, "console.png")
+        await page.locator(".instrument", has_text="ALFA").click()
+        ticket = page.locator(".ticket")
+        await ticket.get_by_text("Sell", exact=True).click()
+        await ticket.get_by_label("Quantity", exact=True).fill("100")
+        await ticket.get_by_label("Price", exact=True).fill("10.50")
+        await ticket.get_by_role("button", name="Sell 100 ALFA at 10.50").click()
+        await expect(page.locator(".asks .level")).to_contain_text(["10.50"])
+
+        terminal.save("buy.py", *guide.take("Trade from Python", "python"))
+        assert [terminal.run(*guide.take("Trade from Python"))] == guide.take("Trade from Python", "text")
+        await expect(page.locator("#notices")).to_contain_text("Sold 40 ALFA at 10.50")
+
+        [client], [dialog] = guide.take("Trade over FIX"), guide.take("Trade over FIX", "text")
+        order, _, reports = dialog.removeprefix("CRUX-1> ").partition("\n")
+        assert hide_ids(reports) in hide_ids(terminal.run(f"echo '{order}' | {client}"))
+        await expect(page.locator(".asks")).to_have_text("No asks")
+        await page.close()
+        assert terminal.run(balance) == balances
+    with terminal.serve(demo):
+        assert terminal.run(balance) == balances
+    assert guide.list_untested() == []
+
+
+async def test_readme(clone: Path, page: Page) -> None:
+    guide, terminal = Guide("README.md"), open_terminal(clone, clone)
+    assert guide.take("Get it and run it") == [f"{CLONE}cd ordinal\nmake run\n", ACTIVATE]
+    # The installation is done. What remains of `make run` is its last command, which needs other ports here.
+    with terminal.serve(terminal.run("make --dry-run run").splitlines()[-1].removeprefix("exec ")):
+        await buy_from_the_bots(page, terminal)
+        await page.close()
+        [bot] = guide.take("Write a bot", "python")
+        assert terminal.run(f"python - <<'END'\n{bot}END").startswith("filled 18")
+
+        paths = {"Test a FIX client": "FIX order entry", "Run a class": "join code: ", "Run a venue": "venue is open"}
+        for heading, greeting in paths.items():
+            *preparation, command = guide.take(heading)[0].splitlines()
+            terminal.run("\n".join(preparation))
+            base = free_port_base(PORT_OFFSETS)
+            with terminal.keep_running(re.sub(r"(?<=--port-base )\d+", str(base), command)) as printed:
+                assert greeting in printed
+
+        config = clone / "config" / "dropcopy.toml"
+        terminal.save("config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}"))
+        with terminal.keep_running(*guide.take("Book a drop copy"), ready=""):
+            terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
+        terminal.run(*guide.take("Understand the design"))
+    assert guide.list_untested() == []
