@@ -58,8 +58,6 @@ async def page() -> AsyncIterator[Page]:
 
 async def buy_from_the_bots(page: Page, terminal: Terminal) -> None:
     await page.goto(terminal.move_ports("http://127.0.0.1:9080/"))
-    if os.environ.get("TAKE_PICTURES"):
-        await asyncio.sleep(150)  # the bots draw the chart
     await page.locator(".ticket").get_by_role("button", name=re.compile(r"^Buy 10 [A-Z]+ at \d")).click()
     await expect(page.locator(".report")).to_contain_text("Buy 10 ")
     await expect(page.locator(".ticket")).to_contain_text("ACME")
@@ -77,6 +75,8 @@ async def test_getting_started(clone: Path, page: Page, tmp_path: Path) -> None:
     with terminal.serve(demo) as printed:
         assert set(terminal.move_ports(greeting).splitlines()) <= set(printed.splitlines())
 
+        if os.environ.get("TAKE_PICTURES"):
+            await asyncio.sleep(90)  # so that the bots' trades fill the chart
         await buy_from_the_bots(page, terminal)
         await page.get_by_role("button", name="Fills").click()
         await take_picture(page, "console.png")
@@ -122,7 +122,9 @@ async def test_readme(clone: Path, page: Page) -> None:
                 assert greeting in printed
 
         config = clone / "config" / "dropcopy.toml"
-        terminal.save("config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}"))
+        terminal.save(
+            "config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}")
+        )
         with terminal.keep_running(*guide.take("Book a drop copy"), ready=""):
             terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
         terminal.run(*guide.take("Understand the design"))
