@@ -277,6 +277,18 @@ def http(port: int, path: str) -> tuple[int, str]:
         return 0, str(error)
 
 
+def call(url: str, token: str, body: object = None) -> tuple[int, Any]:
+    """Send a GET, or a POST if there is a body, and return the status and the JSON of the reply."""
+    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers)
+    try:
+        with urllib.request.urlopen(request, timeout=DEADLINE_S) as reply:
+            return reply.status, json.load(reply)
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, json.load(error)
+
+
 def wait_until_healthy(port: int) -> None:
     """Poll a monitor until health is ok. It needs a few rounds to see positions advance."""
     wait_until(lambda: http(port, "/health/ready"), lambda it: it[0] == 200 and json.loads(it[1])["status"] == "ok")

@@ -4,17 +4,20 @@ If one of these tests fails, change the code. A released file is never recorded 
 """
 
 import shutil
-import subprocess
+from collections.abc import Iterator
 from datetime import timedelta
+from enum import Enum
 from importlib.metadata import version
+from itertools import pairwise
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.registry import decode_record
-from tests.golden.releases.recorder import DIRECTORY, buy, using
+from tests.golden.releases.recorder import RELEASES, unpack, using
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
 from tests.kit.program import assert_audit_passes, ordinal
@@ -23,13 +26,14 @@ from tests.kit.waiting import wait_until
 from tests.ordinal.history.audit.outsider import run_reader, select_lines
 from tests.tidy.sources import ROOT
 
-RELEASES = sorted(path.name.removesuffix(".tar.xz") for path in DIRECTORY.glob("*.tar.xz"))
+PARTITIONS = ("sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "session")
+FIRST_VOLUMES = {"ALFA": 120, "GAMA": 7, "RAIN": 100}
+VOLUMES = {"1.0.0": FIRST_VOLUMES, "1.1.0": FIRST_VOLUMES | {"BETA": 1, "SNOW": 100}}
 
 
 @pytest.fixture(params=RELEASES)
 def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    subprocess.run(["tar", "-xf", DIRECTORY / f"{request.param}.tar.xz", "-C", tmp_path], check=True)
-    return tmp_path
+    return unpack(request.param, tmp_path)
 
 
 def test_this_release_has_a_golden_log() -> None:
@@ -60,9 +64,48 @@ def test_schemas_only_gain_kinds_options_and_enumeration_values(release: Path) -
             assert len(current) == len(released), f"{name} is an array, which cannot gain a field"
 
 
+def list_documented(page: Path) -> set[str]:
+    """Return the name of each structure on the page of record schemas, and `NAME.KEY` for options and enumerations."""
+    names = set()
+    for name, rows in read_tables(page).items():
+        column = {"| Key | Type | Default |": 0, "| Value | Name |": 1}.get(rows[0]) if rows else None
+        names.add(name)
+        if column is not None:
+            names.update(f"{name}.{row.strip('| ').split(' | ')[column].strip('`')}" for row in rows[2:])
+    return names
+
+
+def list_used(value: object) -> Iterator[str]:
+    """Yield the same names for what a decoded record contains. An option counts only if it is stored."""
+    name = type(value).__name__
+    if isinstance(value, Enum):
+        yield from (name, f"{name}.{value.name}")
+    elif isinstance(value, msgspec.Struct):
+        yield name
+        if not value.__struct_config__.array_like:
+            yield from (f"{name}.{key}" for key in msgspec.msgpack.decode(msgspec.msgpack.encode(value)))
+        yield from list_used(msgspec.structs.astuple(value))
+    elif isinstance(value, tuple | list):
+        for each in value:
+            yield from list_used(each)
+
+
+@pytest.mark.parametrize(("previous", "name"), [*pairwise(RELEASES)])
+def test_the_log_has_everything_that_its_release_adds(previous: str, name: str, tmp_path: Path) -> None:
+    release = unpack(name, tmp_path)
+    is_unreleased = f"## {name} (unreleased)" in (ROOT / "CHANGELOG.md").read_text()
+    page = ROOT / "docs/reference/records.md" if is_unreleased else release / "records.md"
+    added = list_documented(page) - list_documented(unpack(previous, tmp_path) / "records.md")
+    history = open_local_history(release / "backup")
+    payloads = (record.payload for partition in PARTITIONS for record in history.records(partition) if record.payload)
+    used = set(list_used([*map(decode_record, payloads)]))
+    assert added
+    assert sorted(added - used - {"Rules.RELEASE_1_0"}) == []  # no record selects the first rules
+
+
 def test_every_record_is_decoded_and_encoded_to_the_same_bytes(release: Path) -> None:
     history = open_local_history(release / "backup")
-    for partition in ("sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "session"):
+    for partition in PARTITIONS:
         payloads = [record.payload for record in history.records(partition) if record.payload]
         assert payloads
         assert [encode(decode_record(payload)) for payload in payloads] == payloads
@@ -78,11 +121,8 @@ def test_an_auditor_reads_it_without_our_code(release: Path) -> None:
     output = run_reader(release / "backup").stdout
     assert list((release / "backup/log").glob("*.archive"))
     assert select_lines(output, "digest") == select_lines((release / "digests.txt").read_text(), "digest")
-    assert select_lines(output, "volume") == [
-        "volume 2031-03-05 ALFA 120",
-        "volume 2031-03-05 GAMA 7",
-        "volume 2031-03-05 RAIN 100",
-    ]
+    volumes = sorted(VOLUMES[release.name].items())
+    assert select_lines(output, "volume") == [f"volume 2031-03-05 {symbol} {volume}" for symbol, volume in volumes]
 
 
 @needs_libfaketime
@@ -110,7 +150,8 @@ async def test_an_upgraded_venue_continues_with_its_sessions_orders_and_balances
             await acme.send(acme.frame("2", "7=2|16=3|"))
             assert values(await acme.frames(3), 11) == ["ICEBERG", "STOP"]
 
-        await buy(await venue.logged_on("BOLT-1"), "AFTER-THE-UPGRADE", "10 ALFA 10.00")
+        bolt = await venue.logged_on("BOLT-1")
+        await bolt.order("AFTER-THE-UPGRADE", "buy 10 ALFA 10.00")
         fill = await acme.until("|32=10|")
         assert values(fill, 11)[-1] == "ICEBERG"
         totals = wait_until(lambda: read_totals(venue), lambda it: it["ALFA"] == 99_870)
