@@ -5,7 +5,9 @@ It prints the methods that it has not called.
 
 import asyncio
 import inspect
+import json
 import sys
+import urllib.request
 from collections.abc import Awaitable
 from datetime import UTC, datetime
 from typing import Any
@@ -24,6 +26,7 @@ from ordinal.client import (
     Session,
     SetPhase,
     Token,
+    Withdrawal,
     connect,
     connect_admin,
 )
@@ -131,6 +134,57 @@ async def use_ledger(ledger: Recorder) -> None:
     await expect_error(ledger.list_function_state("absent"), "unknown_function")
 
 
+def send(method: str, url: str, **body: object) -> Any:
+    """Call a route, or use a key, that the clients of release 1.0.0 do not know."""
+    headers = {"Authorization": "Bearer demo", "Content-Type": "application/json"}
+    with urllib.request.urlopen(
+        urllib.request.Request(url, json.dumps(body).encode(), headers, method=method)
+    ) as reply:
+        return json.load(reply)
+
+
+async def trade_beside_new_features(url: str, admin: Recorder, acme: AsyncClient, bolt: Recorder) -> None:
+    """Trade a collateralized contract through news, a public halt, an announced result and its settlement."""
+    api = f"{url}/api/v1/admin"
+    terms = {"cash_settled": True, "max_price": "1", "max_position": "10", "description": "Snow in Oslo"}
+    send("PUT", f"{api}/instruments/SNOW", symbol="SNOW", tick="0.01", lot="1", largest_order="100", **terms)
+    for name in ("ACME", "BOLT"):
+        send("PATCH", f"{api}/participants/{name}", credit_check=True, display_name=f"The firm {name}")
+    events = acme.follow_events(await acme.get_cursor())
+    send("POST", f"{api}/news", headline="Snow is forecast")
+    await expect_error(acme.buy("SNOW", 11, "0.40"), "POSITION_LIMIT")
+    await acme.sell("SNOW", 5, "0.40")
+    await bolt.buy("SNOW", 2, "0.40")
+    assert (await acme.get_balances())["SNOW"].total == -2
+    await admin.halt("SNOW", "a public reason")
+    assert (await acme.get_book("SNOW")).symbol == "SNOW"
+    send("POST", f"{api}/instruments/SNOW/settle", price="1", after_s=3600)
+    await admin.settle("SNOW", "1")
+    async with asyncio.timeout(60):
+        while (await acme.get_balances())["SNOW"].total:  # noqa: ASYNC110 - it polls the ledger
+            await asyncio.sleep(0.1)
+    await acme.buy("ALFA", 1, "1.00")
+    assert [(await anext(events)).event for _ in range(5)] == ["rejected", "accepted", "fill", "canceled", "accepted"]
+    await events.aclose()
+    assert [fill.quantity for fill in await acme.list_fills("SNOW")] == [2]
+    assert (await acme.get_positions()).positions and (await acme.get_identity()).participant == "ACME"
+    assert (await admin.get_valuation("ACME")).positions and (await admin.get_ranking()).members
+    assert (await admin.list_commands()).commands
+
+
+async def read_new_transactions(ledger_url: str, ledger: Recorder) -> None:
+    """Read every transaction, including those of collateral, a chargeback and the block that follows it."""
+    deposit = await ledger.submit(Deposit("ACME", "5", "EPSI"), "wire-2")
+    await ledger.submit(Withdrawal("ACME", "5", "EPSI"), "wire-3")
+    chargeback = {"type": "reversal", "transaction": deposit.transaction, "force": True}
+    send("POST", f"{ledger_url}/v1/operations", reference="wire-4", operation=chargeback)
+    (refused,) = await ledger.submit_batch([Withdrawal("ACME", "1", "USD")])
+    assert refused.status == "account_overdrawn"
+    for number in range(1, refused.transaction + 1):
+        await ledger.get_transaction(number)
+    assert (await ledger.list_alerts()).items and (await ledger.get_balances("ACME")).balances["EPSI"].total == "-5"
+
+
 async def main(url: str, ledger_url: str) -> None:
     async with (
         connect_admin(url, "demo") as admin_client,
@@ -143,6 +197,9 @@ async def main(url: str, ledger_url: str) -> None:
         await trade(admin, acme, Recorder(bolt_client))
         await control_market(admin)
         await use_ledger(ledger)
+        async with AsyncClient(url, "acme") as acme_again:
+            await trade_beside_new_features(url, admin, acme_again, Recorder(bolt_client))
+        await read_new_transactions(ledger_url, ledger)
         print(sorted(admin.uncalled | ledger.uncalled | acme.uncalled))
 
 
