@@ -261,7 +261,7 @@ async def test_guide_s_chargebacks_work_on_spent_funds(small: Api, run: Run) -> 
     await run("deposit alice 1000 USD")
     await run("withdraw alice 1100 USD")
     for line in (*fee, *part) * 2:
-        assert await run(line.replace("reverse 14", "reverse 8").replace("reverse 31", "reverse 10")) == (0, "ok")
+        assert await run(line.replace("reverse 15", "reverse 8").replace("reverse 31", "reverse 10")) == (0, "ok")
     assert [await read_total(small, name) for name in ("alice", "house")] == ["-315.00", "15.00"]
 
 
