@@ -45,7 +45,7 @@ async def test_a_reader_searches_from_the_disk_without_a_network(site: Path) -> 
         await search(page, "teacher", "Run a class")
         await expect(page.locator("article mark").first).to_have_text(re.compile("teacher", re.IGNORECASE))
         await search(page, "kill switch", "Run a venue")
-        await expect(page).to_have_url(re.compile(r"/venue/commands\.html"))
+        await expect(page).to_have_url(re.compile(r"/venue/.*#.*kill-switch"))
         await search(page, "POST /api/v1/orders", "Member API")
         await expect(page).to_have_url(re.compile(r"/reference/http/member\.html.*#post-apiv1orders"))
         fields = page.locator("#post-apiv1orders ~ table, #post-apiv1orders ~ div table").first
