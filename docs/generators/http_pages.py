@@ -48,7 +48,7 @@ class _Api:
         self._tag = tag
         self._operations: dict[str, Json] = {
             f"{method.upper()} {path}": operation
-            for path, methods in document["paths"].items()
+            for path, methods in sorted(document["paths"].items())
             for method, operation in methods.items()
             if tag["name"] in operation["tags"]
         }
