@@ -11,9 +11,11 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page, async_playwright, expect
 
+from ordinal import Client
 from tests.kit.browser import FLAGS, find_chromium, watch_page
 from tests.kit.guide import Guide, Terminal, take_picture
 from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.waiting import wait_until
 from tests.tidy.sources import PACKAGES, ROOT
 
 pytestmark = pytest.mark.long
@@ -57,7 +59,10 @@ async def page() -> AsyncIterator[Page]:
 
 
 async def buy_from_the_bots(page: Page, terminal: Terminal) -> None:
-    await page.goto(terminal.move_ports("http://127.0.0.1:9080/"))
+    url = terminal.move_ports("http://127.0.0.1:9080")
+    with Client(url) as public:  # a reader is slower than the bots' first trades
+        wait_until(lambda: all(public.list_trades(symbol) for symbol in ("BETA", "GAMA")))
+    await page.goto(url)
     await page.locator(".ticket").get_by_role("button", name=re.compile(r"^Buy 10 [A-Z]+ at \d")).click()
     await expect(page.locator(".report")).to_contain_text("Buy 10 ")
     await expect(page.locator(".ticket")).to_contain_text("ACME")
