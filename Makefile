@@ -133,7 +133,7 @@ docs: $(INSTALLED)
 # Build the documentation as a site with search, in build/site. A broken link fails the build.
 .PHONY: site
 site: $(INSTALLED_SITE)
-	$(BIN)/python -m docs.generators.site build/site
+	$(BIN)/python -m docs.generators.site
 
 # Follow the tutorials, and replace their screenshots in docs/images.
 .PHONY: pictures

@@ -1,4 +1,4 @@
-"""Build the documentation site with Zensical (decision 218): python -m docs.generators.site DIRECTORY
+"""Build the documentation site with Zensical, in build/site (decision 218).
 
 The pages are first copied to a temporary directory. The copy also gets the HTTP reference, and a page for each file
 outside docs/ that a page links to, so that the site needs no repository host.
@@ -20,6 +20,7 @@ ROOT = Path(__file__).parents[2]
 Navigation = list[tuple[str, "Path | Navigation"]]
 """Titles, each with the path of its page in the site or with the entries below it."""
 
+_OUTPUT = ROOT / "build" / "site"
 _HTTP_PAGE = Path("reference/http.md")
 _API_NAME = re.compile(r"(?<=^\| )(\w+) API(?= \|)", re.MULTILINE)
 """The first column of that page's table. It becomes a link, because only the site has the page that it names."""
@@ -172,7 +173,7 @@ def _format_toml(entry: Path | Navigation) -> str:
 
 if __name__ == "__main__":
     try:
-        build_site(ROOT, Path(sys.argv[1]))
+        build_site(ROOT, _OUTPUT)
     except SiteError as error:
         sys.exit(str(error))
-    print(f"Open {Path(sys.argv[1], 'index.html').resolve().as_uri()}")
+    print(f"Open {(_OUTPUT / 'index.html').as_uri()}")
