@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from ordinal.exchange.telemetry.log import set_up_logging
+from ordinal.exchange.telemetry.log import structlog
 from tests.kit.fix_client import close_all
 from tests.kit.program import forked_commands
 from tests.kit.quickfix_binding import skip_users_of_absent_binding
@@ -83,7 +83,7 @@ def close_clients() -> Iterator[None]:
 def restore_logging() -> Iterator[None]:
     """Restore the logging config, which commands change when they run in the test process."""
     yield
-    set_up_logging("ordinal")
+    structlog.reset_defaults()
 
 
 @pytest.fixture(autouse=True)

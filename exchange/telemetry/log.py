@@ -8,11 +8,8 @@ Only a process's I/O layer logs; decoders do not (architecture, rule 1).
 import json
 import os
 import sys
-import traceback
-from contextlib import suppress
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from typing import Any
+from collections.abc import MutableMapping
+from typing import Any, Protocol, cast
 
 _STDERR = 2
 _ROUTINE_EVENTS = frozenset(
@@ -23,107 +20,94 @@ _ROUTINE_EVENTS = frozenset(
     )
 )  # fmt: skip
 """The info events of which every start or stop of a venue has dozens."""
-_LEVELS = ("info", "warning", "error", "critical")
-"""No event is critical, so that level silences the log."""
 _LEVEL_COLOURS = {"warning": "\x1b[33m", "error": "\x1b[31m"}
 
 
-@dataclass(slots=True)
-class _ProcessLog:
-    """The settings and the state of this process's log."""
+def _import_structlog() -> Any:
+    """Import structlog without rich, which its unused console renderer would load if installed.
 
-    process: str = "ordinal"
-    levels: tuple[str, ...] = _LEVELS
-    is_terminal: bool = False
-    hides_routine_events: bool = False
-    last_error: str = ""
-
-
-_log = _ProcessLog()
-
-
-class Logger:
-    """A structured logger. Each call takes an event name and values, never a formatted sentence.
-
-    The value `exc_info` adds a traceback: that of the given exception or, if it is True, of the current one.
+    That import would take two thirds of a decoder process's start-up time, and also slows commands that do use rich.
     """
+    rich = sys.modules.get("rich")
+    sys.modules["rich"] = None  # type: ignore[assignment]  # the documented way to make an import fail
+    try:
+        import structlog
+    finally:
+        del sys.modules["rich"]
+        if rich is not None:
+            sys.modules["rich"] = rich
+    return structlog
 
-    def __init__(self, values: dict[str, object]) -> None:
-        self._values = values
 
-    def info(self, event: str, **values: object) -> None:
+structlog = _import_structlog()
+
+
+class Logger(Protocol):
+    """A structured logger. Each call takes an event name and values, never a formatted sentence."""
+
+    def info(self, event: str, **values: object) -> object:
         """Log a normal lifecycle event."""
-        write_event("info", event, self._values | values)
 
-    def warning(self, event: str, **values: object) -> None:
+    def warning(self, event: str, **values: object) -> object:
         """Log an event that needs attention but does not stop trading."""
-        write_event("warning", event, self._values | values)
 
-    def error(self, event: str, **values: object) -> None:
+    def error(self, event: str, **values: object) -> object:
         """Log an event that stops a component."""
-        write_event("error", event, self._values | values)
 
-    def exception(self, event: str, **values: object) -> None:
+    def exception(self, event: str, **values: object) -> object:
         """Log an error with the traceback of the current exception."""
-        write_event("error", event, self._values | {"exc_info": True} | values)
 
 
-def logger(**values: object) -> Logger:
-    """Return a logger with `values` bound (partition, position, session, peer). May precede `set_up_logging`."""
-    return Logger(values)
+class _StderrLines:
+    """Writes each line in one system call, so that lines from several processes do not interleave. Never raises."""
+
+    def msg(self, message: str) -> None:
+        try:
+            os.write(_STDERR, message.encode() + b"\n")
+        except OSError:
+            # A closed log pipe must not stop the exchange.
+            return
+
+    info = warning = error = exception = msg
 
 
-def set_up_logging(process: str, level: str = "info") -> None:
-    """Configure this process's log once, at its start. `process` is on every line; `level` is the lowest written."""
-    _log.process = process
-    _log.levels = _LEVELS[_LEVELS.index(level) :]
-    _log.is_terminal = os.isatty(_STDERR)
-
-
-def hide_routine_events(is_hidden: bool) -> None:
-    """Choose whether a terminal omits the steps of a normal start or stop. JSON output always has them."""
-    _log.hides_routine_events = is_hidden
+_last_error = ""
 
 
 def last_error() -> str:
     """Return the last error that this process logged, as one line, or "" if there is none."""
-    return _log.last_error
+    return _last_error
 
 
-def write_event(level: str, event: str, values: dict[str, Any]) -> None:
-    """Write an event in one system call, so that the lines of several processes do not interleave."""
-    if level not in _log.levels:
-        return
-    if trace := _format_traceback(values.pop("exc_info", None)):
-        values["exception"] = trace
-    if level == "error":
-        reason = values.get("reason") or trace.rpartition("\n")[2]
-        _log.last_error = f"{event}: {reason}" if reason else event
-    if _log.is_terminal and _log.hides_routine_events and level == "info" and event in _ROUTINE_EVENTS:
-        return
-    time = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-    fields = {"time": time, "level": level, "process": _log.process, "event": event} | values
-    line = _render_text(fields) if _log.is_terminal else json.dumps(fields, default=str)
-    with suppress(OSError):  # a closed log pipe must not stop the exchange
-        os.write(_STDERR, line.encode() + b"\n")
+def _remember_error(_logger: object, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+    """Save an error for `last_error`. Must run after traceback formatting, because it uses the last line."""
+    global _last_error  # noqa: PLW0603 - one process, one log
+    if event["level"] == "error":
+        reason = event.get("reason") or event.get("exception", "").rpartition("\n")[2]
+        _last_error = f"{event['event']}: {reason}" if reason else event["event"]
+    return event
 
 
-def _format_traceback(exc_info: object) -> str:
-    error = sys.exception() if exc_info is True else exc_info
-    if not isinstance(error, BaseException):
-        return ""
-    return "".join(traceback.format_exception(error)).removesuffix("\n")
+_hides_routine_events = False
 
 
-def _render_text(fields: dict[str, Any]) -> str:
+def hide_routine_events(is_hidden: bool) -> None:
+    """Choose whether a terminal omits the steps of a normal start or stop. JSON output always has them."""
+    global _hides_routine_events  # noqa: PLW0603 - one process, one log
+    _hides_routine_events = is_hidden
+
+
+def _render_text(_logger: object, _method: str, event: MutableMapping[str, Any]) -> str:
     """Format an event for a terminal, with the time in UTC."""
-    time, level, process, event = (fields.pop(key) for key in ("time", "level", "process", "event"))
-    trace = [_escape(line) for line in fields.pop("exception", "").split("\n") if line]
+    time, level, process, name = (event.pop(key) for key in ("time", "level", "process", "event"))
+    if _hides_routine_events and level == "info" and name in _ROUTINE_EVENTS:
+        raise structlog.DropEvent
+    traceback = [_escape(line) for line in event.pop("exception", "").split("\n") if line]
     label = f"{level:7}"
     if level in _LEVEL_COLOURS and not os.environ.get("NO_COLOR"):
         label = f"{_LEVEL_COLOURS[level]}{label}\x1b[0m"
-    values = "".join(f" {key}={_format_value(value)}" for key, value in fields.items() if value is not None)
-    return "\n".join([f"{time[11:19]}Z {label} {process}: {event}{values}", *trace])
+    values = "".join(f" {key}={_format_value(value)}" for key, value in event.items() if value is not None)
+    return "\n".join([f"{time[11:19]}Z {label} {process}: {name}{values}", *traceback])
 
 
 def _format_value(value: object) -> str:
@@ -135,3 +119,29 @@ def _format_value(value: object) -> str:
 
 def _escape(text: str) -> str:
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+def set_up_logging(process: str, level: str = "info") -> None:
+    """Configure this process's log once, at its start. `process` is on every line; `level` is the lowest written."""
+
+    def lead(_logger: object, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+        name, level_name = event.pop("event"), "error" if method == "exception" else method
+        return {"time": event.pop("time"), "level": level_name, "process": process, "event": name} | dict(event)
+
+    structlog.configure(
+        processors=[
+            structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
+            lead,
+            structlog.processors.format_exc_info,
+            _remember_error,
+            _render_text if os.isatty(_STDERR) else structlog.processors.JSONRenderer(default=str),
+        ],
+        wrapper_class=structlog.make_filtering_bound_logger(level),
+        logger_factory=lambda *_: _StderrLines(),
+        cache_logger_on_first_use=True,
+    )
+
+
+def logger(**values: object) -> Logger:
+    """Return a logger with `values` bound (partition, position, session, peer). May precede `set_up_logging`."""
+    return cast(Logger, structlog.get_logger(**values))

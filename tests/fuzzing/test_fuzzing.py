@@ -3,12 +3,13 @@
 import contextlib
 from random import Random
 
+from structlog.testing import capture_logs
+
 from ordinal.gateway.fix.dictionary.tags import Version
 from tests.fuzzing.frames import Member
 from tests.fuzzing.trial import run_trial, shrink
 from tests.kit.fix_client import numbers, utc_now, values
 from tests.kit.in_process_venue import venue
-from tests.kit.logs import capture_logs
 
 
 def test_every_fuzzed_frame_has_a_defined_result() -> None:

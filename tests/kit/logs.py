@@ -1,20 +1,52 @@
-"""Captures the product's log in the test's own process."""
+"""Writes test logs through an in-process sequencer, optionally with the output of the real decoders."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any
-from unittest.mock import patch
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
 
-from ordinal.exchange.telemetry import log
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.streams.access import Access
+from tests.kit.configs import demo_venue
+from tests.kit.decoders import rederive
+from tests.kit.local_streams import client, open_log, sequencer
+from tests.kit.records import instrument_set, participant_set
+from tests.kit.waiting import until
+
+Writes = Sequence[tuple[str, str, str | None, list[bytes]]]
+"""(partition, stream, replica tag, payloads), in the order in which they are to be sequenced."""
+REFDATA: Writes = [
+    (
+        "sym-1",
+        "refdata",
+        None,
+        [
+            encode(instrument_set("ALFA")),
+            encode(instrument_set("BETA")),
+            encode(participant_set("ACME")),
+            encode(participant_set("BOLT", "user-2")),
+        ],
+    )
+]
+"""Positions 1 to 4. Position 0 binds the stream name."""
 
 
-@contextmanager
-def capture_logs() -> Iterator[list[dict[str, Any]]]:
-    """Collect each event's values, with its name as `event` and its level as `log_level`, instead of writing them."""
-    events: list[dict[str, Any]] = []
+async def write_log(data_dir: Path, writes: Writes, clearing: bool = False) -> None:
+    """Sequence `writes` in order, waiting for each to settle."""
+    partitions = tuple(demo_venue(clearing).partitions)
+    access = tuple(Access("author", name, ("*",), ("*",)) for name in partitions)
+    async with sequencer(data_dir, partitions=partitions, access=access), client(data_dir, "author") as author:
+        for partition, stream, tag, payloads in writes:
+            writer = author.publication(partition, stream, tag)
+            writer.stage(payloads)
+            await until(lambda writer=writer: writer.settled >= writer.next)
 
-    def collect(level: str, event: str, values: dict[str, Any]) -> None:
-        events.append(values | {"event": event, "log_level": level})
 
-    with patch.object(log, "write_event", collect):
-        yield events
+async def write_derived_log(directory: Path, writes: Writes) -> None:
+    """Write sym-1's reference data and `writes`, then the resulting tapes and user streams."""
+    await write_log(directory, [*REFDATA, *writes])
+    for partition in sorted({"sym-1", *(name for name, *_ in writes)}):
+        for decoder in (Matcher, UserPartitioner):
+            derived = rederive(partial(decoder, partition), open_log(directory).records(partition))
+            await write_log(directory, [(output.partition, output.stream, "a", [output.payload]) for output in derived])

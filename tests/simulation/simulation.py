@@ -7,18 +7,16 @@ import gc
 import sys
 import warnings
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
-from unittest import mock
 
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
 from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
-from ordinal.exchange.telemetry import log
+from ordinal.exchange.telemetry.log import structlog
 from tests.kit.configs import ALL_LAYOUTS
-from tests.kit.logs import capture_logs
 from tests.simulation.checkers import (
     balances,
     books,
@@ -243,31 +241,39 @@ def _run_until(venue: SimulatedVenue, what: str, reached: Any) -> None:
 def captured_log(world: World, lines: list[str]) -> Iterator[None]:
     """Capture the product's log, at level info and above, with simulated timestamps."""
 
-    def note(level: str, event: str, values: dict[str, Any]) -> None:
+    def note(_: object, method: str, event: MutableMapping[str, Any]) -> None:
         process = world.running.name if world.running else ""
-        shown = " ".join(f"{name}={value}" for name, value in values.items())
-        lines.append(f"{world.now / SECOND:9.6f} {process:14} {level} {event} {shown}")
+        values = " ".join(f"{name}={value}" for name, value in event.items() if name != "event")
+        lines.append(f"{world.now / SECOND:9.6f} {process:14} {method} {event['event']} {values}")
+        raise structlog.DropEvent
 
-    with mock.patch.object(log, "write_event", note):
-        yield
+    wrapper = structlog.make_filtering_bound_logger("info")
+    structlog.configure(processors=[note], wrapper_class=wrapper, cache_logger_on_first_use=False)
+    yield
 
 
 @contextmanager
 def deferred_gc() -> Iterator[None]:
     """Defer garbage collection, then silently collect the unfinished coroutines of killed processes."""
+
+    def drop(*_: object) -> None:
+        raise structlog.DropEvent
+
     gc.disable()
     gc.freeze()  # exclude existing objects from the final collection
     hook = sys.unraisablehook
     try:
         with warnings.catch_warnings():
             # A process that is killed as it starts drops the tasks of its services before they have begun.
-            warnings.filterwarnings("ignore", r"coroutine 'Host\.\w+' was never awaited", RuntimeWarning)
+            warnings.filterwarnings("ignore", r"coroutine '(Host\.\w+|_start)' was never awaited", RuntimeWarning)
             yield
     finally:
         sys.unraisablehook = lambda _: None
-        with capture_logs(), warnings.catch_warnings(action="ignore"):
+        structlog.configure(processors=[drop])
+        with warnings.catch_warnings(action="ignore"):
             gc.collect()  # closes coroutines, some of which await again
             gc.collect()
+        structlog.reset_defaults()
         sys.unraisablehook = hook
         gc.unfreeze()
         gc.enable()

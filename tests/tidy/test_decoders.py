@@ -14,7 +14,7 @@ from tests.tidy.sources import ROOT, imports, modules, tree, within
 
 BANNED_MODULES = (
     "asyncio", "datetime", "logging", "os", "pathlib", "random", "secrets", "select",
-    "signal", "socket", "ssl", "subprocess", "sys", "tempfile", "threading", "time", "uuid", "uvloop",
+    "signal", "socket", "ssl", "structlog", "subprocess", "sys", "tempfile", "threading", "time", "uuid", "uvloop",
 )  # fmt: skip
 BANNED_CALLS = ("eval", "exec", "float", "hash", "id", "input", "open", "print")
 

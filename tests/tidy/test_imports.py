@@ -104,9 +104,9 @@ def test_applications_do_not_reach_into_the_journal_of_a_session() -> None:
     assert [name for name in users if not within(name, "ordinal.gateway.sessions")] == []
 
 
-def test_only_the_loader_of_the_client_wheel_touches_the_table_of_modules() -> None:
-    users = [name for name, path in modules().items() if "sys.modules" in path.read_text()]
-    assert users == ["ordinal.web.client_loader"]
+def test_only_the_log_module_imports_structlog() -> None:
+    users = [name for name, path in modules().items() if any(within(i, "structlog") for i in imports(path))]
+    assert users == ["ordinal.exchange.telemetry.log"]
 
 
 ENTRY_MODULES = {

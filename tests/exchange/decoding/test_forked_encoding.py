@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 import zstandard
+from structlog.testing import capture_logs
 
 from ordinal.exchange.decoding.checkpoints import forked_encoding
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
@@ -22,7 +23,6 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress
 from ordinal.exchange.decoding.decoder import Part
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
-from tests.kit.logs import capture_logs
 from tests.kit.waiting import DEADLINE_S, until
 
 DYING_PARENT = """

@@ -10,6 +10,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 
 import pytest
+import structlog
 import trustme
 from aiohttp import web
 
@@ -19,7 +20,6 @@ from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.tokens import hash_token
 from tests.kit.load.http_flood import create_client_context, request
-from tests.kit.logs import capture_logs
 from tests.kit.ports import HOST
 from tests.kit.waiting import DEADLINE_S
 
@@ -153,7 +153,7 @@ async def test_address_gets_no_more_time_for_more_connections() -> None:
 
 @pytest.mark.parametrize(("headers", "peer"), [("", "127.0.0.2"), (BOLT, "participant BOLT")])
 async def test_log_names_the_flooding_peer(headers: str, peer: str) -> None:
-    with capture_logs() as lines:
+    with structlog.testing.capture_logs() as lines:
         async with serve() as server:
             server.pile_up(30, request("/costly", headers) * 200, "127.0.0.2")
             while not lines:

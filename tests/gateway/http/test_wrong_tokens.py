@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 
 import aiohttp
 import pytest
+from structlog.testing import capture_logs
 
 from ordinal.api.schemas import Request
 from ordinal.exchange.records.trading.entities import Token
@@ -18,7 +19,6 @@ from ordinal.gateway.http.sites import Site
 from ordinal.gateway.http.tokens import authenticate, generate_token, hash_token
 from ordinal.gateway.http.wrong_tokens import WrongTokens
 from ordinal.gateway.transport import failed_logons
-from tests.kit.logs import capture_logs
 from tests.kit.waiting import until
 
 GENERATED = generate_token()

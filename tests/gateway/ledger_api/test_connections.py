@@ -255,6 +255,6 @@ async def test_failed_retry_does_not_hide_an_unknown_outcome(api: Api) -> None:
 
 
 def test_imports_are_light() -> None:
-    heavy = CLI_AND_CONFIG_LIBRARIES | {"wasmtime", "ordinal.exchange.telemetry.log", "uvloop", "ordinal.gateway.fix"}
+    heavy = CLI_AND_CONFIG_LIBRARIES | {"wasmtime", "structlog", "uvloop", "ordinal.gateway.fix"}
     assert heavy & packages_loaded_by("ordinal.client") == set()
     assert {"aiohttp", "wasmtime"} & packages_loaded_by("ordinal.cli.app") == set()

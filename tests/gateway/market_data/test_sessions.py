@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
+from structlog.testing import capture_logs
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import clock, operator_commands, reference_data
@@ -16,7 +17,6 @@ from ordinal.times import SECOND_NS, Instant
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers
 from tests.kit.in_process_venue import NEVER_STALE_MS, PASSWORD_HASH, Venue, venue
-from tests.kit.logs import capture_logs
 from tests.kit.records import UNITS, instrument_set, session_set
 from tests.kit.waiting import until
 

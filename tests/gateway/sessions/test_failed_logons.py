@@ -1,11 +1,11 @@
 """Invalid Logon options and credentials: the reply, the cost to the session, and the operator's log."""
 
 import pytest
+from structlog.testing import capture_logs
 
 from ordinal.gateway.sessions.credentials import hashed_password
 from tests.kit.fix_client import framed, utc_now, values
 from tests.kit.in_process_venue import Venue, blocked_password_checks, rejected_logons, venue
-from tests.kit.logs import capture_logs
 from tests.kit.waiting import until
 
 REJECTED = "LOGON_REJECTED: credentials do not match"

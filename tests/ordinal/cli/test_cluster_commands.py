@@ -19,8 +19,8 @@ import pytest
 from ordinal.cli.app import run_command
 from ordinal.client import connect_admin
 from ordinal.client.ledger import connect
+from ordinal.exchange.telemetry.log import structlog
 from tests.kit.configs import CLUSTER, write_cluster
-from tests.kit.logs import capture_logs
 from tests.kit.ports import free_port_base
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, http, running_venue
@@ -58,7 +58,7 @@ def run(venue: RunningVenue, order_ids: list[str], tmp_path: Path, capsys: pytes
     def run(line: str, code: int = 0) -> str:
         command, *arguments = shlex.split(line)
         options = ["--data", str(empty), "--port-base", str(venue.port_base)]
-        with capture_logs():
+        with structlog.testing.capture_logs():
             returned = run_command([command, str(venue.config), *arguments, *options])
         out, err = capsys.readouterr()
         assert returned == code, out + err

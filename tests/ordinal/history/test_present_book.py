@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
+import structlog
 
 from ordinal.cli.app import run_command
 from ordinal.exchange.hosting.book_socket import MAX_CONNECTIONS
@@ -15,7 +16,6 @@ from ordinal.exchange.operating_system import unix_address
 from ordinal.history import book
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import utc_now
-from tests.kit.logs import capture_logs
 from tests.kit.running_venue import RunningVenue, running_venue
 
 EXPECTED = {
@@ -46,7 +46,7 @@ async def enter_orders(venue: RunningVenue) -> None:
 
 
 def show(venue: RunningVenue, capsys: pytest.CaptureFixture[str], *options: str) -> dict[str, object]:
-    with capture_logs():
+    with structlog.testing.capture_logs():
         assert run_command(["book", str(venue.config), "ALFA", "--json", "--data", str(venue.data), *options]) == 0
     return json.loads(capsys.readouterr().out)
 

@@ -1,12 +1,12 @@
 """The monitor logs faults, but not the effects of a start or an orderly stop."""
 
 import pytest
+from structlog.testing import capture_logs
 
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import Health
 from ordinal.monitor import monitor
 from ordinal.monitor.monitor import HealthLog
-from tests.kit.logs import capture_logs
 
 
 @pytest.mark.parametrize(

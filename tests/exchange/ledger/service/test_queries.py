@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.fair_queue import PacedQueue
@@ -28,7 +29,6 @@ from ordinal.exchange.telemetry.log import logger
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
 from tests.kit.clearing_partition import TRADE, funded, totals
 from tests.kit.local_streams import client
-from tests.kit.logs import capture_logs
 from tests.kit.waiting import until
 
 

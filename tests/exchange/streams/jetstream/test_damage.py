@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import SETTLED, LogError, retry_until_connected
@@ -19,7 +20,6 @@ from ordinal.exchange.streams.retention import Retention
 from ordinal.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.local_streams import Recorder
-from tests.kit.logs import capture_logs
 from tests.kit.nats_cluster import ADMIN, NatsCluster, flip_bit
 
 PARTITIONS = ("command", "sym-1")
