@@ -100,9 +100,13 @@ def apply(
     except msgspec.ValidationError as error:
         raise ConfigError(f"{source}: {reason_of(error)}") from error
     request = msgspec.structs.replace(request, why=build_attribution(by, why).why)
-    changed: list[str] | None = []
-    if not files:
-        changed = None if url else _compare_with_start(config, data)
+    changed: list[str] | None
+    if files:
+        changed = []
+    elif url:
+        changed = None
+    else:
+        changed = _compare_with_start(config, data)
     if changed:
         remedy = "; `ordinal admin token` adds or revokes a token at once" if "tokens" in changed else ""
         print(f"{config}: {', '.join(changed)}: changed, but applied only by a restart{remedy}", file=sys.stderr)

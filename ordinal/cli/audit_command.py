@@ -118,12 +118,14 @@ def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: b
     trusted_ends = {digest.partition: digest.end for digest in digests.trusted}
     for partition, end in trusted_ends.items():
         print(f"{partition}: the records below {end} are trusted, not verified")
-    for partition, end, _ in (digest for digest in digests.verified if digest.end):
+    for partition, end, _ in digests.verified:
+        if end == 0:
+            continue
         records = f"from {trusted_ends[partition]} to {end}" if partition in trusted_ends else f"below {end}"
         print(f"{partition}: the records {records} match the published digest")
     verified_ends = {digest.partition: digest.end for digest in digests.verified}
     for partition, end, _ in digests.digests:
-        if verified_ends.get(partition, end) < end:
+        if partition in verified_ends and verified_ends[partition] < end:
             print(f"{partition}: the records from {verified_ends[partition]} to {end} are in no published digest")
     for line in (*digests.digests, *(f"no digest: {reason}" for reason in digests.no_digest)):
         print(line)

@@ -190,7 +190,8 @@ class LedgerClient:
 def may_reject_created_at(error: ApiError) -> bool:
     """Return whether nothing was submitted, possibly because the venue does not take `created_at` yet.
 
-    A service of release 1.0 has no code for an unknown field. A request with another fault just fails again.
+    A service of release 1.0 reports the unknown field as `invalid_request`, like any other fault of a request. It is
+    safe to send the request again without the time: if it has another fault, it just fails again.
     """
     return error.code in ("upgrade_incomplete", "invalid_request")
 

@@ -120,8 +120,9 @@ class BookingSettings:
                 accounts = net_positions.c.account.in_((old[key], self._values[key]))
                 matters = connection.execute(select(net_positions).where(accounts)).first() is not None
             elif key == _FILL_GROUPS_KEY and key not in old:
-                is_ordinal = self._config.profile.feed_heartbeats  # no Ordinal venue of release 1.0 sent a group
-                if (is_pruned and not is_ordinal) or self._changes_entries(connection, old_config, key, None):
+                # Only Ordinal has feed heartbeats, and its release 1.0 never sent a group of fills.
+                may_have_pruned_groups = is_pruned and not self._config.profile.feed_heartbeats
+                if may_have_pruned_groups or self._changes_entries(connection, old_config, key, None):
                     return f"{_FILL_GROUPS_IGNORED}; {remedy}"
                 matters = False
             else:

@@ -159,7 +159,9 @@ def _check_empty_digests(log: History, verified: Sequence[Digest]) -> None:
     """
     covering = [digest for digest in verified if digest.end]
     empty = {digest.partition for digest in verified} - {digest.partition for digest in covering}
-    for name in sorted(name for name in empty if log.partitions[name].end):
+    for name in sorted(empty):
+        if log.partitions[name].end == 0:
+            continue
         began = _read_time(log, name, 0)
         if not covering or any(_read_time(log, digest.partition, digest.end - 1) >= began for digest in covering):
             problem = f"the digest of {name} covers none of its {log.partitions[name].end} records"

@@ -116,8 +116,13 @@ def retain(disk: Disk, segment: Segment, retention: Retention, journals: Mapping
 
 
 def _find_epoch_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterator[tuple[int, int]]:
-    """Yield the log offset range of each block that begins an epoch. A reader without the index needs their names."""
-    for start in (start for start in table.starts if start.offset >= segment.base):
+    """Yield the log offset range of each block that begins an epoch.
+
+    These blocks have no records, but they name the partitions, which a reader without the index needs.
+    """
+    for start in table.starts:
+        if start.offset < segment.base:
+            continue
         with suppress(DamagedBlockError):  # accepted damage must not stop retention
             for offset, header, block in read_blocks(disk, segment, start.offset):
                 if header.record_count:
