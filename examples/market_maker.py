@@ -4,6 +4,7 @@ Run it against the demo, and stop it with Ctrl-C:  python examples/market_maker.
 test_market_maker.py tests it.
 """
 
+import math
 import sys
 from contextlib import suppress
 from decimal import Decimal
@@ -58,7 +59,8 @@ class MarketMaker:
 if __name__ == "__main__":
     url, token, symbol = sys.argv[1:]
     # With cancel on disconnect, the quotes go when this program ends, even if it is killed.
-    with Client(url, token, cancel_on_disconnect=True) as client, suppress(KeyboardInterrupt):
+    # Without a timeout, a call waits for a venue that is down, however long its restart takes.
+    with Client(url, token, cancel_on_disconnect=True, timeout_s=math.inf) as client, suppress(KeyboardInterrupt):
         maker = MarketMaker(client, symbol)
         while True:
             maker.quote()

@@ -18,7 +18,8 @@ NonStopSession=Y
 HeartBtInt=30
 ReconnectInterval=1
 LogonTimeout=60
-DataDictionary={venue.directory}/FIX44.xml
+# To validate reports, name the standard FIX44.xml or your broker's in DataDictionary instead.
+UseDataDictionary=N
 SocketConnectHost={venue.host}
 SocketConnectPort={venue.order_entry_port}
 
@@ -52,12 +53,18 @@ class Member(fix.Application):
         self.reports.put(dict(field.split("=", 1) for field in message.toString().split("\x01")[:-1]))
 
     def buy(self, cl_ord_id, quantity, price):
-        order = fix.Message()
-        order.getHeader().setField(35, "D")
-        for tag, value in {11: cl_ord_id, 55: "BTC/USD", 54: "1", 38: quantity, 40: "2", 44: price}.items():
-            order.setField(tag, value)
-        order.setField(fix.TransactTime())
-        fix.Session.sendToTarget(order, fix.SessionID("FIX.4.4", "ACME-1", "ORDINAL"))
+        self.send("D", {11: cl_ord_id, 21: "1", 38: quantity, 40: "2", 44: price})
+
+    def cancel(self, cl_ord_id, orig_cl_ord_id):
+        self.send("F", {11: cl_ord_id, 41: orig_cl_ord_id})
+
+    def send(self, msg_type, fields):
+        request = fix.Message()
+        request.getHeader().setField(35, msg_type)
+        for tag, value in {55: "BTC/USD", 54: "1", **fields}.items():
+            request.setField(tag, value)
+        request.setField(fix.TransactTime())
+        fix.Session.sendToTarget(request, fix.SessionID("FIX.4.4", "ACME-1", "ORDINAL"))
 
     def read_report(self, *tags):
         report = self.reports.get(timeout=TIMEOUT_S)
@@ -67,7 +74,6 @@ class Member(fix.Application):
 @pytest.fixture(scope="module")
 def member(ordinal_sandbox):
     """Log on once. `ordinal_venue` resets the same sandbox before each test, and keeps this connection."""
-    ordinal_sandbox.run_command("dictionary", "--directory", ".")
     config = ordinal_sandbox.directory / "quickfix.cfg"
     config.write_text(SETTINGS.format(venue=ordinal_sandbox))
     settings, store = fix.SessionSettings(str(config)), fix.MemoryStoreFactory()
@@ -90,6 +96,20 @@ def test_member_trades_after_a_reject(ordinal_venue, member):
     member.buy("B", "0.5", "50000")
     assert member.read_report(11, 150) == ("B", "0")
     assert member.read_report(11, 150, 32, 31) == ("B", "F", "0.5000", "50000.00")
+
+
+@pytest.mark.ordinal(rules=[{"steps": ["accept"]}, {"message": "cancel", "steps": ["pending", "fill", "accept"]}])
+def test_member_gets_a_fill_while_its_cancel_is_pending_and_then_a_bust(ordinal_venue, member):
+    member.buy("A", "2", "50000")
+    assert member.read_report(150, 39) == ("0", "0")
+    member.cancel("B", "A")
+    assert member.read_report(150, 39) == ("6", "6")
+    assert member.read_report(150, 39) == ("F", "6")  # filled, but the status is still Pending Cancel
+    assert member.read_report(35, 39, 102) == ("9", "2", "0")  # too late to cancel
+
+    ordinal_venue.run_step("A", "bust")
+    assert member.read_report(150, 39) == ("H", "0")  # the order is open again
+    ordinal_venue.assert_no_protocol_errors()
 
 
 def test_member_recovers_from_a_gap_and_a_disconnect(ordinal_venue, member):

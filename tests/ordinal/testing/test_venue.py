@@ -115,7 +115,7 @@ def test_quickfix_example_passes_in_another_project(tmp_path: Path) -> None:
     shutil.copy(ROOT / "examples" / "test_quickfix_member.py", tmp_path)
     command = [sys.executable, "-m", "pytest", "-q", "--strict-markers", f"--basetemp={tmp_path / 'runs'}"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=600, check=False)
-    assert (done.returncode, "2 passed" in done.stdout) == (0, True), done.stdout + done.stderr
+    assert (done.returncode, "3 passed" in done.stdout) == (0, True), done.stdout + done.stderr
 
 
 @pytest.mark.long
