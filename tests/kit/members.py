@@ -192,7 +192,7 @@ class Trader(Member):
         if text.startswith(b"DUPLICATE_CL_ORD_ID"):
             self.errors.append(f"sent once but sequenced twice: {fields}")
         if not text.startswith(b"PARTIAL"):
-            self.unanswered.discard(fields.get(b"790", fields[b"11"]))
+            self.unanswered.discard(fields.get(b"790") or fields.get(b"379") or fields[b"11"])
 
     def send_request(self) -> None:
         """Send one random request, usually a new order."""

@@ -1,30 +1,49 @@
-"""Upgrades a venue that release 1.0.0 itself has written. The test takes that release from the git history."""
+"""Upgrades a venue that release 1.0.0 itself has written, with the commands of docs/venue/upgrade.md.
+
+The tests take that release from the git history.
+"""
 
 import compileall
-import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
-import urllib.error
-import urllib.request
+from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_once
 from tests.kit.fix_client import FixClient, values
+from tests.kit.guide import Guide
 from tests.kit.program import environment, ordinal
-from tests.kit.running_venue import RunningVenue, records, running_venue
-from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
+from tests.kit.running_venue import RunningVenue, call, records, running_venue
+from tests.kit.waiting import wait_for, wait_until
+from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
+from tests.processes.upgrade_members import FLOW_INSTRUMENTS, check_books, start_ingestion, trading
 from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
 RELEASE_1_0_0 = "00a2e504d79c65744214fe150d4f9b2d02c81896"
+GUIDE = Guide("docs/venue/upgrade.md")
+BACK_UP, ALL_NODES, ACTIVATE, CHECK, GO_BACK = (
+    GUIDE.take(heading)[0]
+    for heading in ("Prepare", "Upgrade with downtime", "Upgrade during trading", "Check the result", "Go back")
+)
+CONTRACT = """
+[[instrument]]
+symbol = "RAIN"
+partition = "sym-2"
+tick = "0.01"
+lot = "1"
+largest_order = 100
+cash_settled = true
+"""
 WITHDRAWAL = {
     "reference": "wire-7",
     "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
@@ -47,7 +66,7 @@ def old_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO) -> Path:
+def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
     """Write a config of release 1.0.0 with fees, which the upgrade leaves as it is."""
     text = replace_once(
         (old_release / "config" / shipped.name).read_text(),
@@ -56,7 +75,7 @@ def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DE
     )
     credentials = shipped.with_suffix(".credentials.toml").name
     (directory / credentials).write_text((old_release / "config" / credentials).read_text())
-    (directory / "venue.toml").write_text(text)
+    (directory / "venue.toml").write_text(text + append)
     return directory / "venue.toml"
 
 
@@ -65,16 +84,21 @@ def run(venue: RunningVenue, *arguments: str, sources: Path | None = None) -> st
     return venue.output(*arguments, "--port-base", str(venue.port_base), sources=sources)
 
 
-def call(url: str, token: str, body: object = None) -> tuple[int, Any]:
-    """Send a GET, or a POST if there is a body, and return the status and the JSON of the reply."""
-    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-    request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers)
-    try:
-        with urllib.request.urlopen(request, timeout=DEADLINE_S) as reply:
-            return reply.status, json.load(reply)
-    except urllib.error.HTTPError as error:
-        with error:
-            return error.code, json.load(error)
+def follow(venue: RunningVenue, commands: str, sources: Path | None = None) -> str:
+    """Run a block of the guide in the config's directory, and return its output."""
+    outputs = []
+    for line in commands.splitlines():
+        command, _, file = line.partition(" > ")
+        _, *arguments = shlex.split(command)
+        arguments += ["--data", str(venue.data)]
+        if arguments[0] not in ("backup", "restore"):
+            arguments += ["--port-base", str(venue.port_base)]
+        done = ordinal(*arguments, sources=sources, cwd=venue.config.parent)
+        assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
+        if file:
+            venue.config.with_name(file).write_text(done.stdout)
+        outputs.append(done.stdout)
+    return "".join(outputs)
 
 
 def wait_for_totals(venue: RunningVenue, token: str, **totals: str) -> None:
@@ -109,7 +133,6 @@ class History:
     tokens: dict[str, str]
     withdrawal: int
     """The id of its transaction."""
-    digests: Path
 
 
 async def write_history(venue: RunningVenue, sources: Path) -> History:
@@ -144,12 +167,11 @@ async def write_history(venue: RunningVenue, sources: Path) -> History:
     admin("participant", "change", "CRUX", "--set", "credit_check=true")
     assert "|150=0|" in await rest(crux, "DEBTOR", "buy 1 GAMA 1.00")
 
-    digests = venue.config.with_name("digests.txt")
-    audit = run(venue, "audit", sources=sources).splitlines(keepends=True)
-    digests.write_text("".join(line for line in audit if line.startswith("digest ")))
     for client in (dune, bolt, crux):
         await client.heartbeat("JOURNALED")  # a killed gateway could otherwise ask for the last order again
-    return History(dune, bolt, crux, tokens, paid["transaction"], digests)
+    backup, audit = BACK_UP.splitlines()
+    follow(venue, audit if "jetstream" in venue.config.read_text() else f"{backup}\n{audit}", sources)
+    return History(dune, bolt, crux, tokens, paid["transaction"])
 
 
 async def continue_history(venue: RunningVenue, history: History) -> None:
@@ -183,21 +205,13 @@ async def continue_history(venue: RunningVenue, history: History) -> None:
     await crux.until("|148=Hello|")
 
     assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
-    audit = run(venue, "audit", "--verify", str(history.digests))
-    assert "NOT PROVED" not in audit
+    assert "clearing: the records below" in follow(venue, CHECK)
 
 
 def install(directory: Path, sources: Path) -> Path:
     """Return a link to `sources`. A venue that runs from it loads them into each process that it starts from now on."""
     (directory / "next").symlink_to(sources)
     return (directory / "next").replace(directory / "installed")
-
-
-def activate(venue: RunningVenue) -> None:
-    """Activate the installed matcher and transactor, and with them the other decoders of their processes."""
-    versions = venue.report("status")["installed_versions"]
-    for decoder, partition in (("matcher", "sym-1"), ("transactor", "clearing")):
-        venue.output("admin", "activate", decoder, partition, "--version", versions[decoder], "--why", "upgrade")
 
 
 def restart_node(venue: RunningVenue, pid: int) -> None:
@@ -221,6 +235,24 @@ def check_member_api(venue: RunningVenue, history: History, port: int) -> None:
     wait_until(lambda: call(url, history.tokens["member"])[1].get("code") == "unknown_order")
 
 
+def trade_with_acme(venue: RunningVenue, symbol: str, quantity: int, price: str) -> None:
+    """Let ACME buy from BOLT through the member API."""
+    for token, side in (("bolt", "sell"), ("acme", "buy")):
+        terms = {"symbol": symbol, "side": side, "quantity": str(quantity), "price": price}
+        order = {"client_order_id": f"{symbol}-{quantity}", **terms}
+        url = f"http://{venue.host}:{venue.http_port}/api/v1/orders"
+        wait_until(partial(call, url, token, order), lambda reply: reply[0] in (200, 201))
+
+
+def list_acme_fills(venue: RunningVenue) -> list[dict[str, str]]:
+    """Return ACME's fills and busts, the latest first."""
+    return call(f"http://{venue.host}:{venue.http_port}/api/v1/fills", "acme")[1]["fills"]
+
+
+def test_every_command_of_the_guide_is_followed() -> None:
+    assert GUIDE.list_untested() == []
+
+
 @pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
 async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: signal.Signals) -> None:
     config, data = write_config(old_release, tmp_path), tmp_path / "data"
@@ -239,7 +271,13 @@ async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: si
     downgrade = ordinal("run", str(config), "--data", str(data), "--port-base", port_base, sources=old_release)
     assert downgrade.returncode == 1
     assert "command holds reference data that this version cannot read" in downgrade.stderr
-    venue.output("audit", "--verify", str(history.digests))
+    venue.output("audit", "--verify", str(tmp_path / "digests.txt"))
+
+    if stop == signal.SIGTERM:  # one test of going back is enough
+        data.rename(tmp_path / "upgraded")
+        follow(venue, GO_BACK, old_release)
+        with running_venue(data, config, old_release) as venue:
+            wait_for_totals(venue, history.tokens["treasury"], USD="1295.02", ALFA="-40", BETA="2")
 
 
 async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None:
@@ -250,7 +288,15 @@ async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None
         venue.kill("services")
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
 
-        activate(venue)
+        install(tmp_path, old_release)  # until the first activation, the operator can go back
+        venue.kill("services")
+        wait_for(lambda: read_missing_steps(venue), "")
+        venue.wait_until_healthy()
+        install(tmp_path, ROOT)
+        venue.kill("services")
+        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+
+        follow(venue, ACTIVATE)
         wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
         wait_for(lambda: venue.health()["status"], "degraded")  # once the new versions have caught up
         check_member_api(venue, history, venue.http_port)  # a new monitor and an old gateway
@@ -269,28 +315,37 @@ async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None
         assert records(venue, "command", "operator") == decisions
 
 
-async def test_cluster_is_upgraded_node_by_node(old_release: Path, tmp_path: Path) -> None:
+async def test_cluster_is_upgraded_node_by_node_while_it_trades(old_release: Path, tmp_path: Path) -> None:
     installed = install(tmp_path, old_release)
-    with running_venue(tmp_path / "data", write_config(old_release, tmp_path, CLUSTER), installed) as venue:
+    config = write_config(old_release, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, installed) as venue:
         history = await write_history(venue, old_release)
         nodes = {name: int(pid) for name, pid in re.findall(r"node (n\d) +pid (\d+)", venue.printed)}
-        install(tmp_path, ROOT)
-        restart_node(venue, nodes["n1"])
-        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+        with trading(venue, old_release) as flow:
+            flow.wait_for_trades()
+            install(tmp_path, ROOT)
+            restart_node(venue, nodes["n1"])
+            wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+            flow.wait_for_trades()
 
-        activate(venue)
-        steps = "restart gateway-2, restart monitor-2, restart ledger-2, restart monitor-3"
-        wait_for(lambda: read_missing_steps(venue), steps)
-        restart_node(venue, nodes["n2"])
-        wait_for(lambda: read_missing_steps(venue), "restart ledger-2, restart monitor-3")
-        check_member_api(venue, history, venue.http_port + 2)  # an old monitor and new gateways
+            follow(venue, ACTIVATE)
+            steps = "restart gateway-2, restart monitor-2, restart ledger-2, restart monitor-3"
+            wait_for(lambda: read_missing_steps(venue), steps)
+            flow.wait_for_trades()
 
-        os.kill(nodes["n3"], signal.SIGSTOP)  # its processes go on, but cannot be asked
-        try:
-            wait_for(lambda: read_missing_steps(venue), "start or reconnect node n3")
-        finally:
-            os.kill(nodes["n3"], signal.SIGCONT)
-        restart_node(venue, nodes["n3"])
+            restart_node(venue, nodes["n2"])
+            wait_for(lambda: read_missing_steps(venue), "restart ledger-2, restart monitor-3")
+            check_member_api(venue, history, venue.http_port + 2)  # an old monitor and new gateways
+            flow.wait_for_trades()
+
+            os.kill(nodes["n3"], signal.SIGSTOP)  # its processes go on, but cannot be asked
+            try:
+                wait_for(lambda: read_missing_steps(venue), "start or reconnect node n3")
+            finally:
+                os.kill(nodes["n3"], signal.SIGCONT)
+            restart_node(venue, nodes["n3"])
+            venue.wait_until_healthy()
+            flow.wait_for_trades()
         await continue_history(venue, history)
 
 
@@ -301,8 +356,47 @@ async def test_cluster_is_upgraded_all_at_once(old_release: Path, tmp_path: Path
 
     with running_venue(data, config) as venue:
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
-        run(venue, "process", "operator")
+        follow(venue, ALL_NODES)
         await continue_history(venue, history)
+
+
+def test_ingestion_books_each_fill_once_across_both_upgrades(old_release: Path, tmp_path: Path, postgres) -> None:  # noqa: F811
+    config, data = write_config(old_release, tmp_path, append=CONTRACT), tmp_path / "data"
+    with ExitStack() as stack:
+        venue = stack.enter_context(running_venue(data, config, old_release))
+        databases = {"STAYS-OLD": None, "SQLITE": None, "POSTGRES": postgres.create_schema()}
+        members = [stack.enter_context(start_ingestion(venue, old_release, *each)) for each in databases.items()]
+        _, on_sqlite, on_postgres = members
+        for member in members:
+            member.wait_until_healthy()
+        for terms in (("ALFA", 1, "10.00"), ("ALFA", 2, "10.00"), ("RAIN", 100, "0.40")):
+            trade_with_acme(venue, *terms)
+        _, busted, _ = old_fills = list_acme_fills(venue)
+        for member in members:
+            member.wait_for(lambda it=member: old_fills[0]["exec_id"] in it.copied("exec_id"))
+        on_sqlite.stop("run", signal.SIGTERM)
+        on_postgres.stop("run", signal.SIGKILL)
+        trade_with_acme(venue, "ALFA", 4, "10.00")  # both miss this report of the old venue
+
+        on_sqlite.sources = on_postgres.sources = None
+        on_sqlite.start()  # before the venue's upgrade
+        on_sqlite.wait_until_healthy()
+        venue.stop()
+        venue = stack.enter_context(RunningVenue(data, config, port_base=venue.port_base))
+        venue.wait_for_banner()
+        trade_with_acme(venue, "ALFA", 8, "10.00")
+        on_postgres.start()
+        venue.output("admin", "news", "Hello")
+        venue.output("admin", "bust", busted["trade_id"], "--why", "entered in error")
+        venue.output("admin", "instrument", "settle", "RAIN", "--price", "1", "--why", "it rained")
+        venue.output("admin", "instrument", "halt", "BETA", "--why", "a public reason")
+        trade_with_acme(venue, "ALFA", 16, "10.00")
+
+        exec_ids = [fill["exec_id"] for fill in list_acme_fills(venue)]
+        assert len(exec_ids) == 7
+        fills = ["ALFA 1", "RAIN 100", "ALFA 4", "ALFA 8", "ALFA 16"]
+        for member in members:
+            check_books(member, exec_ids, fills, positions=["ALFA 29 0", "RAIN 0 60"])
 
 
 def test_clients_of_the_old_release_work_with_this_one(old_release: Path, tmp_path: Path) -> None:

@@ -107,7 +107,8 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
 def check_digests(directory: Path, venue: RunningVenue) -> None:
     """Digests show the loss, and an outsider can read across the lost range and the logs of both sequencers."""
     audit = venue.output("audit", "--verify", str(directory / "kept"))
-    assert "the venue lost its latest records" in venue.run("audit", "--verify", str(directory / "lost")).stderr
+    lost = venue.run("audit", "sym-1", "--verify", str(directory / "lost"))
+    assert "the venue lost its latest records" in lost.stderr
     venue.output("backup", str(directory / "second"))
     read = run_reader(directory / "second").stdout
     assert select_lines(read, "digest") == select_lines(audit, "digest")

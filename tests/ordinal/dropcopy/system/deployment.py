@@ -10,13 +10,16 @@ from pathlib import Path
 from pyarrow import parquet
 
 from tests.kit.ports import free_port
-from tests.kit.program import ORDINAL, ordinal
+from tests.kit.program import ORDINAL, environment, ordinal
 from tests.kit.running_venue import http
 from tests.kit.waiting import DEADLINE_S
 
 
 class Deployment:
     """One config and its database. Commands run in `directory`; pytest shows their logs after a failure."""
+
+    sources: Path | None = None
+    """Another checkout, from which commands and processes start from now on."""
 
     def __init__(self, directory: Path, config: str, database_url: str | None, venue_port: int) -> None:
         self.directory, self.http_port = directory, free_port()
@@ -35,7 +38,7 @@ class Deployment:
 
     def start(self, name: str = "run") -> None:
         command = [ORDINAL, "dropcopy", name, *self._arguments, *self._options[name]]
-        self._processes[name] = subprocess.Popen(command, cwd=self.directory)
+        self._processes[name] = subprocess.Popen(command, cwd=self.directory, env=environment(self.sources))
 
     def stop(self, name: str = "run", number: int = signal.SIGKILL) -> int:
         self._processes[name].send_signal(number)
@@ -43,7 +46,7 @@ class Deployment:
         return self._processes.pop(name).returncode
 
     def command(self, name: str, *options: str, exit_code: int = 0) -> str:
-        done = ordinal("dropcopy", name, *self._arguments, *options, cwd=self.directory)
+        done = ordinal("dropcopy", name, *self._arguments, *options, cwd=self.directory, sources=self.sources)
         assert done.returncode == exit_code, done.stdout + done.stderr
         return done.stdout
 
