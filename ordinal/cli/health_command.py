@@ -46,6 +46,8 @@ def health(
 
     Example: ordinal health data/demo gateway-1
     """
+    if data.is_file():
+        raise UnreachableError(f"{data}: is a file; name the data directory, or use `ordinal status`")
     print(asyncio.run(_check_node(data) if name is None else _check_process(data, name)))
 
 

@@ -140,8 +140,7 @@ wrote {credentials}: the password hashes
 wrote {passwords}: the passwords in plain text; hand them out, then delete the file
 
 Start the venue:
-  cd {directory}
-  ordinal run
+  {start}
 
 Trade from another terminal:
   ordinal client 127.0.0.1:9001 --session ACME-1"""
@@ -152,8 +151,7 @@ wrote {credentials}: the hash of the console's token
 wrote {passwords}: that token in plain text; store it, then delete the file
 
 Start the venue:
-  cd {directory}
-  ordinal run
+  {start}
 
 Add a member from another terminal, and then trade in the console with its token:
   ordinal admin participant add ada
@@ -205,11 +203,8 @@ def init(
             plain: (_PASSWORDS.format(passwords=_format_keys(passwords), token=token), 0o600),
         },
     )
-    print(
-        next_steps.format(
-            config=config, credentials=credentials, passwords=plain, directory=shlex.quote(str(directory))
-        )
-    )
+    start = "ordinal run" if directory.samefile(".") else f"cd {shlex.quote(str(directory))}\n  ordinal run"
+    print(next_steps.format(config=config, credentials=credentials, passwords=plain, start=start))
 
 
 def _format_keys(values: Mapping[str, str]) -> str:

@@ -73,3 +73,12 @@ async def test_exit_code_and_output(
         returned = await asyncio.to_thread(run_command, ["health", str(tmp_path), *([name] if name else [])])
     out, err = capsys.readouterr()
     assert (returned, (err if code else out).replace(str(tmp_path), "DATA")[: len(printed)]) == (code, printed)
+
+
+def test_a_config_in_place_of_the_data_directory_is_explained(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config = tmp_path / "venue.toml"
+    config.touch()
+    assert run_command(["health", str(config)]) == 3
+    assert capsys.readouterr().err == f"{config}: is a file; name the data directory, or use `ordinal status`\n"

@@ -174,3 +174,20 @@ def test_prediction_template_checks_every_member_and_prevents_its_self_trades(tm
     controls = [(it.credit_check, it.self_trade_prevention) for it in venue.participants]
     assert controls == [(True, "cancel_newest"), (True, "decrement")]
     assert [(it.symbol, it.max_price) for it in venue.instruments] == [("RAIN", "1")]
+
+
+@pytest.mark.parametrize("template", ["spot", "prediction"])
+@pytest.mark.parametrize(
+    ("directory", "commands"), [(".", "  ordinal run\n"), ("my venue", "  cd 'my venue'\n  ordinal run\n")]
+)
+def test_init_prints_cd_only_for_another_directory(
+    template: str,
+    directory: str,
+    commands: str,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert run_command(["init", directory, "--template", template]) == 0
+    assert f"Start the venue:\n{commands}" in capsys.readouterr().out
