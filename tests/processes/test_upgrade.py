@@ -169,8 +169,8 @@ async def write_history(venue: RunningVenue, sources: Path) -> History:
 
     for client in (dune, bolt, crux):
         await client.heartbeat("JOURNALED")  # a killed gateway could otherwise ask for the last order again
-    backup, audit = BACK_UP.splitlines()
-    follow(venue, audit if "jetstream" in venue.config.read_text() else f"{backup}\n{audit}", sources)
+    audit, _ = BACK_UP.splitlines()
+    follow(venue, audit if "jetstream" in venue.config.read_text() else BACK_UP, sources)
     return History(dune, bolt, crux, tokens, paid["transaction"])
 
 
@@ -278,6 +278,7 @@ async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: si
         follow(venue, GO_BACK, old_release)
         with running_venue(data, config, old_release) as venue:
             wait_for_totals(venue, history.tokens["treasury"], USD="1295.02", ALFA="-40", BETA="2")
+        follow(venue, CHECK)  # the digests must serve the next attempt too
 
 
 async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None:
