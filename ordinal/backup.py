@@ -119,6 +119,9 @@ def load_backup(backup: Path) -> Manifest:
         if found.get(name) != digest
     ]
     problems += (f"{backup / name}: not in the manifest; remove it" for name in found if name not in manifest.files)
+    # The checksums, and so a restore, would leave out the files behind a link.
+    links = (entry for entry in sorted(backup.rglob("*")) if entry.is_symlink() and entry.is_dir())
+    problems += (f"{link}: is a link to a directory; {_REMEDY}" for link in links)
     if problems:
         raise CheckFailedError(problems)
     try:

@@ -14,16 +14,19 @@ from typing import BinaryIO
 
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, DamagedBlockError, parse_runs
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, load_log_state, save_accepted_loss
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
 from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, load_log, load_more, log_directory
+from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentIndex, TableError
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
     SegmentBytes,
     check_index_is_rebuildable,
+    encode_index,
     list_segments,
     load_index,
     read_blocks,
@@ -252,6 +255,53 @@ def sync_directories(root: Path) -> None:
     """Make the names of all files and directories below `root` durable. Raises OSError."""
     for directory, _, _ in os.walk(root, topdown=False):
         DISK.sync_directory(Path(directory))
+
+
+def find_misleading_file(data_dir: Path) -> str:
+    """Describe a second log of a partition, or an index that contradicts its segment, or return "". Raises LogError.
+
+    No digest covers either, but both decide which records a reader gets.
+    """
+    homes: dict[str, Path] = {}
+    for directory in find_log_directories(data_dir):
+        loaded = load_log(directory)
+        for name in sorted(table.name for table in loaded.table.partitions.values()):
+            if (home := homes.setdefault(name, directory)) != directory:
+                return f"{directory}: has {name}, which {home} has too; move away the log that the venue does not use"
+        table: LogTable | None = LogTable()
+        for segment, stop in _list_extents(loaded)[:-1]:
+            stored = load_index(DISK, segment)
+            index = None if table is None else _rebuild_index(segment, stop, table)
+            if index is None or table is None:
+                table = None if stored is None else stored[1]
+            elif stored is not None and not _is_same_index(*stored, index, table):
+                return (
+                    f"{segment.index_path}: does not match its segment; use a backup, or delete it from a stopped venue"
+                )
+    return ""
+
+
+def _rebuild_index(segment: Segment, stop: int, table: LogTable) -> SegmentIndex | None:
+    """Index a sealed segment and apply its blocks to `table`. Return None if some are damaged or removed."""
+    index = SegmentIndex()
+    try:
+        for offset, header, block in read_blocks(DISK, segment, segment.base, stop):
+            runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
+            table.apply(header, block[HEADER_SIZE:], runs)
+            index.add(offset, header, runs)
+    except TableError as error:
+        raise LogError(f"{segment.path}: {error}") from error
+    except (DamagedBlockError, LogError):
+        return None
+    return index
+
+
+def _is_same_index(stored: SegmentIndex, stored_table: LogTable, rebuilt: SegmentIndex, table: LogTable) -> bool:
+    for partition in table.partitions.values():
+        for stream in partition.streams:
+            if len(list(stored.stream_offsets(partition.number, stream, 0))) == 1:
+                rebuilt.collapse_stream(partition.number, stream)  # as retention may have done; it hides no block
+    return encode_index(stored, stored_table) == encode_index(rebuilt, table)
 
 
 def verify_logs(data_dir: Path) -> tuple[LogTimeNs, bool]:

@@ -15,9 +15,11 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, NotProvedError, UsageError
+from ordinal.exchange.hosting.local_storage import find_misleading_file
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError
+from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.audit.continuous_audit import follow_audit
 from ordinal.history.audit.digests import DigestReport, DigestRequest, load_digests
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, UnprovedRange, audit_venue, format_audit_result
@@ -57,7 +59,7 @@ def audit(
 
     Example: ordinal audit config/demo.toml
     """
-    venue, data_dir, has_all_history = _find_audited_venue(config, data, port_base)
+    venue, data_dir, has_all_history = _find_audited_venue(config, data, port_base, verify is not None)
     if follow and (verify or continue_from):
         raise UsageError("--follow: not allowed with --verify or --continue-from, because it computes no digests")
     from_checkpoint = from_checkpoint or not has_all_history
@@ -96,7 +98,9 @@ def audit(
         raise NotProvedError(map(str, unproved))
 
 
-def _find_audited_venue(config: Path, data: Path | None, port_base: int | None) -> tuple[Venue, Path, bool]:
+def _find_audited_venue(
+    config: Path, data: Path | None, port_base: int | None, verifies: bool
+) -> tuple[Venue, Path, bool]:
     """Return the venue, its data directory, and False for a backup that lacks old records. Verify a backup's files."""
     if config.is_dir():
         if data is not None:
@@ -107,9 +111,23 @@ def _find_audited_venue(config: Path, data: Path | None, port_base: int | None) 
     else:
         venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
         has_all_history = not is_backup(data_dir) or load_backup(data_dir).has_all_history
+    if is_backup(data_dir) or (verifies and venue.jetstream is None):
+        _check_log_files(data_dir)
     if not has_all_history:
         print_notice("the backup lacks old records, so only those since the latest checkpoints are checked")
     return venue, data_dir, has_all_history
+
+
+def _check_log_files(data_dir: Path) -> None:
+    """Raise CheckFailedError if the files could show other readers another history than the one that is audited."""
+    try:
+        problem = find_misleading_file(data_dir)
+    except LogNotFoundError:
+        return  # the audit reports it, with the remedy
+    except LogError as error:
+        raise CheckFailedError(reason_of(error)) from error
+    if problem:
+        raise CheckFailedError(problem)
 
 
 def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: bool) -> None:

@@ -1,7 +1,7 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -178,10 +178,15 @@ def check_partition(venue: Venue, name: str) -> None:
 
 def check_symbol_partitions(venue: VenueLayout, log: History) -> None:
     """Raise UsageError if the config lacks a symbol partition of the log."""
-    for name in PartitionKind.SYMBOL.select(log.partitions):
-        if name not in venue.symbol_partitions:
+    check_configured(venue.file, venue.symbol_partitions, PartitionKind.SYMBOL.select(log.partitions))
+
+
+def check_configured(file: Path | str, configured: Collection[str], logged: Iterable[str]) -> None:
+    """Raise UsageError if one of a log's partitions is not among those of the config."""
+    for name in logged:
+        if name not in configured:
             problem = f"partition.{name}: missing, but the log has this partition"
-            raise UsageError(f"{venue.file}: {problem}; add [partition.{name}] to the config")
+            raise UsageError(f"{file}: {problem}; add [partition.{name}] to the config")
 
 
 def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:

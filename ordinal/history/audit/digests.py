@@ -27,6 +27,8 @@ _RECORD_START = struct.Struct("<32sQQ")
 _RUN_FIELDS = struct.Struct("<qqI")
 """The event time, the sequencing time and the size of the stream's name, which the records of a run share."""
 _LINE = re.compile(r"digest ([a-z0-9-]+) ([0-9]{1,18}) ([0-9a-f]{64})")
+_DIGEST_LIKE = re.compile(r"^digest|[0-9]\s+[0-9a-fA-F]{64}")
+"""A line that a person would take for a digest, even after a quotation mark or an invisible character."""
 _REPORT_EVERY = 10_000
 _COMPLETE_THE_FILE = (
     "use all the lines that the audit printed. If a partition began later, append the first digest that was published "
@@ -89,7 +91,7 @@ def load_digests(file: Path | None) -> list[Digest]:
             if digests.setdefault((digest.partition, digest.end), digest) != digest:
                 problem = f"has two different digests of {digest.partition} that end at {digest.end}"
                 raise CheckFailedError(f"{file}: {problem}; ask their publisher which is right")
-        elif line.startswith("digest"):
+        elif _DIGEST_LIKE.search(line):
             raise UsageError(f"{file}: line {number} is malformed; {allowed}")
     if not digests:
         raise UsageError(f"{file}: has no digest; {allowed}")

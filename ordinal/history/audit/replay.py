@@ -39,7 +39,13 @@ from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest
 from ordinal.history.audit.recent_runs import RecentRuns
 from ordinal.history.audit.workers import Progress, Task, run_tasks
-from ordinal.history.venue_log import check_partition, check_symbol_partitions, observer_config, read_log
+from ordinal.history.venue_log import (
+    check_configured,
+    check_partition,
+    check_symbol_partitions,
+    observer_config,
+    read_log,
+)
 from ordinal.times import LogTimeNs
 
 _REPORT_EVERY = 10_000
@@ -157,6 +163,9 @@ def audit_venue(
         check_partition(venue, only)
     plan = None if request is None else DigestPlan(venue, data_dir, only, request)
     log = read_log(observer_config(venue, data_dir)) if plan is None else plan.log
+    # The config says which decoders to replay, so the output in a partition that it omits would go unchecked.
+    with_records = [name for name, stored in log.partitions.items() if stored.end and only is None]
+    check_configured(venue.file, venue.partitions, with_records)
     check_symbol_partitions(venue, log)
     ends = log_ends(log)
     log.refresh()  # the causes of the records below `ends` may be in another sequencer's log (decision 22)

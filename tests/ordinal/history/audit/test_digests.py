@@ -8,13 +8,19 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.backup import hash_files
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import UnreachableError
+from ordinal.exchange.hosting.engine import open_local_history
+from ordinal.exchange.hosting.local_storage import verify_logs
 from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, seal_block, split_blocks
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
+from ordinal.exchange.streams.local.storage.disk import DISK
+from ordinal.exchange.streams.local.storage.log_table import SegmentIndex
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, encode_index, list_segments, load_index
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest, load_digests
 from tests.exchange.streams.local.storage import sealed_log
@@ -171,6 +177,66 @@ def test_digests_of_another_venue_fail(ordinal: Command) -> None:
     assert (code, "are not those of the published digest" in output) == (1, True)
 
 
+def forge_manifest() -> None:
+    """Make the checksums of `backup` match its files, as its author can."""
+    path = Path("backup/manifest.json")
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"files": hash_files(Path("backup"))}))
+
+
+def test_config_cannot_exempt_a_partition_from_the_replay(ordinal: Command) -> None:
+    config = write_demo(Path("full"), clearing=True)
+    asyncio.run(write_log(DATA.absolute(), [("clearing", "transactions", "a", [b"no cause"])], clearing=True))
+    assert ordinal(f"audit {config} --data {DATA}")[0] == 1
+    assert ordinal("audit") == (
+        2, "venue.toml: partition.clearing: missing, but the log has this partition; add [partition.clearing] to the "
+        "config\n",
+    )  # fmt: skip
+    assert ordinal("audit sym-1")[0] == 0
+
+
+def test_second_copy_of_a_log_cannot_stand_in_for_the_one_that_is_restored(ordinal: Command) -> None:
+    assert ordinal("backup backup")[0] == 0
+    shutil.copytree("backup/log", "backup/sequencers/decoy/log")
+    Path("backup/log/segment-00000001.log").unlink()
+    asyncio.run(write_derived_log(Path("other").absolute(), []))
+    shutil.copy("other/log/segment-00000001.log", "backup/log")
+    forge_manifest()
+    path = Path("backup/manifest.json")
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"last_time": verify_logs(Path("backup"))[0]}))
+    for command in ("audit backup", "audit backup --verify monday"):
+        code, output = ordinal(command)
+        assert (code, output.splitlines()[-1].partition(" too;")[0]) == (
+            1,
+            "backup/sequencers/decoy/log: has command, which backup/log has",
+        )
+
+
+def test_backup_cannot_link_to_a_log_that_a_restore_would_not_copy(ordinal: Command) -> None:
+    assert ordinal("backup backup")[0] == 0
+    Path("backup/log").rename("elsewhere")
+    Path("backup/log").symlink_to("../elsewhere")
+    forge_manifest()
+    assert ordinal("audit backup --verify monday") == (1, "backup/log: is a link to a directory; use another backup\n")
+
+
+def test_index_cannot_hide_records_from_exports(ordinal: Command) -> None:
+    asyncio.run(fill_segments())
+    assert ordinal("backup backup")[0] == 0
+    for data_dir in (DATA, Path("backup")):
+        segment = list_segments(DISK, data_dir / "log")[0]
+        index, table = load_index(DISK, segment) or pytest.fail("the segment is not sealed")
+        blocks, partitions, streams = index.to_fields()
+        sym_1 = next(it for it in table.partitions.values() if it.name == "sym-1")
+        hidden = next([sym_1.number, it.number] for it in sym_1.streams.values() if it.name == trade_tape.STREAM)
+        forged = SegmentIndex.from_fields([blocks, partitions, [it for it in streams if it[:2] != hidden]])
+        segment.index_path.write_bytes(encode_index(forged, table))
+        assert list(open_local_history(data_dir).stream_records("sym-1", trade_tape.STREAM)) == []
+    forge_manifest()
+    for command in ("audit --verify monday", "audit backup"):
+        code, output = ordinal(command)
+        assert (code, "log/segment-00000001.index: does not match its segment" in output) == (1, True), output
+
+
 def test_workers_compute_the_same_digests(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
     _, alone = ordinal("audit")
     monkeypatch.setattr("ordinal.history.audit.workers.MIN_RECORDS", 0)
@@ -235,6 +301,8 @@ def test_archives_keep_the_digests_and_removal_needs_a_later_one(ordinal: Comman
     [
         ("no difference\n", "--verify file", "file: has no digest"),
         (f"\ndigest sym-1 13 {'0' * 63}\n", "--verify file", "file: line 2 is malformed"),
+        (f"digest sym-1 12 {'0' * 64}\n\u200bdigest sym-1 13 {'0' * 64}", "--verify file", "file: line 2 is malformed"),
+        (f"digest sym-1 12 {'0' * 64}\n> Digest sym-1 13 {'0' * 64}", "--verify file", "file: line 2 is malformed"),
         ("", "--continue-from absent", "absent: no such file or directory"),
         (f"digest sym-1 13 {'0' * 64}", "sym-2 --verify file", "--verify: has no digest of sym-2"),
         (f"digest sym-1 12 {'0' * 64}", "sym-1 --verify file --continue-from monday", "--verify: the digest of"),
