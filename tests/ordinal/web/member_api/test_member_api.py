@@ -267,6 +267,10 @@ async def test_the_kill_switch_applies(venue: RunningVenue, acme: MemberClient) 
 
 async def test_a_disabled_session_enters_no_order(venue: RunningVenue, acme: MemberClient) -> None:
     administer(venue, "session", "disable", "acme@venue")
+    # The gateway logs the session out just after the command. A request that crosses the Logout has an unknown outcome.
+    async with asyncio.timeout(DEADLINE_S):
+        while (await acme.call("DELETE", "orders"))[0] != 403:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
     refused = await acme.fail("POST", "orders", build_order())
     administer(venue, "session", "enable", "acme@venue")
     assert refused == (403, "forbidden")
