@@ -7,8 +7,9 @@ contracts that it sells raise both by one spread, and each that it buys lower th
 trades. Yet nobody gains by pushing it up and selling back, because the bid then is at most what the push has cost.
 
 A **taker** buys or sells at random at the best price, if the bid and the ask are at most `spread` apart. It pays the
-players who quote a tight market, and never takes a lone absurd price. It takes no more than both sides show, or a
-player could quote far too high, with a large ask and a token bid.
+players who quote a tight market, and never takes a lone absurd price. It takes only a quantity that it could trade in
+either direction. Otherwise a player who knows the direction could quote far too high for it: with a large ask and a
+token bid, or once the taker is at its position limit and can only buy.
 """
 
 import math
@@ -62,6 +63,13 @@ def compute_quotes(bot: Bot, market: Market, position: int) -> Mapping[str, Quot
     return {side: it for side, it in quotes.items() if it.quantity > 0 and 0 < it.price <= contract.max_price}
 
 
+def compute_take(bot: Bot, market: Market, position: int, bid: Quote, ask: Quote) -> int:
+    """Return the quantity that a taker buys or sells, given the best bid and ask. It is 0 if the taker must wait."""
+    if ask.price - bid.price > bot.spread:
+        return 0
+    return min(bot.size, bid.quantity, ask.quantity, market.contract.max_position - abs(position))
+
+
 class HouseBot:
     """One bot. Its methods raise ApiError if the venue does not answer."""
 
@@ -83,11 +91,15 @@ class HouseBot:
         """Cancel all of the bot's orders."""
         await self._client.cancel_all()
 
+    async def _read_position(self, market: Market) -> int:
+        balance = (await self._client.get_balances()).get(market.symbol)
+        return 0 if balance is None else int(balance.total)
+
     async def _quote(self, market: Market) -> None:
         """Change only the quotes that have a new price, so that the others keep their place and stay on the screens."""
         orders = await self._client.list_orders(market.symbol)
-        balance = (await self._client.get_balances()).get(market.symbol)  # read last, so that it has the orders' fills
-        missing = dict(compute_quotes(self.settings, market, 0 if balance is None else int(balance.total)))
+        position = await self._read_position(market)  # read last, so that it has the orders' fills
+        missing = dict(compute_quotes(self.settings, market, position))
         for order in orders:
             if order.side in missing and missing[order.side].price == order.price:
                 del missing[order.side]
@@ -98,11 +110,12 @@ class HouseBot:
             await enter(market.symbol, quote.quantity, quote.price)
 
     async def _take(self, market: Market) -> None:
-        book = await self._client.get_book(market.symbol)
+        position = await self._read_position(market)
+        book = await self._client.get_book(market.symbol)  # read last, so that the prices have little time to change
         if book.stale or not book.bids or not book.asks:
             return
-        bid, ask = book.bids[0], book.asks[0]
-        if ask.price - bid.price <= self.settings.spread:
-            quantity = min(self.settings.size, int(bid.quantity), int(ask.quantity))
+        bid, ask = (Quote(level.price, int(level.quantity)) for level in (book.bids[0], book.asks[0]))
+        quantity = compute_take(self.settings, market, position, bid, ask)
+        if quantity > 0:
             enter, price = secrets.choice([(self._client.buy, ask.price), (self._client.sell, bid.price)])
             await enter(market.symbol, quantity, price, time_in_force="ioc")

@@ -1,4 +1,4 @@
-"""The quotes of a maker."""
+"""The quotes of a maker, and the quantity of a taker."""
 
 from decimal import Decimal
 from fractions import Fraction
@@ -6,8 +6,8 @@ from fractions import Fraction
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.game.case import load_case
-from ordinal.game.house import Market, compute_quotes
+from ordinal.game.case import Bot, load_case
+from ordinal.game.house import Market, Quote, compute_quotes, compute_take
 
 CASE = load_case("estimate")
 MAKER = CASE.bots[0]
@@ -25,6 +25,16 @@ def test_quotes_follow_the_position_and_stay_within_the_limits() -> None:
     assert quote(50, 48) == {"buy": ("9.5", 2), "sell": ("14.0", 5)}
     assert quote(50, 50) == {"sell": ("12.0", 5)}
     assert quote(20, 40) == {"sell": ("0.5", 5)}
+
+
+def test_taker_takes_only_what_it_could_trade_in_either_direction() -> None:
+    taker, market = Bot(kind="taker", spread=Decimal(2), size=5), Market("BEANS-1", CASE.contracts[0], Fraction(50))
+
+    def take(position: int = 0, bid_quantity: int = 9, ask_price: int = 52) -> int:
+        return compute_take(taker, market, position, Quote(Decimal(50), bid_quantity), Quote(Decimal(ask_price), 9))
+
+    assert [take(position) for position in (-50, -48, 0, 48, 50)] == [0, 2, 5, 2, 0]
+    assert (take(bid_quantity=1), take(ask_price=53)) == (1, 0)
 
 
 @given(st.integers(20, 80), st.lists(st.integers(-5, 5), max_size=40))
