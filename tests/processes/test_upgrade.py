@@ -407,3 +407,27 @@ def test_clients_of_the_old_release_work_with_this_one(old_release: Path, tmp_pa
         command = [sys.executable, "-P", str(program), f"http://{venue.host}:{venue.http_port}", venue.ledger_url]
         done = subprocess.run(command, env=environment(old_release), capture_output=True, text=True, check=False)
         assert (done.returncode, done.stdout) == (0, "[]\n"), done.stderr
+
+
+def test_halt_by_the_old_command_does_not_publish_the_name(
+    old_release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ORDINAL_TOKEN", "demo")
+    with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:
+        venue.wait_until_healthy()
+        url = f"http://{venue.host}:{venue.http_port}"
+        for options in (
+            "--why 'news pending' --by ann",
+            "--by 'Ann Lee'",
+            "--why 'by order of the regulator'",
+            "--why 'suspended (by order of the regulator)'",
+        ):
+            halt = ["admin", str(venue.config), "instrument", "halt", "ALFA", "--url", url, *shlex.split(options)]
+            assert ordinal(*halt, sources=old_release).returncode == 0
+            venue.output("admin", "instrument", "resume", "ALFA")
+        assert [(it["who"], it["why"]) for _, _, it in records(venue, "sym-1", "emergency/operator")] == [
+            ("token:demo (by ann)", "news pending"),
+            ("token:demo (by Ann Lee)", ""),
+            ("token:demo", "by order of the regulator"),
+            ("token:demo", "suspended (by order of the regulator)"),
+        ]
