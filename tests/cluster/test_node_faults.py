@@ -48,8 +48,8 @@ _FIRST_PARTITION = ROUND.index(("all", "n1"))
 _TWO_ELECTIONS_S = 18
 """After this time alone, a server has a higher term than the others."""
 CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
-CHECKPOINTS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\n\n[partition.sym-1]")
-"""Restarted decoders then restore a checkpoint."""
+LIMITS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\nmax_open_orders = 100_000\n\n[partition.sym-1]")
+"""Restarted decoders restore a checkpoint. ACME never cancels, and would reach the default limit in 15 minutes."""
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     if missing := find_missing_feature():
         report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
         report(missing)
-    with running_cluster(tmp_path, CANCEL_ON_DISCONNECT, CHECKPOINTS) as running:
+    with running_cluster(tmp_path, CANCEL_ON_DISCONNECT, LIMITS) as running:
         yield running
 
 
