@@ -1,15 +1,11 @@
 """The author and the reason that are recorded with each operator command."""
 
 import os
-import re
 from dataclasses import dataclass
 
 from ordinal.errors import UsageError
 from ordinal.exchange.operating_system import name_unix_user
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
-
-_NAME = re.compile(r"\S+( [A-Z]\S*)*")
-"""Matches "ann" and "Ann Lee", but not "order of the regulator"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,18 +32,3 @@ def build_attribution(by: str | None, why: str) -> Attribution:
     if by:
         why = f"{why} (by {by})" if why else f"by {by}"
     return Attribution(name_unix_user(os.geteuid()), why)
-
-
-def split_old_reason(why: str) -> tuple[str, str]:
-    """Return the reason and the name in a `why` that the command of release 1.0 has sent. The name may be empty.
-
-    That command has no field for `--by`, and joins both as `build_attribution` does. A halt's reason is now public, and
-    the name must not be.
-    """
-    if " (by " in why and why.endswith(")"):
-        reason, _, name = why.removesuffix(")").rpartition(" (by ")
-    elif why.startswith("by "):
-        reason, name = "", why.removeprefix("by ")
-    else:
-        return why, ""
-    return (reason, name) if _NAME.fullmatch(name) else (why, "")

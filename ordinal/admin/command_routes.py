@@ -8,7 +8,7 @@ import re
 from fractions import Fraction
 
 from ordinal.admin.activation import ReplicaPair, activate
-from ordinal.admin.attribution import Attribution, encode_checked, split_old_reason
+from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.budgets import reset_budgets
 from ordinal.admin.clock import accept_clock
 from ordinal.admin.context import (
@@ -93,10 +93,13 @@ async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) ->
 
     `why` is public: market data shows it as the reason for the halt.
     """
-    why, by = (body.why, body.by) if body.by else split_old_reason(body.why)
+    why, by = body.split_reason_and_name()
     who = f"{context.who} (by {by})" if by else context.who
     command = InstrumentHalted(parameters.symbol, who, why)
-    return Result(await run_emergency_command(context.deployment, command, context.names))
+    message = await run_emergency_command(context.deployment, command, context.names)
+    if why != body.why:
+        message += f"\nwhy: {by!r} is recorded as a name, and is not public"
+    return Result(message)
 
 
 async def resume_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:

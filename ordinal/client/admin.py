@@ -239,7 +239,10 @@ class AdminClient:
 
     async def halt(self, symbol: str, why: str = "", by: str = "") -> Result:
         """Halt an instrument. Members and the public see `why`, but not the name `by`."""
-        return await self._post("/instruments/{symbol}/halt", Halt(why=why, by=by), symbol=symbol)
+        body = Halt(why=why)  # a monitor of release 1.0 rejects `by`, so it is only sent if it makes a difference
+        if body.split_reason_and_name() != (why, by):
+            body = Halt(why=why, by=by)
+        return await self._post("/instruments/{symbol}/halt", body, symbol=symbol)
 
     async def resume(self, symbol: str, why: str = "") -> Result:
         """Resume a halted instrument."""

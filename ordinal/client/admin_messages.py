@@ -1,5 +1,6 @@
 """The JSON of the operator API (docs/venue/operator-api.md). Docstrings appear in the OpenAPI document."""
 
+import re
 from datetime import datetime
 from decimal import Decimal
 from typing import Annotated, Any, Literal, NamedTuple
@@ -50,10 +51,31 @@ class Command(Request, frozen=True, kw_only=True):
     why: str = ""
 
 
-class Halt(Command, frozen=True, kw_only=True):
-    """A halt. `why` is public. `by` is a name that is recorded after the author's, and is not public."""
+_PERSON = re.compile(r"\S+( \S+)?( [A-Z]\S*)*")
+"""Matches "ann", "ann lee" and "Ann van Lee", but not "order of the regulator"."""
 
-    by: str = ""
+
+class Halt(Command, frozen=True, kw_only=True):
+    """A halt. `why` is public. `by` is a name that is recorded after the author's, and is not public.
+
+    The command of release 1.0 has no `by`, and sends a `why` such as "news pending (by ann)" or "by ann". So if `by` is
+    omitted, such a name is taken from `why`, and the response says so. To publish `why` as it is, send an empty `by`.
+    """
+
+    by: str | None = None
+
+    def split_reason_and_name(self) -> tuple[str, str]:
+        """Return the public reason and the name that is only recorded. Either may be empty."""
+        why = self.why
+        if self.by is not None:
+            return why, self.by
+        if " (by " in why and why.endswith(")"):
+            reason, _, name = why.removesuffix(")").rpartition(" (by ")
+        elif why.startswith("by "):
+            reason, name = "", why.removeprefix("by ")
+        else:
+            return why, ""
+        return (reason, name) if _PERSON.fullmatch(name) else (why, "")
 
 
 class SetPhase(Command, frozen=True, kw_only=True):

@@ -416,18 +416,27 @@ def test_halt_by_the_old_command_does_not_publish_the_name(
     with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:
         venue.wait_until_healthy()
         url = f"http://{venue.host}:{venue.http_port}"
+        answers = []
         for options in (
             "--why 'news pending' --by ann",
-            "--by 'Ann Lee'",
+            "--by 'ann lee'",
             "--why 'by order of the regulator'",
             "--why 'suspended (by order of the regulator)'",
         ):
             halt = ["admin", str(venue.config), "instrument", "halt", "ALFA", "--url", url, *shlex.split(options)]
-            assert ordinal(*halt, sources=old_release).returncode == 0
+            answers.append(ordinal(*halt, sources=old_release))
+            venue.output("admin", "instrument", "resume", "ALFA")
+        assert [it.returncode for it in answers] == [0, 0, 0, 0]
+        assert answers[0].stdout.splitlines()[1:] == ["why: 'ann' is recorded as a name, and is not public"]
+        for reason in ("suspended (by regulator)", "by request"):  # the new command's reason is published as it is
+            halt = ["admin", str(venue.config), "instrument", "halt", "ALFA", "--url", url, "--why", reason]
+            assert len(ordinal(*halt).stdout.splitlines()) == 1
             venue.output("admin", "instrument", "resume", "ALFA")
         assert [(it["who"], it["why"]) for _, _, it in records(venue, "sym-1", "emergency/operator")] == [
             ("token:demo (by ann)", "news pending"),
-            ("token:demo (by Ann Lee)", ""),
+            ("token:demo (by ann lee)", ""),
             ("token:demo", "by order of the regulator"),
             ("token:demo", "suspended (by order of the regulator)"),
+            ("token:demo", "suspended (by regulator)"),
+            ("token:demo", "by request"),
         ]

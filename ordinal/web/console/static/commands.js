@@ -42,7 +42,7 @@ export const halt = (symbol) => ({
   effect: "New orders are rejected until you resume it. Resting orders stay, and can be canceled. Everyone sees the reason.",
   verb: "Halt",
   isDangerous: true,
-  run: post(`instruments/${escape(symbol)}/halt`),
+  run: post(`instruments/${escape(symbol)}/halt`, () => ({ by: "" })), // with `by`, the reason is published as it is
 });
 
 export const resume = (symbol) => ({
