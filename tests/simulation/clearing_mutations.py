@@ -1,6 +1,6 @@
 """Mutations of clearing. Each names the failure that must report it, so that no checker can hide a weak one."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from msgspec.structs import replace
@@ -18,7 +18,6 @@ from ordinal.exchange.matching.budgets import Exposure
 from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.handlers import orders
 from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.partitioners import clearing_partitioner
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.streams.api import SEQUENCED
@@ -47,20 +46,24 @@ def one_sided_transfer(_: World) -> Iterator[Replacement]:
     yield transactor, "build_plain_transfer", lambda *arguments: original(*arguments)[:1]
 
 
-def maker_fee_for_buyer(_: World) -> Iterator[Replacement]:
-    """Clear every trade as if the buyer were the maker. The entries still sum to zero, and a replay agrees."""
+def _change_cleared_trades(change: Callable[[TradeExecuted], TradeExecuted]) -> Iterator[Replacement]:
     original = ClearingPartitioner._convert_tape_record
 
     def convert(*arguments: Any) -> Any:
         record = original(*arguments)
-        return replace(record, buyer_is_maker=True) if isinstance(record, TradeExecuted) else record
+        return change(record) if isinstance(record, TradeExecuted) else record
 
     yield ClearingPartitioner, "_convert_tape_record", convert
 
 
+def maker_fee_for_buyer(_: World) -> Iterator[Replacement]:
+    """Clear every trade as if the buyer were the maker. The entries still sum to zero, and a replay agrees."""
+    yield from _change_cleared_trades(lambda trade: replace(trade, buyer_is_maker=True))
+
+
 def taker_fee_in_auction(_: World) -> Iterator[Replacement]:
     """Clear an auction trade like any other, so that the seller pays the taker's fee."""
-    yield clearing_partitioner, "TradeExecuted", lambda **fields: TradeExecuted(**fields | {"is_auction": False})
+    yield from _change_cleared_trades(lambda trade: replace(trade, is_auction=False))
 
 
 def view_without_function_state(_: World) -> Iterator[Replacement]:
@@ -124,11 +127,7 @@ def own_rates_ignored(_: World) -> Iterator[Replacement]:
 
 def rebate_not_booked(_: World) -> Iterator[Replacement]:
     """Report a seller's rebate, but do not pay it."""
-
-    def build(**fields: Any) -> TradeExecuted:
-        return TradeExecuted(**fields | {"seller_fee": max(0, fields["seller_fee"])})
-
-    yield clearing_partitioner, "TradeExecuted", build
+    yield from _change_cleared_trades(lambda trade: replace(trade, seller_fee=max(0, trade.seller_fee)))
 
 
 def late_bust_not_converted(_: World) -> Iterator[Replacement]:

@@ -169,10 +169,13 @@ def test_exposing_faults_name_existing_mutations_and_faults() -> None:
 )
 def test_mutation_is_detected(name: str, layout: str) -> None:
     for seed in range(1_000):  # the hardest to detect fails about one seed in 100
-        failure = simulate(seed, name, layout=layout).failure
-        if failure is not None:
-            stale = [error for error in ("AttributeError", "NameError", "TypeError") if error in failure]
-            assert not stale, f"the mutation no longer fits the product code: {failure}"
-            if EXPECTED_FAILURES.get(name, "") in failure:
-                return
+        result = simulate(seed, name, layout=layout)
+        if result.failure is None:
+            continue
+        # A decoder's exception is only logged. The seed then fails for lack of progress, which proves nothing.
+        for text in (result.failure, *result.log):
+            is_stale = any(error in text for error in ("AttributeError", "NameError", "TypeError"))
+            assert not is_stale, f"the mutation no longer fits the product code: {text}"
+        if EXPECTED_FAILURES.get(name, "") in result.failure:
+            return
     pytest.fail(f"mutation not detected: {MUTATIONS[name].__doc__}")
