@@ -426,7 +426,10 @@ class Conductor:
                 self._bots.append(HouseBot(settings, await self._bot_clients.enter_async_context(client)))
 
     async def _run_bots(self) -> None:
-        for bot in self._bots:
+        # Takers go first. Just after a maker's turn, they would still see the quotes that it has canceled, and miss.
+        takers = [bot for bot in self._bots if bot.settings.kind == "taker"]
+        makers = [bot for bot in self._bots if bot.settings.kind == "maker"]
+        for bot in (*takers, *makers):
             if time.monotonic() < self._next_turns.get(bot, 0):
                 continue
             self._next_turns[bot] = time.monotonic() + bot.settings.interval_s

@@ -9,7 +9,12 @@ trades. Yet nobody gains by pushing it up and selling back, because the bid then
 A **taker** buys or sells at random at the best price, if the bid and the ask are at most `spread` apart. It pays the
 players who quote a tight market, and never takes a lone absurd price. It takes only a quantity that it could trade in
 either direction. Otherwise a player who knows the direction could quote far too high for it: with a large ask and a
-token bid, or once the taker is at its position limit and can only buy.
+token bid, or once the taker is at its position limit and can only buy. At that limit, it therefore stops for the round.
+
+A player could also choose the direction for it: with a high ask, and a bid just below that is canceled before the
+taker's order arrives. Then only the taker's buys would trade. No look at the book can rule that out, but the missed
+order shows it. After a miss, the taker trades only within `spread` of the mean result for the rest of the round. The
+trick thus wins about one trade, and after that no more than honest quotes do.
 """
 
 import math
@@ -70,12 +75,19 @@ def compute_take(bot: Bot, market: Market, position: int, bid: Quote, ask: Quote
     return min(bot.size, bid.quantity, ask.quantity, market.contract.max_position - abs(position))
 
 
+def is_near_expected(bot: Bot, market: Market, price: Decimal) -> bool:
+    """Return whether a price is at most the bot's `spread` away from the mean result."""
+    return abs(Fraction(price) - market.expected) <= Fraction(bot.spread)
+
+
 class HouseBot:
     """One bot. Its methods raise ApiError if the venue does not answer."""
 
     def __init__(self, bot: Bot, client: AsyncClient) -> None:
         self.settings = bot
         self._client = client
+        self._missed_symbols: set[str] = set()
+        """The contracts in which a taker's order was not filled in full. Each round has new symbols."""
 
     async def act(self, market: Market) -> None:
         """Take the bot's turn in one contract. After a reject, as for lack of cash, it tries again at its next turn."""
@@ -116,6 +128,10 @@ class HouseBot:
             return
         bid, ask = (Quote(level.price, int(level.quantity)) for level in (book.bids[0], book.asks[0]))
         quantity = compute_take(self.settings, market, position, bid, ask)
-        if quantity > 0:
-            enter, price = secrets.choice([(self._client.buy, ask.price), (self._client.sell, bid.price)])
-            await enter(market.symbol, quantity, price, time_in_force="ioc")
+        is_near = all(is_near_expected(self.settings, market, quote.price) for quote in (bid, ask))
+        if quantity == 0 or (market.symbol in self._missed_symbols and not is_near):
+            return
+        enter, price = secrets.choice([(self._client.buy, ask.price), (self._client.sell, bid.price)])
+        order = await enter(market.symbol, quantity, price, time_in_force="ioc")
+        if order.filled_quantity < quantity:
+            self._missed_symbols.add(market.symbol)

@@ -6,6 +6,7 @@ import re
 import sys
 from contextlib import closing
 from decimal import Decimal
+from fractions import Fraction
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,10 @@ from typing import Any
 import pytest
 
 from ordinal import ApiError
+from ordinal.client.local_book import Book
+from ordinal.client.member import AsyncClient
+from ordinal.game.case import Bot, parse_case
+from ordinal.game.house import HouseBot, Market
 from tests.kit.program import assert_audit_passes, ordinal
 from tests.kit.running_game import CASES, Player, RunningGame
 from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
@@ -52,6 +57,10 @@ def write_case(directory: Path, source: str = CASE) -> Path:
 def trade(buyer: Player, seller: Player, symbol: str, quantity: int, price: str) -> None:
     assert seller.client.sell(symbol, quantity, price).status == "new"
     assert buyer.client.buy(symbol, quantity, price).status == "filled"
+
+
+def list_prices(book: Book) -> list[Decimal]:
+    return [level.price for level in (*book.bids, *book.asks)]
 
 
 def list_headlines(game: RunningGame, token: str) -> list[str]:
@@ -324,6 +333,41 @@ def test_taker_takes_no_more_than_both_sides_show(tmp_path: Path) -> None:
         eve.buy("JAR-1", 5, "99", display_quantity=1)
         fills = wait_until(lambda: list(eve.list_fills()))
         assert len({fill.time for fill in fills}) == sum(fill.quantity for fill in fills)  # one in each turn
+
+
+@pytest.mark.long
+async def test_taker_that_has_missed_trades_only_near_the_expected_result(tmp_path: Path) -> None:
+    with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
+        eve, token = game.join("Eve").client, game.join("Taker").token
+        game.command("start", 1)
+        market = Market("JAR-1", parse_case(CASE).contracts[0], Fraction(50))
+
+        class BaitedClient(AsyncClient):
+            """Has Eve quote one point wide, and returns the book with her quotes. She may cancel them at once."""
+
+            bid, is_withdrawn = 0, False
+
+            async def get_book(self, symbol: str) -> Book:
+                eve.cancel_all()
+                eve.buy(symbol, 1, self.bid)
+                eve.sell(symbol, 1, self.bid + 1)
+                wait_for(lambda: list_prices(eve.get_book(symbol)), [self.bid, self.bid + 1])
+                book = eve.get_book(symbol)
+                if self.is_withdrawn:
+                    eve.cancel_all()
+                return book
+
+        async with BaitedClient(game.url, token) as client:
+            taker = HouseBot(Bot(kind="taker", spread=Decimal(2)), client)
+
+            async def count_fills_after_turn(bid: int, is_withdrawn: bool = False) -> int:
+                client.bid, client.is_withdrawn = bid, is_withdrawn
+                await taker.act(market)
+                return len(await client.list_fills())
+
+            assert await count_fills_after_turn(90) == 1
+            assert await count_fills_after_turn(80, is_withdrawn=True) == 1
+            assert [await count_fills_after_turn(bid) for bid in (90, 47, 52, 48, 51)] == [1, 1, 1, 2, 3]
 
 
 @pytest.mark.long
