@@ -1,6 +1,5 @@
 """The JSON of the operator API (docs/venue/operator-api.md). Docstrings appear in the OpenAPI document."""
 
-import re
 from datetime import datetime
 from decimal import Decimal
 from typing import Annotated, Any, Literal, NamedTuple
@@ -51,8 +50,8 @@ class Command(Request, frozen=True, kw_only=True):
     why: str = ""
 
 
-_PERSON = re.compile(r"\S+( \S+)?( [A-Z]\S*)*")
-"""Matches "ann", "ann lee" and "Ann van Lee", but not "order of the regulator"."""
+_WORDS_OF_A_PHRASE = frozenset({"of", "the"})
+"""Text with one of these words, such as "order of the regulator", is not a name. Any other text may be one."""
 
 
 class Halt(Command, frozen=True, kw_only=True):
@@ -75,7 +74,7 @@ class Halt(Command, frozen=True, kw_only=True):
             reason, name = "", why.removeprefix("by ")
         else:
             return why, ""
-        return (reason, name) if _PERSON.fullmatch(name) else (why, "")
+        return (reason, name) if _WORDS_OF_A_PHRASE.isdisjoint(name.split()) else (why, "")
 
 
 class SetPhase(Command, frozen=True, kw_only=True):

@@ -420,13 +420,14 @@ def test_halt_by_the_old_command_does_not_publish_the_name(
         for options in (
             "--why 'news pending' --by ann",
             "--by 'ann lee'",
+            "--why news --by 'Juan de la Cruz (ops)'",
             "--why 'by order of the regulator'",
             "--why 'suspended (by order of the regulator)'",
         ):
             halt = ["admin", str(venue.config), "instrument", "halt", "ALFA", "--url", url, *shlex.split(options)]
             answers.append(ordinal(*halt, sources=old_release))
             venue.output("admin", "instrument", "resume", "ALFA")
-        assert [it.returncode for it in answers] == [0, 0, 0, 0]
+        assert [it.returncode for it in answers] == [0, 0, 0, 0, 0]
         assert answers[0].stdout.splitlines()[1:] == ["why: 'ann' is recorded as a name, and is not public"]
         for reason in ("suspended (by regulator)", "by request"):  # the new command's reason is published as it is
             halt = ["admin", str(venue.config), "instrument", "halt", "ALFA", "--url", url, "--why", reason]
@@ -435,6 +436,7 @@ def test_halt_by_the_old_command_does_not_publish_the_name(
         assert [(it["who"], it["why"]) for _, _, it in records(venue, "sym-1", "emergency/operator")] == [
             ("token:demo (by ann)", "news pending"),
             ("token:demo (by ann lee)", ""),
+            ("token:demo (by Juan de la Cruz (ops))", "news"),
             ("token:demo", "by order of the regulator"),
             ("token:demo", "suspended (by order of the regulator)"),
             ("token:demo", "suspended (by regulator)"),

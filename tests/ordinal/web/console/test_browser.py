@@ -95,7 +95,7 @@ async def confirm(page: Page, button: str, **fields: str) -> str:
     """Run an operator's command with a double click, and return the text of its outcome."""
     await page.get_by_role("button", name=button, exact=True).click()
     dialog = page.locator("dialog")
-    for label, value in {**fields, "Reason": "drill"}.items():
+    for label, value in {"Reason": "drill", **fields}.items():
         control = dialog.locator("label", has=page.get_by_text(label, exact=True)).locator("input, select, textarea")
         await (control.select_option(label=value) if label in _SELECTS else control.fill(value))
     await dialog.locator("button.primary").dblclick()
@@ -304,10 +304,10 @@ async def test_member_trades_and_operator_halts_and_busts(
     await expect_rows(page, rows, "ALFA +30 30 20.00 20.00 600.00 0.00 0.00")
 
     await sign_in(page, traded, "operator", "operator")
-    assert (await confirm(page, "Halt ALFA")).startswith("ALFA halted")
+    assert (await confirm(page, "Halt ALFA", Reason="drill (by request)")).startswith("ALFA halted")
     await expect(page.get_by_role("button", name="Resume ALFA")).to_be_visible()
     await page.get_by_role("link", name="Commands").click()
-    await expect_rows(page, "tr:has-text('drill')", "Instrument halted * token:demo drill Symbol ALFA")
+    await expect_rows(page, "tr:has-text('drill')", "Instrument halted * token:demo drill (by request) Symbol ALFA")
     await page.get_by_role("link", name="Trades").click()
     await page.get_by_label("Symbol").fill("ALFA")
     await page.get_by_role("button", name="Show").click()
