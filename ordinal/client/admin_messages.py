@@ -50,8 +50,10 @@ class Command(Request, frozen=True, kw_only=True):
     why: str = ""
 
 
-_WORDS_OF_A_PHRASE = frozenset({"of", "the"})
-"""Text with one of these words, such as "order of the regulator", is not a name. Any other text may be one."""
+def _is_phrase(text: str) -> bool:
+    """Return whether text reads like "order of the regulator". Any other text, such as "Ann of Ops", may be a name."""
+    words = text.split()
+    return text[:1].islower() and ("of" in words or "the" in words)
 
 
 class Halt(Command, frozen=True, kw_only=True):
@@ -74,7 +76,7 @@ class Halt(Command, frozen=True, kw_only=True):
             reason, name = "", why.removeprefix("by ")
         else:
             return why, ""
-        return (reason, name) if _WORDS_OF_A_PHRASE.isdisjoint(name.split()) else (why, "")
+        return (why, "") if _is_phrase(name) else (reason, name)
 
 
 class SetPhase(Command, frozen=True, kw_only=True):

@@ -13,8 +13,8 @@ token bid, or once the taker is at its position limit and can only buy. At that 
 
 A player could also choose the direction for it: with a high ask, and a bid just below that is canceled before the
 taker's order arrives. Then only the taker's buys would trade. No look at the book can rule that out, but the missed
-order shows it. After a miss, the taker trades only within `spread` of the mean result for the rest of the round. The
-trick thus wins about one trade, and after that no more than honest quotes do.
+order shows it. For the rest of the round, the taker then trades only while the bid and the ask are both within `spread`
+of the mean result. So the trick wins about one trade at a price that the public news does not support.
 """
 
 import math

@@ -420,7 +420,7 @@ def test_halt_by_the_old_command_does_not_publish_the_name(
         for options in (
             "--why 'news pending' --by ann",
             "--by 'ann lee'",
-            "--why news --by 'Juan de la Cruz (ops)'",
+            "--why news --by 'Juan de la Cruz (head of ops)'",
             "--why 'by order of the regulator'",
             "--why 'suspended (by order of the regulator)'",
         ):
@@ -436,7 +436,7 @@ def test_halt_by_the_old_command_does_not_publish_the_name(
         assert [(it["who"], it["why"]) for _, _, it in records(venue, "sym-1", "emergency/operator")] == [
             ("token:demo (by ann)", "news pending"),
             ("token:demo (by ann lee)", ""),
-            ("token:demo (by Juan de la Cruz (ops))", "news"),
+            ("token:demo (by Juan de la Cruz (head of ops))", "news"),
             ("token:demo", "by order of the regulator"),
             ("token:demo", "suspended (by order of the regulator)"),
             ("token:demo", "suspended (by regulator)"),
