@@ -334,8 +334,13 @@ async def test_another_node_serves_a_retry_and_a_cursor_and_changes_its_gateway(
             async with AsyncClient(second, "bolt", timeout_s=DEADLINE_S, cancel_on_disconnect=True) as bolt:
                 opening = (await other.get_balances())["GAMA"].total
                 for count in range(1, 6):
+                    # A read includes the fills that were reported to its own participant, through any node.
+                    listener, reader = (one, other) if count % 2 else (other, one)
+                    cursor = await listener.get_cursor()
                     await bolt.buy("GAMA", 1, 10)
-                    assert (await (one, other)[count % 2].get_balances())["GAMA"].total == opening - count
+                    async with aclosing(listener.follow_events(cursor)) as events:
+                        assert (await anext(events)).event == "fill"
+                    assert (await reader.get_balances())["GAMA"].total == opening - count
                 quote = await bolt.buy("GAMA", 1, 9)
             async with AsyncClient(first, "bolt") as bolt, aclosing(bolt.follow_events("start")) as events:
                 assert (await anext(it async for it in events if it.event == "canceled")).order_id == quote.order_id

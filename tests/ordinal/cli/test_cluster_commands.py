@@ -267,11 +267,12 @@ def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> No
     for name in ("nats-n1", "n1"):
         os.kill(pids[name], signal.SIGKILL)
 
-    def read_health() -> tuple[str, str]:
+    def read_health() -> tuple[str, set[str]]:
         pipeline = get(venue, "/api/v1/pipeline", 2)
-        return pipeline["health"], pipeline["problems"].get("sym-1")
+        return pipeline["health"], {pipeline["problems"].get(name) for name in PARTITIONS}
 
-    wait_for(read_health, ("degraded", "follower n1 has not caught up"))
+    # All partitions, because one that n1 has led may still have its election ahead.
+    wait_for(read_health, ("degraded", {"follower n1 has not caught up"}))
     assert run("status").splitlines()[:2] == ["health: degraded", "  node n1: does not respond"]
     states = {row["name"]: row["state"] for row in json.loads(run("status --json"))["processes"]}
     assert (states["matcher-a"], states["matcher-b"]) == ("unknown", "running")
