@@ -22,6 +22,8 @@ NEWEST := python3.15
 # Followed by the number of workers. tests/conftest.py groups the tests.
 PARALLEL := --dist loadgroup --no-loadscope-reorder --numprocesses
 SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis"
+# Without bytecode files, each worker and each process that a test starts would compile the tests again.
+unexport PYTHONDONTWRITEBYTECODE
 
 # `make PYTHON=...` replaces a venv of another interpreter. Without it, the existing venv is kept.
 identify = $(shell $(1) -c 'import sys; print(sys.base_prefix, sys.version)' 2>/dev/null)
@@ -31,7 +33,7 @@ ifneq ($(call identify,$(PYTHON)),$(call identify,$(BIN)/python))
 endif
 endif
 
-.PHONY: run run-cluster test test-quick test-long test-jetstream test-containers soak soak-rest endurance lock golden docs oracle simulate fuzz check bench figures vendor clean bytecode
+.PHONY: run run-cluster test test-long test-jetstream test-containers soak soak-rest endurance lock golden docs oracle simulate fuzz check bench figures vendor clean bytecode
 
 .PHONY: install
 install: $(INSTALLED) bytecode
@@ -50,15 +52,10 @@ check: $(INSTALLED_TEST)
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache --no-logo
 
+# The static checks, the tests in memory, and each path of the README. It installs nothing outside this directory.
 # Three workers keep two cores busy, because many tests wait for a timer or a disk.
-test: check system-packages bytecode
+test: check bytecode
 	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 3
-
-# The order path, the ledger and the log, in directories whose tests start no venue processes.
-test-quick: $(INSTALLED_TEST) bytecode
-	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 3 tests/golden \
-		$(addprefix tests/exchange/,matching ledger streams/local decoding partitioners records reference) \
-		$(addprefix tests/gateway/,fix messages order_entry)
 
 # The cluster tests run alone: three nodes need both cores to keep their timeouts.
 test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX) bytecode
@@ -77,7 +74,7 @@ test-newest:
 
 # What depends most on the version of Python: sockets, tasks, subprocesses, forks and the freeing of memory.
 test-subset: $(INSTALLED_TEST) bytecode
-	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 2 \
+	$(BIN)/pytest -m "not soak" $(PARALLEL) 2 \
 		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
 		tests/gateway/ledger_api/test_connections.py tests/ordinal/web/console/test_operator_routes.py \
 		tests/ordinal/fix_tools/test_certify.py tests/ordinal/dropcopy/test_service.py \

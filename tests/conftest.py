@@ -16,6 +16,7 @@ from ordinal.exchange.telemetry.log import structlog
 from tests.kit.fix_client import close_all
 from tests.kit.program import forked_commands
 from tests.kit.quickfix_binding import skip_users_of_absent_binding
+from tests.kit.servers import note_test
 from tests.tidy.sources import imports, within
 
 _LOADS = (
@@ -27,6 +28,7 @@ _LOADS = (
 )
 """A file that imports one of these may keep a venue busy, or start three nodes."""
 
+pytest.register_assert_rewrite("tests.tutorials.readme_paths")
 skip_users_of_absent_binding()  # before any other conftest.py imports it
 
 
@@ -53,6 +55,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         item.add_marker(pytest.mark.xdist_group(group))
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Say whether the test and its fixtures may start a server."""
+    note_test(item.name, is_short=not any(map(item.get_closest_marker, ("long", "soak"))))
+
+
 def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
     """Run the tests of an in-process venue on uvloop, as in production, and the others on the standard loop."""
     if "tests.kit.in_process_venue" in imports(item.path):
@@ -67,8 +75,16 @@ def _is_load_test(file: Path) -> bool:
 
 @pytest.fixture(autouse=True, scope="session")
 def fork_commands() -> Iterator[None]:
-    """Spare `ordinal` commands their imports."""
+    """Spare `ordinal` commands and the processes of venues their imports."""
     with forked_commands():
+        yield
+
+
+@pytest.fixture(scope="module")
+def real_starts() -> Iterator[None]:
+    """Start every process as in production, in a file that tests how processes start, or what they hold."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("tests.kit.program._server", None)
         yield
 
 

@@ -4,6 +4,7 @@ import errno
 import os
 import sys
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -86,11 +87,17 @@ def invoke_alone(command: Callable[..., None], arguments: list[str]) -> int:
     return invoke(app, arguments)
 
 
+@cache
+def build_parser(app: typer.Typer) -> Any:
+    """Return the parser of `app`. Calling `app` would build it for every command, which takes a tenth of a second."""
+    return typer.main.get_command(app)
+
+
 def invoke(app: typer.Typer, arguments: list[str]) -> int:
     """Run a command of `app` and return the exit code. User errors are printed without a traceback."""
     try:
         # typer returns the code of an Exit instead of raising it, and turns Ctrl-C into Exit(130).
-        return 1 if app(arguments, standalone_mode=False) else 0
+        return 1 if build_parser(app)(arguments, standalone_mode=False) else 0
     except CommandError as error:
         for line in error.lines:
             print(printable(line), file=sys.stderr)

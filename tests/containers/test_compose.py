@@ -31,6 +31,7 @@ def test_one_service_builds_the_image_and_none_pulls_it(file: Path) -> None:
     assert policies == [("build", True), *[("never", False)] * (len(own) - 1)]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")
 @pytest.mark.parametrize("file", [COMPOSE, CLUSTER_COMPOSE])
 def test_compose_accepts_the_file(file: Path) -> None:
@@ -59,6 +60,7 @@ def test_monitoring_profile_mounts_existing_files(file: Path, targets: str) -> N
     assert (mounts["/etc/grafana/dashboards"] / "ordinal.json").exists()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     unit = tmp_path / UNIT.name

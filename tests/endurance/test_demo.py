@@ -26,7 +26,7 @@ from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S, wait_until
 from tests.processes.kills import running_pid
 
-pytestmark = [pytest.mark.soak, needs_libfaketime]
+pytestmark = [pytest.mark.soak, needs_libfaketime, pytest.mark.usefixtures("real_starts")]
 
 PROCESSES = ("sequencer", "matcher-a", "matcher-b", "clearing-a", "clearing-b", "gateway-1", "services")
 WINDOWS = 4

@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from ordinal.cli import console_script
+from ordinal.cli.invocation import build_parser
 
 _PRELOADED = (
     "ordinal.cli.app",
@@ -77,7 +78,7 @@ class CommandServer:
 def _describe_surroundings() -> tuple[dict[str, str], str]:
     """Return the environment variables and the network namespace."""
     variables = {name: value for name, value in os.environ.items() if name != "PYTEST_CURRENT_TEST"}
-    return variables, Path("/proc/thread-self/ns/net").resolve().name
+    return variables, Path("/proc/thread-self/ns/net").resolve().name  # a constant on a system without /proc
 
 
 def _wait_for_request(requests: socket.socket) -> list[int]:
@@ -110,5 +111,6 @@ def _prepare_command(connection_descriptor: int, *standard_streams: int) -> None
 if __name__ == "__main__":
     for module in _PRELOADED:
         importlib.import_module(module)
+    build_parser(sys.modules["ordinal.cli.app"].app)
     _prepare_command(*_wait_for_request(socket.socket(fileno=int(sys.argv[1]))))
     console_script.main()

@@ -14,6 +14,7 @@ from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_admin import build_log_config
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.supervisor.nats_server import find_server
+from tests.kit.servers import check_server_allowed
 
 PASSWORD = "secret"
 ADMIN = "admin"
@@ -65,6 +66,7 @@ class NatsCluster:
 
     def start(self, name: str) -> None:
         """Start a server. It keeps what it has stored before."""
+        check_server_allowed("NATS")
         program = find_server().path
         command = [program, "-c", self._directory / f"{name}.conf", "-l", self._directory / f"{name}.log"]
         self._processes[name] = subprocess.Popen(command)
@@ -138,6 +140,7 @@ class NatsCluster:
 @contextmanager
 def running_server(config: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Run one NATS server on a config file, with its log beside it."""
+    check_server_allowed("NATS")
     with subprocess.Popen([find_server().path, "-c", config, "-l", config.with_suffix(".log")]) as server:
         try:
             yield server

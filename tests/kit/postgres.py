@@ -11,6 +11,8 @@ from pathlib import Path
 
 import psycopg
 
+from tests.kit.servers import check_server_allowed
+
 BINARIES = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=Path("/missing/initdb")).parent
 # PostgreSQL refuses to run as root.
 _USER = {"user": "postgres", "group": "postgres", "extra_groups": []} if os.geteuid() == 0 else {}
@@ -20,6 +22,7 @@ class PostgresServer:
     """A context manager. `fsync=False` is faster, and still loses nothing when processes are killed."""
 
     def __init__(self, fsync: bool = False, settings: tuple[str, ...] = ()) -> None:
+        check_server_allowed("PostgreSQL")
         self.directory = Path(tempfile.mkdtemp(prefix="ordinal-pg-"))
         self.url = f"postgresql://postgres@/postgres?host={self.directory}"
         self._settings = (f"--fsync={fsync}", *settings)

@@ -5,7 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -43,6 +43,13 @@ def forked_commands() -> Iterator[None]:
     with closing(CommandServer()) as _server:
         yield
     _server = None
+
+
+def select_venue_program() -> Sequence[str]:
+    """Return the `ordinal` that starts a venue. Where commands are forks, so are the venue's processes."""
+    if _server is None:
+        return (ORDINAL,)
+    return sys.executable, "-P", str(Path(__file__).with_name("forked_venue.py"))
 
 
 def ordinal(

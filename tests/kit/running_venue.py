@@ -34,7 +34,8 @@ from tests.kit.ports import (
     PORT_OFFSETS,
     free_port_base,
 )
-from tests.kit.program import ORDINAL, environment, ordinal
+from tests.kit.program import environment, ordinal, select_venue_program
+from tests.kit.servers import check_server_allowed
 from tests.kit.waiting import DEADLINE_S, POLL_S, wait_until
 
 _LAST_LINE = "Ctrl-C stops it\n"
@@ -60,12 +61,13 @@ class RunningVenue:
         config: Path = DEMO,
         sources: Path | None = None,
         *options: str,
-        program: Sequence[str] = (ORDINAL,),
+        program: Sequence[str] = (),
         detached: bool = False,
         log: Path | None = None,
         subcommand: str = "run",
         port_base: int | None = None,
     ) -> None:
+        check_server_allowed("a venue")
         self.data = data
         self.config = config
         is_cluster = 'engine = "jetstream"' in config.read_text()
@@ -77,6 +79,7 @@ class RunningVenue:
         self.ledger_url = f"http://{HOST}:{self.port_base + LEDGER_OFFSET}"
         self.log = log or data.with_name(f"{data.name}.log")
         self._output = self.log.with_suffix(".out")
+        program = program or select_venue_program()
         command = [*program, "run-cluster" if is_cluster else subcommand, str(config), *options]
         command += ["--data", str(data), "--port-base", str(self.port_base)]
         with self._output.open("wb") as stdout, self.log.open("ab") as stderr:

@@ -33,6 +33,7 @@ SUSPENDED = (
 )
 
 
+@pytest.mark.long
 async def test_ledger_added_by_a_restart_clears_earlier_and_later_trades(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", write_demo(tmp_path, layout="single")) as venue:
         acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")

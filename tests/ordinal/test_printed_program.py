@@ -3,12 +3,16 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.configs import CONFIGS, SINGLE
 from tests.kit.operations import run_admin
 from tests.kit.program import ordinal
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
+
+pytestmark = pytest.mark.long
 
 ROOT = CONFIGS.parent
 

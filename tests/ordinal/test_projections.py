@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.kit.configs import PROJECTIONS, write_demo
 from tests.kit.fix_client import trade_once
 from tests.kit.program import ordinal
@@ -10,6 +12,7 @@ from tests.kit.running_venue import running_venue
 from tests.ordinal.config.errors import config_errors
 
 
+@pytest.mark.long
 async def test_projections_filter_records_and_pass_the_audit(tmp_path: Path) -> None:
     config, data = write_demo(tmp_path, append=PROJECTIONS), tmp_path / "data"
     with running_venue(data, config) as venue:

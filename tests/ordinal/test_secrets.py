@@ -11,6 +11,8 @@ from tests.kit.fix_client import FixClient, framed, utc_now
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 
+pytestmark = pytest.mark.long
+
 MARK = "S3CRET"
 """The prefix of every secret in these tests."""
 SECRETS = f"95=10|96={MARK}|1=x|554={MARK}-right|"

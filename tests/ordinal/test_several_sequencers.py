@@ -15,6 +15,7 @@ from tests.kit.running_venue import running_venue
 from tests.ordinal.config.errors import config_errors
 
 
+@pytest.mark.long
 async def test_trading_and_tools_work_across_two_sequencers(tmp_path: Path) -> None:
     config = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2)
     data = tmp_path / "data"
@@ -63,6 +64,7 @@ def tail_of(config: Path, data: Path, partition: str, stream: str) -> str:
     ).stdout
 
 
+@pytest.mark.long
 def test_partition_cannot_move_to_another_sequencer(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", write_demo(tmp_path)):
         pass
@@ -77,6 +79,7 @@ def test_partition_cannot_move_to_another_sequencer(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.long
 def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
     config, data = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2), tmp_path / "data"
     with running_venue(data, config) as venue:

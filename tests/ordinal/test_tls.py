@@ -82,12 +82,14 @@ def certify(venue: RunningVenue, *options: str, script: str = "session/logon.fix
     return result.returncode, result.stdout, result.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("script", ["logon", "seq-num-too-low", "reset-in-mid-session", "second-logon"])
 def test_session_scripts_pass_over_tls(venue: RunningVenue, files: Path, script: str) -> None:
     ours = ("--tls", str(files / "authority.pem"), "--certificate", str(files / "member.pem"))
     assert certify(venue, *ours, script=f"session/{script}.fix") == (0, f"{script}.fix: PASS\n", "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("certificate", [(), ("--certificate", "stranger.pem")])
 def test_client_without_a_trusted_certificate_is_rejected(
     venue: RunningVenue, files: Path, certificate: tuple[str, ...]
@@ -108,6 +110,7 @@ def console(venue: RunningVenue, files: Path, certificate: str) -> int:
         return int(answer.status)
 
 
+@pytest.mark.long
 def test_monitor_accepts_operator_but_not_member_certificates(venue: RunningVenue, files: Path) -> None:
     assert f"  health           https://127.0.0.1:{venue.http_port}/health/ready\n" in venue.printed
     assert console(venue, files, "operator.pem") == 200
@@ -115,6 +118,7 @@ def test_monitor_accepts_operator_but_not_member_certificates(venue: RunningVenu
         console(venue, files, "member.pem")
 
 
+@pytest.mark.long
 def test_health_names_each_process_whose_certificate_expires_soon(venue: RunningVenue, files: Path) -> None:
     url = f"https://127.0.0.1:{venue.http_port}/health/ready"
     context = client_context(files / "authority.pem", files / "operator.pem")
@@ -134,6 +138,7 @@ def test_health_names_each_process_whose_certificate_expires_soon(venue: Running
     wait_for(read_reasons, {f"{process} certificate": problem for process in processes})
 
 
+@pytest.mark.long
 def test_admin_command_uses_the_certificates_of_its_environment(
     venue: RunningVenue, files: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -159,6 +164,7 @@ def greeted(venue: RunningVenue, context: ssl.SSLContext) -> bool:
         return False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("certificate", [None, "member.pem"])
 def test_order_with_a_refused_certificate_is_not_in_doubt(
     venue: RunningVenue, files: Path, certificate: str | None
@@ -171,6 +177,7 @@ def test_order_with_a_refused_certificate_is_not_in_doubt(
     assert "this port needs a valid client certificate from a CA that it trusts" in raised.value.message
 
 
+@pytest.mark.long
 def test_sequencer_port_accepts_only_the_venue_certificate(venue: RunningVenue, files: Path) -> None:
     shown = {name: client_context(files / "authority.pem", files / f"{name}.pem") for name in ("venue", "member")}
     assert {name: greeted(venue, context) for name, context in shown.items()} == {"venue": True, "member": False}
@@ -178,12 +185,14 @@ def test_sequencer_port_accepts_only_the_venue_certificate(venue: RunningVenue, 
     assert rejected == ["TLS handshake failed: CERTIFICATE_VERIFY_FAILED"]
 
 
+@pytest.mark.long
 def test_plain_text_gets_no_fix_response(venue: RunningVenue) -> None:
     with socket.create_connection(("127.0.0.1", venue.order_entry_port), DEADLINE_S) as plain:
         plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
         assert b"8=FIX" not in plain.recv(1_000)
 
 
+@pytest.mark.long
 def test_terminal_trades_over_tls(venue: RunningVenue, files: Path) -> None:
     address = f"127.0.0.1:{venue.order_entry_port}"
     ours = ("--tls", str(files / "authority.pem"), "--certificate", str(files / "member.pem"))
@@ -192,12 +201,14 @@ def test_terminal_trades_over_tls(venue: RunningVenue, files: Path) -> None:
     assert "ALFA" in result.stdout
 
 
+@pytest.mark.long
 def test_stock_quickfix_trades_over_tls(venue: RunningVenue, files: Path, tmp_path: Path) -> None:
     with StockClient(tmp_path, venue.order_entry_port, "CRUX-2", tls=files) as member:
         member.send("D", {11: "A1", 55: "ALFA", 54: "1", 38: "10", 40: "2", 44: "9.90"})
         assert (member.report()[150], member.rejected) == ("0", [])
 
 
+@pytest.mark.long
 def test_certificate_without_its_key_is_a_usage_error(venue: RunningVenue, files: Path) -> None:
     code, _, error = certify(venue, "--tls", str(files / "authority.pem"), "--certificate", str(files / "member.crt"))
     assert (code, error.partition("; ")[2]) == (2, "allowed: PEM files; the --certificate file must include its key\n")

@@ -22,6 +22,8 @@ from tests.kit.running_venue import RunningVenue, VenueError, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.kills import RATE, load_with_kills
 
+pytestmark = pytest.mark.long
+
 SECONDS = 1
 OTHER_DISK = "other-disk"
 
@@ -63,7 +65,6 @@ async def crash(venue: RunningVenue) -> None:
         os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.long
 async def test_kills_of_a_committer_under_load_lose_nothing_and_it_catches_up(scratch: Path) -> None:
     await load_with_kills(("committer",), 1, config_with_committer(scratch, settle_level=2))
 
@@ -83,7 +84,6 @@ async def test_lost_log_is_restored_at_settle_level_2(scratch: Path) -> None:
     assert_audit_passes(config, data)
 
 
-@pytest.mark.long
 async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
     with running_venue(data, config) as venue:
@@ -98,7 +98,6 @@ async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
         await client.close()
 
 
-@pytest.mark.long
 async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
     with running_venue(data, config) as venue:

@@ -12,6 +12,8 @@ from tests.kit.operations import apply
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
 
+pytestmark = pytest.mark.long
+
 ORDERS = 2_000
 
 
@@ -84,7 +86,6 @@ async def test_drop_copy_keeps_seq_nums_after_gateway_kill(scratch: Path) -> Non
         acme.close()
 
 
-@pytest.mark.long
 async def test_resend_and_replay_survive_dialect_change_and_gateway_kill(
     scratch: Path,
 ) -> None:

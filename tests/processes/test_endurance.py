@@ -24,6 +24,8 @@ from tests.processes.kills import running_pid
 from tests.processes.logged_reports import MASS_SUMMARIES, expected_drop_copies, expected_reports, reports_in
 from tests.soak import soak_except
 
+pytestmark = pytest.mark.usefixtures("real_starts")
+
 LIMITS = {"crashes_per_minute": 1_000, "checkpoint_records": 3_000}
 USER_PARTITIONS = ("user-1", "user-2")
 ORDER_PATH = ("gateway", "sequencer", *(f"{kind}:sym-1:{tag}" for kind in ("matcher", "partitioner") for tag in "ab"))

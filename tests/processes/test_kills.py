@@ -15,6 +15,8 @@ from tests.kit.load.config import config_with
 from tests.processes.kills import load_with_kills
 from tests.soak import soak_except
 
+pytestmark = pytest.mark.long
+
 MATCHER_A, MATCHER_B = "matcher:sym-1:a", "matcher:sym-1:b"
 PARTITIONER_A, PARTITIONER_B = "partitioner:sym-1:a", "partitioner:sym-1:b"
 CLOCK_A, CLOCK_B = "clock:sym-1:a", "clock:sym-1:b"
@@ -47,7 +49,6 @@ async def test_reports_arrive_once_despite_kills(role: str, scratch: Path) -> No
     await load_with_kills((role,), 1, write_config(scratch, "standard"))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("layout", "role", "seed"),
     soak_except(
@@ -61,7 +62,6 @@ async def test_reports_arrive_once_despite_kills_of_each_process(
     await load_with_kills((role,), seed, write_config(scratch, layout))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("layout", "first", "second"), soak_except(PAIRS[:4], PAIRS))
 async def test_reports_arrive_once_despite_simultaneous_kills(
     layout: str, first: str, second: str, scratch: Path

@@ -18,7 +18,7 @@ from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 from tests.processes.memory_samples import count_growth, install_probe, measure
 from tests.soak import soak_after, soak_except
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("real_starts")]
 
 LOST_REPLICAS = (("standard", "a"), ("standard", "b"), ("low-latency", "b"))
 ROUNDS = 4 * PAGE

@@ -22,6 +22,8 @@ from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.memory_samples import count_growth, install_probe, measure
 
+pytestmark = pytest.mark.usefixtures("real_starts")
+
 ROUNDS = 30
 MAX_GROWTH, MAX_SAMPLES = 10 * ROUNDS, 20
 ORDER_ENTRY, DROP_COPY, STREAMS, HTTP = 1, 2, 3, 80

@@ -9,6 +9,8 @@ from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
 
+pytestmark = pytest.mark.long
+
 DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 RESTING = {11: "rest", 55: "GAMA", 54: "1", 38: "7", 40: "2", 44: "9.99", 59: "1"}
 
@@ -44,7 +46,6 @@ async def test_resting_order_survives_restart(scratch: Path) -> None:
     )
 
 
-@pytest.mark.long
 async def test_sequencer_kill_in_second_run_restarts_no_other_process(scratch: Path) -> None:
     """A reader's position may be in an epoch of the first run, which must not force a rewind."""
     data = scratch / "data"

@@ -12,6 +12,8 @@ from tests.kit.operations import run_admin
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.stock_quickfix import StockClient
 
+pytestmark = pytest.mark.long
+
 SESSIONS = ("ACME-1", "ACME-DC")
 RESET_LOGONS = [("received", 1, True), ("sent", 1, True)]
 MINUTE_S = 60
@@ -75,7 +77,6 @@ async def test_quickfix_recovers_from_operator_reset(scratch: Path) -> None:
                 assert client.logons[1:] == RESET_LOGONS
 
 
-@pytest.mark.long
 async def test_quickfix_recovers_from_scheduled_reset(scratch: Path) -> None:
     due = time.strftime("%H:%M", time.gmtime(time.time() + 1.5 * MINUTE_S))
     config = write_demo(scratch, NO_FEED_HEARTBEATS, ("[venue]\n", f'[venue]\nsession_reset = "daily {due} UTC"\n'))

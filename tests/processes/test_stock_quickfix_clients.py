@@ -3,9 +3,13 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.kit.configs import SINGLE
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
+
+pytestmark = pytest.mark.long
 
 BUY, SELL, LIMIT, DAY, GTC = "1", "2", "2", "0", "1"
 

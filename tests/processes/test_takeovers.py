@@ -13,6 +13,8 @@ from tests.kit.fix_client import FixClient, framed, numbers, values
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 
+pytestmark = pytest.mark.long
+
 SECOND_GATEWAY = """
 [process.gateway-2]
 runs = ["gateway"]
@@ -98,7 +100,6 @@ def as_poss_dup(frame: bytes, number: int) -> bytes:
     return framed((text + rest[: rest.rindex(b"10=")]).decode().replace("\x01", "|"))
 
 
-@pytest.mark.long
 async def test_duplicate_logon_is_rejected_before_owner_reconnects_to_sequencer(
     scratch: Path,
 ) -> None:
@@ -120,7 +121,6 @@ async def test_duplicate_logon_is_rejected_before_owner_reconnects_to_sequencer(
         new.close()
 
 
-@pytest.mark.long
 async def test_sessions_fail_over_from_hung_gateway(scratch: Path) -> None:
     limit = "\n[limits]\nhang_timeout_s = 3\n"
     with running_venue(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:

@@ -12,6 +12,8 @@ from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import DEADLINE_S
 
+pytestmark = pytest.mark.usefixtures("real_starts")
+
 ORDERS, RATE = 10_000, 2_000
 
 

@@ -16,6 +16,8 @@ from tests.kit.members import Member
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 UNREAD = 1_000
 
 
@@ -73,7 +75,6 @@ async def test_unread_reports_are_redelivered_after_store_loss(gateways_die: boo
     assert filled(buyer) == list(range(1 + UNREAD))
 
 
-@pytest.mark.long
 async def test_stalled_reader_is_disconnected_without_affecting_others(scratch: Path) -> None:
     async with buyer_that_does_not_read(scratch) as (venue, buyer, seller):
         cut_off = f'"disconnected", "session": "{buyer.comp_id}", "reason": "PEER_SILENT'

@@ -27,7 +27,7 @@ from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
 from tests.processes.upgrade_members import FLOW_INSTRUMENTS, check_books, start_ingestion, trading
 from tests.tidy.sources import ROOT
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("real_starts")]
 
 RELEASE_1_0_0 = "00a2e504d79c65744214fe150d4f9b2d02c81896"
 GUIDE = Guide("docs/venue/upgrade.md")

@@ -25,6 +25,8 @@ from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 
+pytestmark = pytest.mark.long
+
 MAX_CALLS_PER_ORDER = {"standard": 281, "single": 176}
 """About 3 % above the count, because any change of scheduling moves it a little. Lower it when the count falls.
 
@@ -65,17 +67,17 @@ def count_calls(world: World) -> Iterator[Counter[str]]:
     """Count the calls of the product's own functions, by process. Those of libraries differ between versions."""
     calls: Counter[str] = Counter()
 
-    def on_event(frame: FrameType, event: str, _: object) -> None:
-        is_product = event == "call" and frame.f_globals.get("__name__", "").startswith("ordinal.")
+    def on_call(frame: FrameType, *_: object) -> None:
+        is_product = frame.f_globals.get("__name__", "").startswith("ordinal.")
         if is_product and frame.f_code.co_name not in _COMPREHENSIONS and world.running is not None:
             calls[world.running.name] += 1
 
-    previous = sys.getprofile()
-    sys.setprofile(on_event)
+    previous = sys.gettrace()
+    sys.settrace(on_call)  # a profile function would also be called for each return, and for each C function
     try:
         yield calls
     finally:
-        sys.setprofile(previous)
+        sys.settrace(previous)
 
 
 def add_fees_and_credit(venue: Venue) -> Venue:

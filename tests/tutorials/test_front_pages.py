@@ -14,9 +14,9 @@ from playwright.async_api import Page, async_playwright, expect
 from ordinal import Client
 from tests.kit.browser import FLAGS, find_chromium, watch_page
 from tests.kit.guide import Guide, Terminal, take_picture
-from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.waiting import wait_until
 from tests.tidy.sources import PACKAGES, ROOT
+from tests.tutorials.readme_paths import PATHS
 
 pytestmark = pytest.mark.long
 
@@ -115,22 +115,6 @@ async def test_readme(clone: Path, page: Page) -> None:
     with terminal.serve(terminal.run("make --dry-run run").splitlines()[-1].removeprefix("exec ")):
         await buy_from_the_bots(page, terminal)
         await page.close()
-        [bot] = guide.take("Write a bot", "python")
-        assert terminal.run(f"python - <<'END'\n{bot}END").startswith("filled 18")
-
-        paths = {"Test a FIX client": "FIX order entry", "Run a class": "join code: ", "Run a venue": "venue is open"}
-        for heading, greeting in paths.items():
-            *preparation, command = guide.take(heading)[0].splitlines()
-            terminal.run("\n".join(preparation))
-            base = free_port_base(PORT_OFFSETS)
-            with terminal.keep_running(re.sub(r"(?<=--port-base )\d+", str(base), command)) as printed:
-                assert greeting in printed
-
-        config = clone / "config" / "dropcopy.toml"
-        terminal.save(
-            "config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}")
-        )
-        with terminal.keep_running(*guide.take("Book a drop copy"), ready=""):
-            terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
-        terminal.run(*guide.take("Understand the design"))
+        for follow_path in PATHS:
+            follow_path(guide, terminal)
     assert guide.list_untested() == []

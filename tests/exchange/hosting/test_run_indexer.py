@@ -25,6 +25,8 @@ from ordinal.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import LogWriter
 from tests.kit.nats_cluster import ADMIN, NatsCluster
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = ("command", "sym-1")
 
 

@@ -40,6 +40,8 @@ from tests.kit.nats_cluster import running_server
 from tests.kit.ports import free_port_base, is_free
 from tests.kit.waiting import until_equal
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Venue]:

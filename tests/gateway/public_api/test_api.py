@@ -22,6 +22,8 @@ from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.tidy.sources import ROOT
 
+pytestmark = pytest.mark.long
+
 INSTRUMENTS = "".join(
     f'\n[[instrument]]\nsymbol = "{symbol}"\npartition = "sym-1"\ntick = "{tick}"\nlot = "{lot}"\nlargest_order = 999\n'
     + 'min_notional = "0.05"\nname = "Bitcoin"\nidentifiers.ric = "BTC="\n' * (symbol == "BTC/USD")

@@ -69,6 +69,7 @@ async def test_orders_of_a_connection_that_was_reset_are_answered_on_the_next_on
     assert len(set(values(frames, 17))) == 500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loop", ["uvloop", "asyncio"])
 def test_connection_churn_leaks_neither_messages_nor_memory(loop: str) -> None:
     if loop == "uvloop":

@@ -46,6 +46,7 @@ async def test_authenticated_connections_do_not_count_against_the_address() -> N
         assert rejected_logons(running) == []
 
 
+@pytest.mark.long
 async def test_descriptor_exhaustion_is_logged_and_a_member_still_logs_on(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as running:
         resource.prlimit(running.pids()["gateway-1"], resource.RLIMIT_NOFILE, (64, 64))

@@ -125,6 +125,7 @@ def test_an_auditor_reads_it_without_our_code(release: Path) -> None:
     assert select_lines(output, "volume") == [f"volume 2031-03-05 {symbol} {volume}" for symbol, volume in volumes]
 
 
+@pytest.mark.long
 @needs_libfaketime
 def test_the_backup_is_restored(release: Path) -> None:
     config, clock = release / "backup/config/venue.toml", FakeClock(release)

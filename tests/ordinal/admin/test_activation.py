@@ -19,6 +19,8 @@ from tests.kit.program import ORDINAL, checkout, environment, ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_until
 
+pytestmark = pytest.mark.long
+
 MATCHER = "exchange/matching/matcher.py"
 RULE = "        if isinstance(record, NewOrder):\n"
 REJECT_QUANTITY_13 = f"""\
@@ -80,7 +82,6 @@ async def test_new_version_takes_over_where_the_previous_one_stopped(tmp_path: P
         assert f"sym-1 tape: {equal} records match the replay of sym-1\n" in audit.stdout
 
 
-@pytest.mark.long
 async def test_version_installed_at_run_time_publishes_nothing_until_activated(
     tmp_path: Path,
 ) -> None:
@@ -150,7 +151,6 @@ def interrupted_audit(data: Path, sources: Path) -> list[str]:
     raise AssertionError(printed)
 
 
-@pytest.mark.long
 async def test_version_that_does_not_reproduce_published_output_cannot_take_over(tmp_path: Path) -> None:
     other, data = (
         checkout(tmp_path / "other", (MATCHER, RULE, REJECT_QUANTITY_13), (MATCHER, *NEXT_VERSION)),

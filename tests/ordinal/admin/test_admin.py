@@ -19,6 +19,7 @@ EXISTS = "already exists; choose a new name, or use `{} change` (PATCH)"
 EPSI = ("--partition", "sym-1", "--tick", "0.05", "--lot", "1", "--largest-order", "1000", "--price-band", "2.5")
 
 
+@pytest.mark.long
 async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> None:
     client = await venue.logged_on("ACME-1")
     await client.order("H1", "buy 10 ALFA 9.90")
@@ -45,6 +46,7 @@ async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> No
     ]
 
 
+@pytest.mark.long
 async def test_a_list_that_reaches_its_limit_says_so(
     venue: RunningVenue, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -76,6 +78,7 @@ async def test_a_list_that_reaches_its_limit_says_so(
     assert notice.startswith(f"only the latest {count - 1} commands are shown; raise --limit")
 
 
+@pytest.mark.long
 async def test_cancel_on_behalf_is_reported_to_the_member(venue: RunningVenue) -> None:
     client = await venue.logged_on("CRUX-1")
     await client.order("C1", "buy 10 GAMA 9.90")
@@ -107,6 +110,7 @@ async def add_and_trade_btc(venue: RunningVenue) -> None:
     await client.log_off()
 
 
+@pytest.mark.long
 async def test_session_reset_restarts_sequence_numbers_at_1(venue: RunningVenue) -> None:
     client = await venue.logged_on("BOLT-1")
     assert admin(venue, "session", "reset", "BOLT-1", "--why", "store lost") == (
@@ -121,6 +125,7 @@ async def test_session_reset_restarts_sequence_numbers_at_1(venue: RunningVenue)
     await client.log_off()
 
 
+@pytest.mark.long
 async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", SINGLE) as venue:
         assert admin(venue, "instrument", "add", "EPSI", *EPSI, "--min-notional", "4.20") == (
@@ -169,6 +174,7 @@ largest_order = 1000
 """
 
 
+@pytest.mark.long
 async def test_participant_added_by_command_can_trade_in_a_new_partition(
     tmp_path: Path,
 ) -> None:
@@ -196,6 +202,7 @@ async def can_log_on(venue: RunningVenue, comp_id: str, password: str) -> bool:
     return True
 
 
+@pytest.mark.long
 async def test_new_password_overrides_the_initial_one(
     venue: RunningVenue,
 ) -> None:
@@ -213,6 +220,7 @@ async def test_new_password_overrides_the_initial_one(
     assert admin(venue, "session", "remove", "ACME-8")[0] == 0
 
 
+@pytest.mark.long
 async def test_a_removed_session_is_logged_out_and_may_be_added_with_another_password(venue: RunningVenue) -> None:
     add = ("session", "add", "ACME-7", "--participant", "ACME")
     remove = ("session", "remove", "ACME-7", "--why", "password lost")
@@ -232,6 +240,7 @@ async def test_a_removed_session_is_logged_out_and_may_be_added_with_another_pas
     )  # fmt: skip
 
 
+@pytest.mark.long
 async def test_apply_publishes_additions_and_rejects_changes(tmp_path: Path) -> None:
     config = write_demo(tmp_path, layout="single")
     before = config.read_text()
@@ -259,6 +268,7 @@ async def test_apply_publishes_additions_and_rejects_changes(tmp_path: Path) -> 
         )  # fmt: skip
 
 
+@pytest.mark.long
 def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
     command = ("participant", "add", "FERN", "--user-partition", "user-1")
     with running_venue(tmp_path / "data", SINGLE) as venue, ThreadPoolExecutor(3) as operators:
@@ -272,6 +282,7 @@ def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
         assert participants.count("FERN") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "output"),
     [

@@ -17,6 +17,8 @@ from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import until, wait_until
 from tests.ordinal.fix_tools.books import read_book
 
+pytestmark = pytest.mark.long
+
 PROJECTION = """
 [projection.sessions]
 partition = "sym-1"

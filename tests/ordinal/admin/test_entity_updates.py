@@ -26,6 +26,8 @@ from tests.kit.operations import admin, apply
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 
+pytestmark = pytest.mark.long
+
 GUIDE = Path(__file__).parents[3] / "docs/venue/operator-api.md"
 TERMS = {"tick": "0.01", "lot": "1", "largest_order": 1000}
 CREATE = {"If-None-Match": "*"}

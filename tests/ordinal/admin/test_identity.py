@@ -7,12 +7,15 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 
 from tests.kit.configs import write_demo
 from tests.kit.operations import USER
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ordinal
 from tests.ordinal.cli.terminal import TerminalProcess
+
+pytestmark = pytest.mark.long
 
 DEPOSIT = {"operation": {"type": "deposit", "account": "shop", "asset": "USD", "amount": "5"}}
 

@@ -29,6 +29,8 @@ from tests.kit.operations import USER, admin
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 
+pytestmark = pytest.mark.long
+
 SYM_2 = ('[partition.sym-2]\nhome = "sequencer"', '[partition.sym-2]\nhome = "sequencer-2"')
 SEQUENCER_2 = (
     '[process.sequencer-2]\nruns = ["sequencer"]\n[limits]\nstall_timeout_ms = 120_000\nhang_timeout_s = 600\n'

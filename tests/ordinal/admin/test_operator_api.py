@@ -20,6 +20,8 @@ from tests.kit.operations import USER, admin, apply
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 
+pytestmark = pytest.mark.long
+
 EPSI = {"tick": "0.01", "lot": "1", "largest_order": 1000}
 UNUSABLE_HASH = "$argon2id$v=19$m=8,t=1,p=1$!$!"
 LARGE_HASH = PASSWORD_HASH.replace("m=8,", "m=4194304,")

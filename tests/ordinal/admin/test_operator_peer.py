@@ -19,6 +19,8 @@ from tests.kit.configs import demo_venue
 from tests.kit.running_venue import RunningVenue
 from tests.ordinal.monitor.demo_status import ACME_SESSION, hosted, process_status
 
+pytestmark = pytest.mark.long
+
 
 def create_client(data: Path) -> AdminClient:
     return AdminClient(partial(OperatorService(resolve_deployment(demo_venue(), data)).call, "user:ana"))

@@ -42,6 +42,8 @@ from tests.kit.operations import admin as run_command
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 
+pytestmark = pytest.mark.long
+
 REMEDY = "nothing was changed; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
 _numbers = count(1)
 
@@ -254,7 +256,6 @@ def trace_log_work() -> Iterator[set[str]]:
         threading.setprofile(None)
 
 
-@pytest.mark.long
 async def test_the_serving_interpreter_never_reads_the_log(
     venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:

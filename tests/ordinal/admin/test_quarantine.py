@@ -98,6 +98,7 @@ async def test_quarantine_requires_a_decoder_of_the_partition(
         )
 
 
+@pytest.mark.long
 async def test_poison_record_stops_its_partition_until_quarantined(venue: RunningVenue, faulty: Path) -> None:
     acme = await venue.logged_on("ACME-1")
     await acme.order("A1", "buy 10 ALFA 9.90")
@@ -149,6 +150,7 @@ async def test_poison_record_stops_its_partition_until_quarantined(venue: Runnin
     await acme.log_off()
 
 
+@pytest.mark.long
 async def test_partitioner_quarantine_leaves_a_marker_in_the_user_stream(venue: RunningVenue) -> None:
     bolt = await venue.logged_on("BOLT-1")
     await bolt.order("PARTITIONERS", "buy 10 BETA 9.90")

@@ -42,7 +42,7 @@ from tests.kit.nats_cluster import NatsCluster
 VENUE = demo_venue()
 
 
-@pytest.fixture(params=["local", "jetstream"])
+@pytest.fixture(params=["local", pytest.param("jetstream", marks=pytest.mark.long)])
 def engine(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 

@@ -13,6 +13,8 @@ from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.ordinal.cli.terminal import ENTER, TerminalProcess
 
+pytestmark = pytest.mark.long
+
 LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\nmarket_data_stale_ms = 120_000\n"
 LADDER = [
     "ALFA",

@@ -33,12 +33,14 @@ def client(venue: RunningVenue, session: str, lines: str) -> tuple[int, list[str
     return done.returncode, [re.sub(r"sym-(\d)-\d+", r"sym-\1-N", line) for line in done.stdout.splitlines()]
 
 
+@pytest.mark.long
 def test_a_healthy_start_has_no_warnings(venue: RunningVenue) -> None:
     events = venue.events()
     start = events[: [event["event"] for event in events].index("venue open")]
     assert [event for event in start if event["level"] != "info"] == []
 
 
+@pytest.mark.long
 def test_orders_from_two_terminals_match(venue: RunningVenue) -> None:
     assert client(venue, "ACME-1", "sell ALFA 100 @ 10.50 gtc\n") == (
         0,
@@ -66,6 +68,7 @@ def test_orders_from_two_terminals_match(venue: RunningVenue) -> None:
     )
 
 
+@pytest.mark.long
 def test_terminal_replaces_queries_and_cancels_an_order_by_number(venue: RunningVenue) -> None:
     typed = (
         "sell BETA 100 @ 10.50 gtc\nreplace 1 90\nreplace 1 @ 10.60\nstatus 1\ncancel 1\nreplace 1 80\n"
@@ -87,6 +90,7 @@ def test_terminal_replaces_queries_and_cancels_an_order_by_number(venue: Running
     )
 
 
+@pytest.mark.long
 def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as venue:
         address, data = f"127.0.0.1:{venue.order_entry_port}", str(venue.data)
@@ -132,6 +136,7 @@ def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> No
     assert (follower.returncode, error_text) == (3, f"{data}: the venue has stopped\n")
 
 
+@pytest.mark.long
 def test_a_wrong_password_ends_the_terminal(venue: RunningVenue) -> None:
     address = f"127.0.0.1:{venue.order_entry_port}"
     done = ordinal("client", address, "--session", "CRUX-1", "--password", "wrong", stdin="")
@@ -141,6 +146,7 @@ def test_a_wrong_password_ends_the_terminal(venue: RunningVenue) -> None:
     assert "CRUX-1" in [rejected["session"] for rejected in status["rejected_logons"]]
 
 
+@pytest.mark.long
 def test_disconnect_without_logout_is_explained(venue: RunningVenue) -> None:
     address = f"127.0.0.1:{venue.order_entry_port}"
     done = ordinal("client", address, "--session", "NOBODY", "--password", "demo", stdin="")
@@ -158,6 +164,7 @@ def test_refused_connection_exits_with_3() -> None:
     assert (done.returncode, done.stdout, done.stderr) == (3, "", "127.0.0.1:1: Connection refused\n")
 
 
+@pytest.mark.long
 def test_tls_to_a_plain_tcp_port_is_explained(venue: RunningVenue, tmp_path: Path) -> None:
     trustme.CA().cert_pem.write_to_path(tmp_path / "authority.pem")
     address = f"127.0.0.1:{venue.order_entry_port}"
@@ -168,6 +175,7 @@ def test_tls_to_a_plain_tcp_port_is_explained(venue: RunningVenue, tmp_path: Pat
         assert (done.returncode, done.stdout, done.stderr) == (3, "", why)
 
 
+@pytest.mark.long
 def test_status_has_processes_partitions_decoders_sessions_and_health(venue: RunningVenue) -> None:
     status = venue.report("status")
     assert sorted(status) == [
@@ -204,6 +212,7 @@ def test_status_has_processes_partitions_decoders_sessions_and_health(venue: Run
     assert len(status["health"]["checks"]) == 7 + 12 + 1
 
 
+@pytest.mark.long
 def test_health_metrics_and_console_answer(venue: RunningVenue) -> None:
     status, live = venue.http("/health/live")
     assert (status, json.loads(live)) == (200, {"status": "ok"})
@@ -218,6 +227,7 @@ def test_health_metrics_and_console_answer(venue: RunningVenue) -> None:
     assert console.lower().startswith("<!doctype html>")
 
 
+@pytest.mark.long
 def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
     lines = venue.run("tail", "sym-1", "--to", "7", "--json").stdout.splitlines()
     records = [json.loads(line) for line in lines]
@@ -235,6 +245,7 @@ def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
     assert live.stdout.splitlines() == lines
 
 
+@pytest.mark.long
 def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
     def positions(*options: str) -> list[int]:
         done = venue.run("tail", "sym-1", "--json", *options)
@@ -255,12 +266,14 @@ def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
         aside.rename(log)
 
 
+@pytest.mark.long
 def test_tail_of_an_unknown_stream_lists_the_streams(venue: RunningVenue) -> None:
     wrong = venue.run("tail", "sym-1", "--stream", "nope")
     assert (wrong.returncode, wrong.stdout) == (2, "")
     assert wrong.stderr.startswith("--stream: nope is not a stream of sym-1; allowed: clock, ")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [["book", "ALFA"], ["trace", "sym-1-1"], ["tail", "user-3"]])
 def test_partition_missing_from_the_running_venue_is_an_error(
     venue: RunningVenue, command: list[str], tmp_path: Path
@@ -272,12 +285,14 @@ def test_partition_missing_from_the_running_venue_is_an_error(
     )  # fmt: skip
 
 
+@pytest.mark.long
 def test_tail_follows_new_records(venue: RunningVenue) -> None:
     end = 20
     followed = venue.run("tail", "sym-2", "--follow", "--to", str(end), "--json")
     assert [json.loads(line)["position"] for line in followed.stdout.splitlines()] == list(range(end))
 
 
+@pytest.mark.long
 def test_audit_passes_on_a_running_venue(venue: RunningVenue) -> None:
     done = venue.run("audit")
     assert (done.returncode, done.stderr) == (0, "")
@@ -292,11 +307,13 @@ def test_audit_passes_on_a_running_venue(venue: RunningVenue) -> None:
     )
 
 
+@pytest.mark.long
 def test_status_of_a_healthy_venue_exits_with_0(venue: RunningVenue) -> None:
     venue.wait_until_healthy()
     assert run_command(["status", CONFIG, "--data", str(venue.data)]) == 0
 
 
+@pytest.mark.long
 def test_an_interrupted_command_exits_with_1() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(DEADLINE_S)
@@ -307,6 +324,7 @@ def test_an_interrupted_command_exits_with_1() -> None:
             assert certify.wait(DEADLINE_S) == 1
 
 
+@pytest.mark.long
 def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", SINGLE) as venue:
         venue.stop()
@@ -390,6 +408,7 @@ def test_version_matches_the_package() -> None:
     assert (done.returncode, done.stdout) == (0, f"ordinal {version('ordinal-exchange')}\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("typed", "names"),
     [
@@ -436,6 +455,7 @@ def test_a_password_is_hashed() -> None:
     assert re.fullmatch(r"\$argon2id\$v=19\$m=19456,t=2,p=1\$\S+\n", done.stdout)
 
 
+@pytest.mark.long
 def test_conformance_scripts_pass_and_are_recorded(venue: RunningVenue, tmp_path: Path) -> None:
     record = tmp_path / "crux.json"
     for port, session, script in ((1, "CRUX-2", "order-entry"), (2, "CRUX-DC", "drop-copy")):
@@ -449,6 +469,7 @@ def test_conformance_scripts_pass_and_are_recorded(venue: RunningVenue, tmp_path
         assert json.loads(record.read_text())["passed"]
 
 
+@pytest.mark.long
 def test_hung_process_degrades_health(venue: RunningVenue) -> None:
     venue.wait_until_healthy()
     with venue.paused("matcher-a"):
@@ -463,6 +484,7 @@ def wait_for_reason(venue: RunningVenue, name: str, reason: str) -> None:
     wait_for(lambda: venue.reasons().get(name), reason)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-"])
 def test_command_works_with_a_closed_standard_stream(venue: RunningVenue, closed: str) -> None:
     command = shlex.join([ORDINAL, "book", CONFIG, "ALFA", "--data", str(venue.data)])
@@ -470,6 +492,7 @@ def test_command_works_with_a_closed_standard_stream(venue: RunningVenue, closed
     assert (done.returncode, done.stderr, bool(done.stdout)) == (0, "", closed != ">&-")
 
 
+@pytest.mark.long
 def test_write_failure_is_reported_in_one_line(venue: RunningVenue) -> None:
     with Path("/dev/full").open("w") as full:
         command = [ORDINAL, "tail", CONFIG, "sym-1", "--data", str(venue.data), "--to", "20"]

@@ -71,6 +71,7 @@ def hung_command(venue: RunningVenue) -> Iterator[None]:
             holder.kill()
 
 
+@pytest.mark.long
 async def test_commands_work_while_another_one_hangs(venue: RunningVenue, monkeypatch: pytest.MonkeyPatch) -> None:
     for variable in ("USER", "LOGNAME"):
         monkeypatch.setenv(variable, "somebody-else")
@@ -96,6 +97,7 @@ async def test_commands_work_while_another_one_hangs(venue: RunningVenue, monkey
     await client.log_off()
 
 
+@pytest.mark.long
 def test_commands_work_while_the_monitors_hang(venue: RunningVenue) -> None:
     processes = json.loads(ordinal("status", "--json", "--data", str(venue.data)).stdout)["processes"]
     monitors = [each["pid"] for each in processes if "monitor" in each["roles"]]
@@ -109,6 +111,7 @@ def test_commands_work_while_the_monitors_hang(venue: RunningVenue) -> None:
     assert admin(venue, "unkill", "participant", "BOLT")[0] == 0
 
 
+@pytest.mark.long
 def test_venue_is_found_by_its_config_or_its_data_directory(
     venue: RunningVenue, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,6 +127,7 @@ def test_venue_is_found_by_its_config_or_its_data_directory(
     assert {it["state"] for it in json.loads(ordinal("status", "--json").stdout)["processes"]} == {"running"}
 
 
+@pytest.mark.long
 def test_deployment_is_private_and_has_no_entities(venue: RunningVenue) -> None:
     file = venue.data / "run" / "deployment"
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
@@ -131,6 +135,7 @@ def test_deployment_is_private_and_has_no_entities(venue: RunningVenue) -> None:
     assert [word for word in ("CRUX", "ACME-1", "ALFA", "argon2") if word in file.read_text()] == []
 
 
+@pytest.mark.long
 def test_copied_data_directory_does_not_lead_to_the_original(venue: RunningVenue, tmp_path: Path) -> None:
     if (venue.data / "n1").exists():
         pytest.skip("a cluster is reached by its addresses")

@@ -11,6 +11,8 @@ from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue
 from tests.ordinal.cli.terminal import BACKSPACE, CTRL_C, ENTER, LEFT, UP, TerminalProcess
 
+pytestmark = pytest.mark.long
+
 PROMPT = "ACME-1>"
 
 

@@ -55,6 +55,7 @@ async def running(url, **roles):
         await task
 
 
+@pytest.mark.long
 async def test_the_gate_is_closed_during_a_database_outage(postgres):
     url = postgres.create_schema()
     postgres.kill()

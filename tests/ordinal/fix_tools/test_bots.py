@@ -95,6 +95,7 @@ def test_make_run_starts_the_bots_of_a_config_that_has_them(config: str, options
     assert printed.splitlines()[-1].split()[2:] == ["run", config, *options]
 
 
+@pytest.mark.long
 async def test_funded_bots_trade_with_each_other_and_with_a_member(tmp_path: Path) -> None:
     config = write_demo(tmp_path, bots=True, clearing=True, funded=True, layout="single")
     with running_venue(tmp_path / "data", config, None, "--bots") as venue:

@@ -12,6 +12,8 @@ from tests.kit.configs import CONFIGS, write_demo
 from tests.kit.fix_client import values
 from tests.kit.running_venue import RunningVenue, running_venue
 
+pytestmark = pytest.mark.long
+
 CONFORMANCE = CONFIGS / "conformance" / "order-entry"
 
 

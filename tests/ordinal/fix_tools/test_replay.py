@@ -16,6 +16,8 @@ from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_for
 from tests.ordinal.fix_tools.books import Levels, read_book
 
+pytestmark = pytest.mark.long
+
 THROTTLE = ('comp_id = "CRUX-1"\n', 'comp_id = "CRUX-1"\nthrottle = true\n')
 HEADER = "time,action,order_id,symbol,side,quantity,price\n"
 LOBSTER = """\

@@ -115,6 +115,7 @@ def play_first_round(game: RunningGame, ada: Player, li: Player) -> None:
     assert describe(game.command("end-round", 1)) == (1, 1, "settled", "JAR-1", "73.5")
 
 
+@pytest.mark.long
 def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
     with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
         ada, li = game.join("Ada"), game.join("李雷")
@@ -166,6 +167,7 @@ def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
         assert game.venue.events("sequencer disconnected") == game.venue.events("game delayed") == []
 
 
+@pytest.mark.long
 def test_trade_of_an_earlier_round_is_found_and_busted_after_the_game(tmp_path: Path) -> None:
     with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
         ada, li, bo = game.join("Ada"), game.join("Li"), game.join("Bo")
@@ -291,6 +293,7 @@ def call_from(game: RunningGame, device: int, path: str, body: object = None, to
         return json.load(connection.getresponse())
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
 def test_players_at_one_address_are_shown_removed_and_flagged(tmp_path: Path) -> None:
     with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:

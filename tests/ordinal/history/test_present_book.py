@@ -18,6 +18,8 @@ from tests.kit.configs import write_demo
 from tests.kit.fix_client import utc_now
 from tests.kit.running_venue import RunningVenue, running_venue
 
+pytestmark = pytest.mark.long
+
 EXPECTED = {
     "symbol": "ALFA",
     "bids": [{"price": "10.40", "quantity": "17", "orders": 2}],

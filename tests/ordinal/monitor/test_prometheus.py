@@ -36,6 +36,7 @@ def installed() -> None:
         report("Prometheus is not installed (Debian: apt-get install prometheus)")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("installed")
 @pytest.mark.parametrize("command", ["check config prometheus.yml", "test rules alerts.test.yml"])
 def test_promtool_passes(command: str) -> None:

@@ -14,6 +14,7 @@ from ordinal.testing import TemporaryVenue
 from tests.kit.dictionaries import stock_dictionaries, validate_frame
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.program import ORDINAL
+from tests.kit.servers import check_server_allowed
 
 MATRIX_TAGS = (11, 41, 150, 39, 38, 14, 151, 32)
 """ClOrdID, OrigClOrdID, ExecType, OrdStatus, OrderQty, CumQty, LeavesQty and LastQty."""
@@ -67,6 +68,7 @@ class RunningSandbox:
     """Unlike the pytest fixture, it has the defaults of the command."""
 
     def __init__(self, venue: TemporaryVenue) -> None:
+        check_server_allowed("a sandbox")
         self.venue = venue
 
     def call(self, method: str, path: str, body: object = None, **query: object) -> Any:

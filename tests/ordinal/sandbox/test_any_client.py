@@ -13,6 +13,7 @@ from tests.kit.waiting import until
 from tests.ordinal.sandbox.sandboxes import VERSIONS, RunningSandbox, Trader, rows, rule, validate_reports
 
 
+@pytest.mark.long
 async def test_any_comp_ids_and_credentials_log_on_in_every_version(sandbox: RunningSandbox) -> None:
     credentials = ("", "553=someone|554=wrong|", "95=5|96=a|b=c|464=Y|9999=x|")
     for comp_id in ("OMS", "HOUSE", "a desk/with:a very long name, indeed, and more"):
@@ -27,6 +28,7 @@ async def test_any_comp_ids_and_credentials_log_on_in_every_version(sandbox: Run
     assert "wrong" not in json.dumps(sandbox.call("GET", "/messages"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("purpose", ["order_entry", "drop_copy", "market_data"])
 async def test_a_web_page_cannot_use_a_fix_port(sandbox: RunningSandbox, purpose: str) -> None:
     known = await sandbox.log_on(purpose=purpose, target="ORDINAL")
@@ -38,10 +40,12 @@ async def test_a_web_page_cannot_use_a_fix_port(sandbox: RunningSandbox, purpose
         assert await page.until_closed() == []
 
 
+@pytest.mark.long
 async def test_other_sites_cannot_use_the_http_port(sandbox: RunningSandbox) -> None:
     await assert_site_is_protected(f"{sandbox.venue.url}/api/v1/sandbox/rules")
 
 
+@pytest.mark.long
 async def test_any_symbol_and_precision_is_filled(sandbox: RunningSandbox) -> None:
     client = await sandbox.start()
     for symbol in ("VOD LN", "vod ln", "^SPX", "AAPL  270115C00150000", "/ES", "$TICK#1", "x" * 100):
@@ -53,6 +57,7 @@ async def test_any_symbol_and_precision_is_filled(sandbox: RunningSandbox) -> No
     assert (await client.read(2, 55, 48, 22, 32, 31))[1] == "GB00BH4HKS39 GB00BH4HKS39 4 5000000000 100"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_unknown_tags_are_echoed_in_their_order(sandbox: RunningSandbox, version: str) -> None:
     echoed = "167=OPT|200=202703|201=1|202=150|15=USD|100=XLON|526=S|453=2|448=A|452=1|448=B|452=3|847=1|"
@@ -71,6 +76,7 @@ async def test_unknown_tags_are_echoed_in_their_order(sandbox: RunningSandbox, v
     assert await client.read(1, 150, 100, 9001) == ["8 - x"]
 
 
+@pytest.mark.long
 async def test_example_rules_apply_by_default(sandbox: RunningSandbox) -> None:
     client = await sandbox.start()
     expected = {
@@ -84,6 +90,7 @@ async def test_example_rules_apply_by_default(sandbox: RunningSandbox) -> None:
         assert await client.read(len(reports), 150, 39, 151, 103) == reports
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_scripted_reports_are_valid_in_a_stock_dictionary(sandbox: RunningSandbox, version: str) -> None:
     steps = '"pending", "accept", { do = "fill", quantity = "10%" }, { do = "correct", price = 1 }, "bust", "restate"'
@@ -97,6 +104,7 @@ async def test_scripted_reports_are_valid_in_a_stock_dictionary(sandbox: Running
     validate_reports(client.fix, version)
 
 
+@pytest.mark.long
 async def test_drop_copy_has_all_clients_and_no_scripted_order_meets_another(sandbox: RunningSandbox) -> None:
     sandbox.set_rules(rule('"match"', more='session = "REAL"') + rule('"accept"'))
     copies = await sandbox.log_on("OMS", "drop_copy")
@@ -116,6 +124,7 @@ async def test_drop_copy_has_all_clients_and_no_scripted_order_meets_another(san
     sandbox.audit()
 
 
+@pytest.mark.long
 async def test_order_session_receives_market_data(sandbox: RunningSandbox) -> None:
     sandbox.call("POST", "/book", {"orders": ["buy 5 /ES 99.5"]})
     client = await sandbox.start(symbol="/ES")
@@ -125,6 +134,7 @@ async def test_order_session_receives_market_data(sandbox: RunningSandbox) -> No
     assert rows((await client.fix.until("|269=2|"))[-1:], 35, 270, 271) == ["X 50 10000"]
 
 
+@pytest.mark.long
 async def test_mass_cancel_and_cancel_on_disconnect_end_scripted_orders(sandbox: RunningSandbox) -> None:
     sandbox.set_rules(rule('"pending"'))
     client = Trader(await sandbox.log_on(more="8013=Y|"))
@@ -139,6 +149,7 @@ async def test_mass_cancel_and_cancel_on_disconnect_end_scripted_orders(sandbox:
         await copies.heartbeat("waiting")
 
 
+@pytest.mark.long
 async def test_mass_cancel_and_cancel_on_disconnect_end_unacknowledged_orders(sandbox: RunningSandbox) -> None:
     sandbox.set_rules(rule('{ do = "accept", after = 600 }, "fill"'))
     client = Trader(await sandbox.log_on(more="8013=Y|"))
@@ -151,6 +162,7 @@ async def test_mass_cancel_and_cancel_on_disconnect_end_unacknowledged_orders(sa
     await until(lambda: not sandbox.call("GET", "/orders")["orders"])
 
 
+@pytest.mark.long
 async def test_fault_steps_affect_the_reports_that_follow_them(sandbox: RunningSandbox) -> None:
     faults = ("skip", "duplicate", "garble", "disconnect", "logout")
     client = await sandbox.start(
@@ -175,6 +187,7 @@ async def test_fault_steps_affect_the_reports_that_follow_them(sandbox: RunningS
         await client.read(2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_order_that_the_gateway_rejects_keeps_its_tags(sandbox: RunningSandbox, version: str) -> None:
     client = await sandbox.start(rule('"match"'), version=version)
@@ -183,6 +196,7 @@ async def test_order_that_the_gateway_rejects_keeps_its_tags(sandbox: RunningSan
     assert [values([reject], tag) for tag in (150, 38, 2362, 9001, 15)] == [["8"], ["1"], ["7"], ["VWAP"], ["USD"]]
 
 
+@pytest.mark.long
 async def test_rejected_logon_is_explained_in_the_message_log(sandbox: RunningSandbox) -> None:
     await sandbox.log_on()
     second = await FixClient.connect(sandbox.venue.order_entry_port, "OMS")
@@ -193,6 +207,7 @@ async def test_rejected_logon_is_explained_in_the_message_log(sandbox: RunningSa
     assert last["text"] == "disconnected: ALREADY_LOGGED_ON: the session is already connected"
 
 
+@pytest.mark.long
 async def test_terms_that_the_book_lacks_are_filled_and_reported_as_sent(sandbox: RunningSandbox) -> None:
     expected = {
         "40=P|18=M": "P 0 - - 100",
@@ -210,6 +225,7 @@ async def test_terms_that_the_book_lacks_are_filled_and_reported_as_sent(sandbox
         validate_reports(client.fix, version)
 
 
+@pytest.mark.long
 async def test_replace_reports_its_own_terms_once(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"accept"'))
     await client.order("A0", "38=1|40=P|44=5|18=M")
@@ -219,6 +235,7 @@ async def test_replace_reports_its_own_terms_once(sandbox: RunningSandbox) -> No
     validate_reports(client.fix, "FIX.4.4")
 
 
+@pytest.mark.long
 async def test_replace_keeps_the_echoed_tags_that_it_does_not_repeat(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"accept"'))
     await client.order("A0", "38=1|40=2|44=5|167=FUT|9001=old")
@@ -226,6 +243,7 @@ async def test_replace_keeps_the_echoed_tags_that_it_does_not_repeat(sandbox: Ru
     assert await client.read(2, 150, 167, 9001) == ["0 FUT old", "5 FUT new"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_broker_option_is_a_reason_in_every_version(sandbox: RunningSandbox, version: str) -> None:
     client = await sandbox.start(rule('{ do = "reject", reason = 0 }'), version=version)
@@ -233,6 +251,7 @@ async def test_broker_option_is_a_reason_in_every_version(sandbox: RunningSandbo
     assert await client.read(1, 150, 103) == ["8 0"]
 
 
+@pytest.mark.long
 async def test_real_book_rejects_the_terms_that_it_lacks(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"match"'))
     await client.order("P", "38=1|40=P|44=5")
@@ -245,6 +264,7 @@ async def test_real_book_rejects_the_terms_that_it_lacks(sandbox: RunningSandbox
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("interval", "appl_ver_id", "name"), [(0, 7, "FIX50"), (3600, 8, "FIX50SP1")])
 async def test_any_heartbeat_interval_and_service_pack_log_on(
     sandbox: RunningSandbox, interval: int, appl_ver_id: int, name: str
@@ -260,6 +280,7 @@ async def test_any_heartbeat_interval_and_service_pack_log_on(
         validate_frame(b"8=FIX" + frame, *dictionaries)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("version", "tags"),
     list(
@@ -282,12 +303,14 @@ async def test_drop_copy_in_another_version_omits_the_tags_that_it_lacks(
         validate_reports(client, each)
 
 
+@pytest.mark.long
 async def test_omitted_group_is_omitted_with_its_entries(sandbox: RunningSandbox) -> None:
     client = await sandbox.start("omit_tags = [453]")
     await client.order(terms="38=1|40=1|453=1|448=A|452=1|802=1|523=B|803=4|526=S")
     assert await client.read(2, 453, 448, 523, 526) == ["- - - S"] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("time", ["20270101-10:00:00", "20270101-10:00:00.123"])
 async def test_scripted_time_is_not_cut_short_in_fix_4_2(sandbox: RunningSandbox, time: str) -> None:
     client = await sandbox.start(rule(f'{{ do = "accept", tags = {{ 60 = "{time}" }} }}'), version="FIX.4.2")

@@ -13,6 +13,8 @@ from tests.kit.program import ORDINAL
 from tests.kit.stock_quickfix import StockClient
 from tests.ordinal.sandbox.sandboxes import VERSIONS, RunningSandbox, Trader, rows, rule, validate_reports
 
+pytestmark = pytest.mark.long
+
 LEGS = "555=2|600=ESH7|623=1|624=1|564=O|654=L1|600=ESM7|623=1|624=2|564=O|654=L2"
 MULTILEG = f"35=AB|11=M|21=1|55=ES-SPREAD|54=1|{LEGS}|60=NOW|38=10|40=2|44=-0.25"
 ALLOCATION = (

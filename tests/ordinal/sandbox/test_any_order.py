@@ -10,6 +10,8 @@ from tests.kit.fix_client import values
 from tests.kit.waiting import until
 from tests.ordinal.sandbox.sandboxes import VERSIONS, RunningSandbox, Trader, rows, rule, run_sandbox, validate_reports
 
+pytestmark = pytest.mark.long
+
 NEGATIVE = "38=100|40=2|44=-1.5"
 
 

@@ -9,6 +9,8 @@ from tests.kit.fix_client import utc_now
 from tests.kit.waiting import until
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox
 
+pytestmark = pytest.mark.long
+
 
 async def test_burst_gets_the_answers_of_single_requests_in_few_batches(sandbox: RunningSandbox) -> None:
     immediate = rule('"accept", { do = "fill", quantity = 3 }, "cancel"', more='tags = { 11 = "I*" }')
@@ -38,7 +40,6 @@ async def test_burst_of_orders_that_the_sandbox_keeps_is_batched_too(sandbox: Ru
     assert len(set(re.findall(rb"\x0152=([^\x01]+)", client.fix.received))) < 100
 
 
-@pytest.mark.long
 async def test_fault_that_waits_for_its_client_holds_up_nothing_else() -> None:
     """The wait has no timeout here, so it lasts until the reset."""
     code = "from ordinal.sandbox import proxy; proxy._REPORT_WAIT_S = None; import ordinal.cli.console_script as it"

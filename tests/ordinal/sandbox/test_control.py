@@ -20,6 +20,7 @@ def control(sandbox: RunningSandbox, *arguments: str) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
+@pytest.mark.long
 async def test_commands_list_fill_reject_and_cancel_orders(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"silent"'), symbol="VOD LN")
     for cl_ord_id in ("A/1", "B", "C"):
@@ -46,6 +47,7 @@ async def test_commands_list_fill_reject_and_cancel_orders(sandbox: RunningSandb
     assert control(sandbox, "messages", "OMS", "--last", "1", "--all") == (0, shown)
 
 
+@pytest.mark.long
 async def test_commands_bust_and_correct_the_listed_fills(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('{ do = "fill", quantity = 4000 }, "fill"'))
     await client.order()
@@ -57,6 +59,7 @@ async def test_commands_bust_and_correct_the_listed_fills(sandbox: RunningSandbo
     ]
 
 
+@pytest.mark.long
 async def test_commands_reset_under_a_client_and_print_rules_that_work_as_the_defaults(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"reject"'), symbol="REJECT")
     assert control(sandbox, "reset", "--keep-sessions") == (0, "the sandbox is reset\n")
@@ -65,6 +68,7 @@ async def test_commands_reset_under_a_client_and_print_rules_that_work_as_the_de
     assert await client.read(2, 34, 150) == ["2 0", "3 F"]
 
 
+@pytest.mark.long
 async def test_halt_prevents_a_fill_and_the_kill_switch_cancels(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"accept"'))
     await client.order()
@@ -78,6 +82,7 @@ async def test_halt_prevents_a_fill_and_the_kill_switch_cancels(sandbox: Running
     assert await client.read(2, 150, 14) == ["F 1", "4 1"]
 
 
+@pytest.mark.long
 async def test_invalid_rules_leave_the_old_ones(sandbox: RunningSandbox, tmp_path: Path) -> None:
     client = await sandbox.start(rule('"reject"'))
     (file := tmp_path / "rules.toml").write_text('[[rule]]\n\nsteps = ["fil"]\n')
@@ -88,6 +93,7 @@ async def test_invalid_rules_leave_the_old_ones(sandbox: RunningSandbox, tmp_pat
     assert await client.read(1, 150) == ["8"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("path", "body", "code"),
     [
@@ -113,6 +119,7 @@ async def test_bad_request_changes_nothing(sandbox: RunningSandbox, path: str, b
     assert (caught.value.code, await client.status()) == (code, "X - I 0 10000 0 10000 -")
 
 
+@pytest.mark.long
 async def test_reset_forgets_everything_and_leaks_nothing(sandbox: RunningSandbox) -> None:
     pid = json.loads(sandbox.venue.run_command("status", "--json"))["processes"][0]["pid"]
     usage, runs = [], []
@@ -129,6 +136,7 @@ async def test_reset_forgets_everything_and_leaks_nothing(sandbox: RunningSandbo
     assert min(usage[-4:]) <= max(usage[:4]) + 2
 
 
+@pytest.mark.long
 async def test_killed_sandbox_continues_from_its_data(tmp_path: Path) -> None:
     with run_sandbox("--data", str(tmp_path)) as (sandbox, _):
         await sandbox.log_on(version="FIX.4.2")
@@ -147,6 +155,7 @@ async def test_killed_sandbox_continues_from_its_data(tmp_path: Path) -> None:
     assert ordinal("audit", str(tmp_path / "sandbox.toml")).returncode == 0
 
 
+@pytest.mark.long
 async def test_fault_does_not_wait_for_a_report_that_has_passed() -> None:
     """All sessions wait with a fault. Here the wait has no timeout, so a needless one fails the test."""
     code = "from ordinal.sandbox import proxy; proxy._REPORT_WAIT_S = None; import ordinal.cli.console_script as it"
@@ -171,6 +180,7 @@ def test_no_config_lets_a_process_write_a_script() -> None:
     assert written.isdisjoint({"script", "*"})
 
 
+@pytest.mark.long
 async def test_reset_waits_for_a_request_in_progress(sandbox: RunningSandbox) -> None:
     client = await sandbox.log_on(purpose="market_data")
     sandbox.call("POST", "/book", {"orders": ["buy 1 A 1"]})

@@ -14,6 +14,8 @@ from tests.kit.fix_client import FixClient, framed, utc_now
 from tests.kit.waiting import DEADLINE_S, until
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, rows, rule, run_sandbox
 
+pytestmark = pytest.mark.long
+
 SNAPSHOT_REQUEST = "262=M|263=0|264=0|267=1|269=0|146=1|55=A|"
 SUPPORTED = "is not supported; use FIX.4.2, FIX.4.4, or FIXT.1.1 with FIX 5.0, 5.0 SP1 or 5.0 SP2"
 
@@ -70,7 +72,6 @@ async def test_log_names_the_option_that_a_client_needs(sandbox: RunningSandbox)
     assert "with --dialect quickfixj" in (sandbox.venue.directory / "venue.log").read_text()
 
 
-@pytest.mark.long
 async def test_dialect_applies_to_all_sessions_and_a_signal_logs_them_out(tmp_path: Path) -> None:
     with run_sandbox("--data", str(tmp_path), "--dialect", "quickfixj") as (sandbox, process):
         declared = [{"comp_id": "A", "participant": "P"}, {"comp_id": "B", "participant": "P", "dialect": "strict"}]
@@ -96,7 +97,6 @@ async def test_dialect_applies_to_all_sessions_and_a_signal_logs_them_out(tmp_pa
         assert await has_last_update_time(await sandbox.log_on(version="FIXT.1.1", more="141=Y|"))
 
 
-@pytest.mark.long
 async def test_tls_uses_a_generated_authority_that_outlasts_a_restart(tmp_path: Path) -> None:
     with run_sandbox("--data", str(tmp_path), "--tls") as (sandbox, _):
         trusting = ssl.create_default_context(cadata=sandbox.call("GET", "")["authority"])

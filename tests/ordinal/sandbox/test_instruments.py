@@ -77,6 +77,7 @@ async def rest_both(sandbox: RunningSandbox, step: str = "match", version: str =
     return client
 
 
+@pytest.mark.long
 async def test_future_trades_only_with_the_future(sandbox: RunningSandbox) -> None:
     copies = await sandbox.log_on("RISK", "drop_copy")
     buyer, seller = await rest_both(sandbox), await sandbox.log_on("OTHER", version="FIX.4.2")
@@ -88,6 +89,7 @@ async def test_future_trades_only_with_the_future(sandbox: RunningSandbox) -> No
     sandbox.audit()
 
 
+@pytest.mark.long
 async def test_request_finds_its_order_unless_it_names_another_instrument(sandbox: RunningSandbox) -> None:
     client = await rest_both(sandbox)
     await send(client, "H", "11=C")
@@ -100,6 +102,7 @@ async def test_request_finds_its_order_unless_it_names_another_instrument(sandbo
     ]  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("step", "named", "selected"),
     [("match", "", ["F", "C"]), ("accept", "", ["F", "C"]), ("match", "|167=OPT", ["C"]), ("match", "|200=202706", [])],
@@ -117,6 +120,7 @@ async def test_mass_request_covers_each_instrument_that_fits(
     assert [it["cl_ord_id"] for it in sandbox.venue.list_open_orders()] == [it for it in "FC" if it not in selected]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["FIX.4.2", "FIX.4.4", "FIXT.1.1"])
 async def test_market_data_names_each_instrument_as_the_request_did(sandbox: RunningSandbox, version: str) -> None:
     client = await rest_both(sandbox, version=version)
@@ -135,6 +139,7 @@ async def test_market_data_names_each_instrument_as_the_request_did(sandbox: Run
         validate_frame(b"8=FIX" + frame, *stock_dictionaries(BY_BEGIN_STRING[version]))
 
 
+@pytest.mark.long
 async def test_market_data_can_be_requested_by_security_id(sandbox: RunningSandbox) -> None:
     sandbox.venue.set_quote("GB00BH4HKS39", 72, 73)
     client = await sandbox.log_on(purpose="market_data")
@@ -142,6 +147,7 @@ async def test_market_data_can_be_requested_by_security_id(sandbox: RunningSandb
     assert rows(await client.frames(1), 48, 22, 270) == ["GB00BH4HKS39 4 72"]
 
 
+@pytest.mark.long
 async def test_mass_cancel_tells_the_orders_that_the_sandbox_keeps_apart(sandbox: RunningSandbox) -> None:
     client = (await sandbox.start(rule('"accept"'))).fix
     await send(client, "D", f"11=F|{FUTURE}|38=1|40=2|44=-1")
@@ -150,6 +156,7 @@ async def test_mass_cancel_tells_the_orders_that_the_sandbox_keeps_apart(sandbox
     assert rows(await client.frames(4), 11, 39, 533) == ["F 0 -", "C 0 -", "C 4 -", "M - 1"]
 
 
+@pytest.mark.long
 async def test_preset_book_serves_the_first_contract_that_is_named(sandbox: RunningSandbox) -> None:
     declared = {"symbol": "ES", "tick": "0.25", "lot": "1", "largest_order": 10}
     sandbox.venue.reset(instruments=[declared], book=["sell 5 ES 10"])

@@ -18,6 +18,8 @@ from ordinal.testing import DelayReports, Disconnect, RejectOrder, SkipReport, T
 from tests.kit.waiting import wait_for
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def venue(shared_sandbox: RunningSandbox) -> TemporaryVenue:

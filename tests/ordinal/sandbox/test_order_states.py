@@ -4,6 +4,8 @@ import pytest
 
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, rule
 
+pytestmark = pytest.mark.long
+
 NEW = "X - 0 0 10000 0 10000 -"
 GTC = "38=10000|40=2|44=50|59=1"
 

@@ -9,6 +9,8 @@ from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.program import ordinal
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox
 
+pytestmark = pytest.mark.long
+
 PAIR = "EUR/USD"
 
 
@@ -134,7 +136,6 @@ def test_invalid_quote_leaves_the_old_one(shared_sandbox: RunningSandbox) -> Non
     assert quote == {"symbol": "BTC/USD", "bid": "59990.00", "ask": "60010.00"}
 
 
-@pytest.mark.long
 def test_commands_set_list_and_withdraw_quotes(sandbox: RunningSandbox) -> None:
     def run(*arguments: str) -> tuple[int, list[str]]:
         done = ordinal("sandbox", "quote", *arguments, "--url", sandbox.venue.url)
@@ -146,7 +147,6 @@ def test_commands_set_list_and_withdraw_quotes(sandbox: RunningSandbox) -> None:
     assert run(PAIR, "--withdraw") == (0, ["EUR/USD: bid none, ask none"])
 
 
-@pytest.mark.long
 async def test_quote_outlasts_a_restart_but_not_a_reset(tmp_path: Path) -> None:
     with run_sandbox("--data", str(tmp_path)) as (sandbox, process):
         sandbox.call("PUT", "/quotes/ES%7C200=202703", {"bid": 1, "ask": 2})

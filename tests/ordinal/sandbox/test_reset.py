@@ -114,6 +114,7 @@ async def test_id_names_its_order_only_in_its_own_run(sandbox: RunningSandbox) -
         sandbox.venue.run_command("trace", stale)
 
 
+@pytest.mark.long
 async def test_nothing_that_was_pending_arrives_after_a_reset(sandbox: RunningSandbox) -> None:
     steps = {
         "HELD": '"silent"',
@@ -137,6 +138,7 @@ async def test_nothing_that_was_pending_arrives_after_a_reset(sandbox: RunningSa
     sandbox.audit()
 
 
+@pytest.mark.long
 async def test_reset_forgets_quotes_contracts_kept_orders_and_overrides(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('{ do = "accept", tags = { 37 = "BRK1" } }'))
     sandbox.call("PUT", "/quotes/XYZ", {"bid": "9", "ask": "11"})
@@ -155,6 +157,7 @@ async def test_reset_forgets_quotes_contracts_kept_orders_and_overrides(sandbox:
     ]  # fmt: skip
 
 
+@pytest.mark.long
 async def test_resend_across_a_reset_gap_fills_the_earlier_reports(sandbox: RunningSandbox) -> None:
     client = await sandbox.start()
     await client.order("OLD")
@@ -171,6 +174,7 @@ async def test_resend_across_a_reset_gap_fills_the_earlier_reports(sandbox: Runn
     assert (rows(again, 34, 36, 11), values(again, 17)) == (["2 4 -", "4 - NEW", "5 - NEW"], values(first, 17))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_resending", [False, True])
 async def test_delayed_duplicate_is_no_resend_for_a_reset_to_finish(
     sandbox: RunningSandbox, is_resending: bool
@@ -184,6 +188,7 @@ async def test_delayed_duplicate_is_no_resend_for_a_reset_to_finish(
     assert rows(await client.fix.heartbeat("after"), 35, 34, 36) == ["4 2 3"] * is_resending + ["0 3 -"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["disconnect", "logout"])
 async def test_rule_continues_if_its_client_has_already_gone(sandbox: RunningSandbox, fault: str) -> None:
     copies = Trader(await sandbox.log_on("RISK", "drop_copy"))
@@ -233,6 +238,7 @@ async def test_client_that_was_away_at_a_reset_continues_or_starts_again(sandbox
     assert rows(await (await connect(sandbox, 1)).heartbeat("new"), 35, 34) == ["A 1", "0 2"]
 
 
+@pytest.mark.long
 async def test_client_that_is_about_to_log_on_stays_connected(sandbox: RunningSandbox) -> None:
     silent = await FixClient.connect(sandbox.venue.order_entry_port, "LATER")
     early = await connect(sandbox, 1)
@@ -242,6 +248,7 @@ async def test_client_that_is_about_to_log_on_stays_connected(sandbox: RunningSa
         assert rows(await client.heartbeat("kept"), 35, 34) == ["A 1", "0 2"]
 
 
+@pytest.mark.long
 async def test_new_client_replaces_one_that_an_earlier_test_left_connected(sandbox: RunningSandbox) -> None:
     left = await sandbox.start()
     await left.order()
@@ -332,6 +339,7 @@ async def test_either_number_is_set_on_a_live_session(sandbox: RunningSandbox) -
     ]
 
 
+@pytest.mark.long
 async def test_numbers_that_are_set_before_the_first_logon_are_not_adopted(sandbox: RunningSandbox) -> None:
     path = "/sessions/OMS/numbers"
     with pytest.raises(ApiError, match="both are missing"):
@@ -375,6 +383,7 @@ async def test_sessions_differ_in_a_sub_id_or_location(sandbox: RunningSandbox, 
     assert [it["session"] for it in sandbox.call("GET", "/orders")["orders"]] == ["OMS.2"]
 
 
+@pytest.mark.long
 async def test_a_restart_keeps_the_numbers_the_orders_and_the_rules(sandbox: RunningSandbox) -> None:
     trader = await sandbox.start(rule('"accept"', more="nth = 1") + rule('"reject"'))
     await trader.order()

@@ -7,6 +7,8 @@ import pytest
 from tests.kit.fix_client import values
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader
 
+pytestmark = pytest.mark.long
+
 TERMS = "55=XYZ|54=1|60=NOW|38=5|40=2|44=1"
 
 

@@ -15,6 +15,8 @@ from tests.kit.operations import USER, admin, apply, edit_config
 from tests.kit.running_venue import RunningVenue, records, running_venue
 from tests.kit.waiting import wait_for
 
+pytestmark = pytest.mark.long
+
 UNCHANGED = "nothing to change: the venue already matches\n"
 SYM_3 = """[partition.sym-3]
 home = "sequencer"

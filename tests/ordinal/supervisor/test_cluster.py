@@ -26,6 +26,7 @@ def trade(port: int, session: str, commands: str) -> list[str]:
     return [re.sub(r", (Order|Exec)ID .*", "", line) for line in done.stdout.splitlines()[1:]]
 
 
+@pytest.mark.long
 def test_trial_trades_across_nodes_and_stops_in_order(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", CLUSTER, None, "--bots") as venue:
         base = venue.port_base
@@ -70,6 +71,7 @@ def start_error(config: Path, base: int, data: Path) -> tuple[int, list[str]]:
     return done.returncode, [line for line in done.stderr.splitlines() if not line.startswith("{")]
 
 
+@pytest.mark.long
 def test_node_gives_up_on_an_unreachable_cluster(tmp_path: Path) -> None:
     config, base = write_cluster(tmp_path, append="[limits]\ncluster_wait_s = 4"), free_port_base(CLUSTER_PORT_OFFSETS)
     servers = ", ".join(f"nats://127.0.0.1:{base + offset} (connection refused)" for offset in (41, 42, 43))
@@ -86,6 +88,7 @@ def node_server(config: Path, base: int, node: str, data: Path) -> AbstractConte
     return running_server(write_server_config(load_venue(config, base), node, data / node))
 
 
+@pytest.mark.long
 def test_node_with_another_secret_is_rejected(tmp_path: Path) -> None:
     config, base = write_cluster(tmp_path), free_port_base(CLUSTER_PORT_OFFSETS)
     with node_server(config, base, "n1", tmp_path):

@@ -60,6 +60,7 @@ def run_until_open(*arguments: str, cwd: Path) -> Iterator[list[str]]:
             process.terminate()
 
 
+@pytest.mark.long
 def test_venue_continues_from_any_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     home, elsewhere = tmp_path / "home", tmp_path / "elsewhere"
     config = write_demo(home)

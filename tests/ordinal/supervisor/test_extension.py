@@ -55,6 +55,7 @@ def test_documented_example_is_valid(tmp_path: Path) -> None:
     assert venue.processes.keys() == demo.processes.keys()
 
 
+@pytest.mark.long
 async def test_restart_adds_partitions_a_member_and_a_gateway(tmp_path: Path) -> None:
     config = write_demo(tmp_path, append=AUDITOR + "[limits]\nstall_timeout_ms = 120_000\n")
     with running_venue(tmp_path / "data", config) as venue:
@@ -96,6 +97,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> RunningVenue:  # type: 
         yield venue
 
 
+@pytest.mark.long
 def test_apply_sets_and_clears_the_reset_schedule(running: RunningVenue) -> None:
     for old, schedule in pairwise(("", "sunday 17:00 America/New_York", "")):
         write_demo(running.config.parent, ("[venue]", f'[venue]\nsession_reset = "{schedule}"'))
@@ -104,6 +106,7 @@ def test_apply_sets_and_clears_the_reset_schedule(running: RunningVenue) -> None
     assert apply(running) == (0, "nothing to change: the venue already matches\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("replacement", "line"),
     [

@@ -24,6 +24,8 @@ from tests.kit.running_venue import running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.tidy.sources import ROOT
 
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("real_starts")]
+
 SMALL_VENUE = """
 instrument = [{ symbol = "ALFA", tick = "1", lot = "1", largest_order = 1 }]
 participant = [{ name = "FIRM" }]

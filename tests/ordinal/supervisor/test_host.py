@@ -12,6 +12,8 @@ from tests.kit.program import checkout
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_until
 
+pytestmark = pytest.mark.long
+
 MATCHER = "exchange/matching/matcher.py"
 _ENTERING = "        if isinstance(record, NewOrder):\n"
 _PUBLISHING = "    def _publish(self) -> None:\n"

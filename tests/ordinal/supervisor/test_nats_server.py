@@ -111,6 +111,7 @@ async def failure_of(connection: Connection) -> str:
     return str(caught.value)
 
 
+@pytest.mark.long
 async def test_a_request_crosses_the_route_between_two_servers(venue: Venue) -> None:
     async def answer(request: bytes) -> bytes:
         return request.upper()
@@ -128,6 +129,7 @@ async def test_a_request_crosses_the_route_between_two_servers(venue: Venue) -> 
         assert reply == b"PING"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("user", "subject"),
     [
@@ -147,12 +149,14 @@ async def test_server_rejects_a_subject_that_the_user_may_not_write(venue: Venue
         )
 
 
+@pytest.mark.long
 async def test_server_rejects_a_partition_that_the_user_may_not_read(venue: Venue) -> None:
     async with connect(address_of(venue, "ledger-1"), "ledger-1") as connection:
         connection.serve("ordinal.cluster.live.session.>", lambda request: asyncio.sleep(0, request))
         assert 'violation for subscription to "ordinal.cluster.live.session.>"' in await failure_of(connection)
 
 
+@pytest.mark.long
 async def test_server_rejects_the_password_of_another_user(venue: Venue, caplog: pytest.LogCaptureFixture) -> None:
     address = address_of(venue, OBSERVER)
     async with connect(address, OPERATOR) as connection:
@@ -160,6 +164,7 @@ async def test_server_rejects_the_password_of_another_user(venue: Venue, caplog:
     assert caplog.messages == []
 
 
+@pytest.mark.long
 async def test_client_rejects_a_certificate_of_another_authority(venue: Venue, tmp_path: Path) -> None:
     trustme.CA().cert_pem.write_to_path(tmp_path / "other.pem")
     address = replace(address_of(venue, OBSERVER), authorities=str(tmp_path / "other.pem"))
@@ -170,6 +175,7 @@ async def test_client_rejects_a_certificate_of_another_authority(venue: Venue, t
         )
 
 
+@pytest.mark.long
 async def test_client_with_authorities_rejects_a_server_without_tls(venue: Venue, tmp_path: Path) -> None:
     plain = load_venue(write_cluster(tmp_path), free_port_base(CLUSTER_PORT_OFFSETS))
     config = write_server_config(plain, "n1", tmp_path)

@@ -18,7 +18,10 @@ from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_until
 
+pytestmark = pytest.mark.usefixtures("real_starts")
 
+
+@pytest.mark.long
 def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as venue:
         base = venue.port_base
@@ -47,6 +50,7 @@ def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -
     assert {event["how"] for event in venue.events("process stopped")} == {"exit code 0"}
 
 
+@pytest.mark.long
 def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
     data = tmp_path / "data"
     with running_venue(data, SINGLE) as venue:
@@ -64,6 +68,7 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.long
 def test_start_keeps_the_published_settings_and_says_how_the_config_differs(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", SINGLE) as venue:
         venue.stop()
@@ -74,6 +79,7 @@ def test_start_keeps_the_published_settings_and_says_how_the_config_differs(tmp_
     assert [event["differences"] for event in warnings] == ['instrument[ALFA].tick: "0.01" -> "0.05"']
 
 
+@pytest.mark.long
 def test_killed_process_is_restarted(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as venue:
         before = venue.pids()
@@ -102,6 +108,7 @@ def test_hung_processes_are_restarted_and_those_waiting_for_them_are_not(tmp_pat
     assert killed == dict.fromkeys(hung, "unresponsive for 3 s (hang_timeout_s)")
 
 
+@pytest.mark.long
 def test_a_data_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
     committer = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "second-disk"\n'
     config = write_demo(tmp_path, append=committer)
@@ -114,6 +121,7 @@ def test_a_data_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
         assert venue.stop() == 0
 
 
+@pytest.mark.long
 def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as venue:
         watched = {open_pidfd(pid) for pid in venue.pids().values()}
@@ -144,6 +152,7 @@ def test_startup_failure_names_the_process(tmp_path: Path) -> None:
     ]  # fmt: skip
 
 
+@pytest.mark.long
 def test_data_directory_in_use_is_rejected(venue: RunningVenue) -> None:
     second = ordinal("run", str(DEMO), "--data", str(venue.data))
     assert (second.returncode, second.stderr) == (
@@ -151,6 +160,7 @@ def test_data_directory_in_use_is_rejected(venue: RunningVenue) -> None:
     )  # fmt: skip
 
 
+@pytest.mark.long
 def test_running_process_cannot_be_started_twice(venue: RunningVenue) -> None:
     second = ordinal("process", str(DEMO), "matcher-a", "--data", str(venue.data))
     pid = venue.pids()["matcher-a"]
@@ -159,6 +169,7 @@ def test_running_process_cannot_be_started_twice(venue: RunningVenue) -> None:
     )  # fmt: skip
 
 
+@pytest.mark.long
 def test_two_venues_never_share_a_port(venue: RunningVenue, tmp_path: Path) -> None:
     base = venue.port_base
     second = ordinal("run", str(DEMO), "--data", str(tmp_path / "data"), "--port-base", str(base))
@@ -173,6 +184,7 @@ def test_two_venues_never_share_a_port(venue: RunningVenue, tmp_path: Path) -> N
     )
 
 
+@pytest.mark.long
 def test_sockets_and_configs_are_owner_only(venue: RunningVenue) -> None:
     run = venue.data / "run"
     assert stat.S_IMODE(run.stat().st_mode) == 0o700
@@ -180,6 +192,7 @@ def test_sockets_and_configs_are_owner_only(venue: RunningVenue) -> None:
     assert sorted(path.name for path in run.glob("*.json")) == sorted(f"{name}.json" for name in venue.pids())
 
 
+@pytest.mark.long
 def test_a_venue_runs_without_linux_only_calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ORDINAL_PORTABLE", "1")
     config = write_demo(tmp_path)

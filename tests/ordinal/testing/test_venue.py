@@ -25,6 +25,7 @@ async def log_on(port: int, comp_id: str, number: int = 1) -> FixClient:
     return client
 
 
+@pytest.mark.long
 async def test_faults_affect_one_session_and_agree_with_the_drop_copy_and_the_audit() -> None:
     with TemporaryVenue() as venue:
         book = json.loads(venue.run_command("book", "BTC/USD", "--json"))
@@ -59,6 +60,7 @@ async def test_faults_affect_one_session_and_agree_with_the_drop_copy_and_the_au
     await acme.until_closed()
 
 
+@pytest.mark.long
 async def test_rules_steps_and_assertions_on_what_the_client_sent() -> None:
     with TemporaryVenue(rules=[{"symbol": "VOD LN", "steps": ["accept"]}]) as venue:
         client = Trader(await log_on(venue.order_entry_port, "OMS"), "VOD LN")
@@ -87,6 +89,7 @@ async def test_rules_steps_and_assertions_on_what_the_client_sent() -> None:
         assert (venue.list_received(), venue.list_open_orders()) == ([], [])
 
 
+@pytest.mark.long
 def test_venue_is_stopped_if_its_book_is_rejected(tmp_path: Path) -> None:
     instruments = [{"symbol": "ALFA", "tick": "0.01", "lot": "1", "largest_order": 10}]
     venue = TemporaryVenue(instruments=instruments, book=["buy 11 ALFA 1"], directory=tmp_path)
@@ -96,6 +99,7 @@ def test_venue_is_stopped_if_its_book_is_rejected(tmp_path: Path) -> None:
         pass
 
 
+@pytest.mark.long
 def test_invalid_table_is_reported_by_key() -> None:
     venue = TemporaryVenue(sessions=[{"comp_id": "A"}])
     with pytest.raises(ConfigError, match=r"session\[A\]\.participant: missing"), venue:

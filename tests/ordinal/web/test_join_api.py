@@ -18,6 +18,8 @@ from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 KEY = "0123456789abcdef0123456789abcdef"
 PUBLIC_OFFSET = 81
 TAKEN = "This name is taken, or looks like one that is. Add an initial or a number."

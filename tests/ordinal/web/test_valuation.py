@@ -141,6 +141,7 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
         yield running
 
 
+@pytest.mark.long
 def test_valuation_and_ranking_commands(venue: RunningVenue) -> None:
     assert administer(venue, "valuation", "ACME").splitlines() == [
         "asset  quantity  net_deposits  price   value  average_price   pnl",
@@ -160,6 +161,7 @@ def test_valuation_and_ranking_commands(venue: RunningVenue) -> None:
     assert admin(venue, "valuation", "@fees")[0] == 2
 
 
+@pytest.mark.long
 def test_leaderboard_has_only_public_members_ranked_among_themselves(venue: RunningVenue) -> None:
     def wait_for(total: int, query: str = "") -> object:
         def read() -> dict[str, object]:

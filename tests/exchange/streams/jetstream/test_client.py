@@ -28,6 +28,8 @@ from tests.kit.local_streams import Recorder, started
 from tests.kit.nats_cluster import NatsCluster
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 PROCESSES = ("one", "two", "three")
 ACCESS = [Access(process, "sym-1", ("*",), ("*",)) for process in PROCESSES]
 _venue_numbers = count()

@@ -2,9 +2,12 @@
 
 import asyncio
 
+import pytest
 from nats.aio.msg import Msg
 
 from ordinal.exchange.streams.jetstream.connection import Connection
+
+pytestmark = pytest.mark.long
 
 
 async def test_request_waits_as_long_as_replies_keep_arriving(admin: Connection) -> None:

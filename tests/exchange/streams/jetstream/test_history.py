@@ -18,6 +18,8 @@ from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.nats_cluster import ADMIN, NatsCluster
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = ("command", "sym-1")
 STREAMS = ("tape", "orders/A/1", "refdata", "operator")
 

@@ -24,6 +24,8 @@ from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.local_streams import Recorder
 from tests.kit.nats_cluster import ADMIN
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = ("command", "state", "session", "sym-1", "user-1")
 CHECKPOINTS, SNAPSHOTS = "checkpoints/matcher/sym-1/a", "matcher/sym-1/a"
 HOUR_NS = 3600 * 10**9

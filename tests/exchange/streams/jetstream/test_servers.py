@@ -14,6 +14,8 @@ from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from tests.kit.nats_cluster import ADMIN, PASSWORD, NatsCluster
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 Fault = Callable[[bytes], bytes]
 FAULTS: dict[str, Fault] = {
     "hung": lambda data: b"",

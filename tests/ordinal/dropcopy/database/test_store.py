@@ -79,6 +79,7 @@ def test_a_holder_that_lost_its_lock_cannot_write(database):
             pass
 
 
+@pytest.mark.long
 def test_a_lock_does_not_survive_a_server_crash(postgres):
     with closing(Database(postgres.create_schema())) as database:
         database.create(IDENTITY)
@@ -102,6 +103,7 @@ def test_errors_hide_the_password():
     assert "secret" not in str(raised.value)
 
 
+@pytest.mark.long
 def test_postgresql_reads_a_page_by_index_without_statistics(postgres):
     with closing(Database(postgres.create_schema())) as database:
         database.create(IDENTITY)

@@ -19,6 +19,8 @@ from tests.kit.wire import split_tags
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
 
+pytestmark = pytest.mark.long
+
 PROGRESS = {
     "record": text("SELECT last_position FROM source"),
     "consume": text("SELECT watermark FROM consumer_watermarks WHERE name = 'trades'"),
@@ -46,7 +48,6 @@ async def test_first_trade_appears_in_positions(tmp_path, venue, database_url):
         assert [fill["quantity"] for fill in member.fills()] == ["40"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kills", [6, pytest.param(200, marks=pytest.mark.soak)])
 async def test_books_equal_the_venues_after_random_kills(tmp_path, venue, database_url, kills, request):
     postgres = None if database_url.startswith("sqlite") else request.getfixturevalue("postgres")

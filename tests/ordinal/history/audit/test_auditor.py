@@ -10,6 +10,8 @@ from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 AUDITED = ("sym-1", "sym-2", "user-1", "user-2")
 
 

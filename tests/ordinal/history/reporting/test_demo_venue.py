@@ -6,6 +6,8 @@ import re
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.positions import End
 from ordinal.history.reporting.merged_tape import find_boundary
@@ -13,6 +15,8 @@ from tests.kit.configs import DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
 from tests.kit.program import ordinal
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import wait_until
+
+pytestmark = pytest.mark.long
 
 
 def read_tag(frame: str, tag: int) -> str:

@@ -48,6 +48,7 @@ def get(traded: TradedVenue, path: str, is_done: Callable[[Any], object] = bool)
     return get_when(traded.venue.http_port, path, is_done)
 
 
+@pytest.mark.long
 def test_sessions_have_sequence_numbers_and_rejected_logons_are_grouped(traded: TradedVenue) -> None:
     body = get(traded, "sessions", lambda body: [row["count"] for row in body["rejected_logons"]] == [2])
     assert body["sessions"][0] == {
@@ -57,6 +58,7 @@ def test_sessions_have_sequence_numbers_and_rejected_logons_are_grouped(traded: 
     assert body["rejected_logons"][0]["reason"].endswith("(<img/src...)")
 
 
+@pytest.mark.long
 def test_latest_orders_are_newest_first(traded: TradedVenue) -> None:
     orders = get(traded, "orders")["orders"]
     assert [order["cl_ord_id"] for order in orders] == ["s2", "s1", "b3", "b2", HOSTILE]
@@ -66,6 +68,7 @@ def test_latest_orders_are_newest_first(traded: TradedVenue) -> None:
     }  # fmt: skip
 
 
+@pytest.mark.long
 def test_trace_follows_an_order_to_the_ledger(traded: TradedVenue) -> None:
     records = get(traded, f"trace?order_id={traded.order_id}", lambda body: len(body["records"]) == 6)["records"]
     assert sorted((record["partition"], record["kind"]) for record in records) == [
@@ -75,6 +78,7 @@ def test_trace_follows_an_order_to_the_ledger(traded: TradedVenue) -> None:
     assert (records[0]["details"]["price"], records[0]["session"], records[0]["msg_seq_num"]) == ("9.90", "ACME-1", 2)
 
 
+@pytest.mark.long
 def test_book_at_a_past_position(traded: TradedVenue) -> None:
     position = int(traded.sell_id.rpartition("-")[2])
     book = get(traded, f"book?symbol=BETA&position={position}&depth=1")
@@ -84,6 +88,7 @@ def test_book_at_a_past_position(traded: TradedVenue) -> None:
     assert (empty["bids"], empty["time"]) == ([], None)
 
 
+@pytest.mark.long
 def test_balances(traded: TradedVenue) -> None:
     page = get(traded, "balances", lambda page: any(item["balances"] for item in page["items"]))
     balances = {item["account"]: item["balances"] for item in page["items"]}["BOLT"]
@@ -93,6 +98,7 @@ def test_balances(traded: TradedVenue) -> None:
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("path", "key", "expected", "total"),
     [
@@ -114,29 +120,34 @@ async def test_lists_are_searched_and_paged(
     assert ([row[key] for row in next(iter(body.values()))], body["total"]) == (expected, total)
 
 
+@pytest.mark.long
 def test_balances_are_searched_by_account_and_asset(traded: TradedVenue) -> None:
     (item,) = get(traded, "balances?search=ol&asset=bet", lambda page: page["items"][0]["balances"])["items"]
     assert (item["account"], list(item["balances"]), item["total"]) == ("BOLT", ["BETA"], 1)
     assert list(get(traded, "account?account=BOLT&search=us")["balances"]) == ["USD"]
 
 
+@pytest.mark.long
 def test_trace_finds_an_order_by_cl_ord_id(traded: TradedVenue) -> None:
     trace = get(traded, "trace?search=s2")
     assert (trace["order_id"], [match["session"] for match in trace["matches"]]) == (traded.sell_id, ["BOLT-1"])
 
 
+@pytest.mark.long
 def test_book_at_a_past_time(traded: TradedVenue) -> None:
     time = get(traded, f"trace?order_id={traded.order_id}")["records"][0]["time"]
     assert get(traded, f"book?symbol=BETA&time={time}")["bids"] == [{"price": "9.90", "quantity": "100", "orders": 1}]
     assert get(traded, "book?symbol=BETA&time=2001-01-01T00:00:00Z")["position"] == 0
 
 
+@pytest.mark.long
 def test_messages_are_newest_first_and_hide_the_password(traded: TradedVenue) -> None:
     page = get(traded, "messages?session=BOLT-1&search=NewOrderSingle&offset=1", lambda page: page["total"] == 2)
     assert [(row["kind"], "ClOrdID(11)=s1 " in row["text"]) for row in page["messages"]] == [("in", True)]
     assert "Password(554)=***" in get(traded, "messages?session=BOLT-1&search=Logon")["messages"][-1]["text"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("path", "status", "message"),
     [
@@ -158,6 +169,7 @@ def test_bad_request_is_explained(traded: TradedVenue, path: str, status: int, m
     assert (found, json.loads(text)["message"][: len(message)]) == (status, message)
 
 
+@pytest.mark.long
 async def test_no_query_of_the_console_is_served_without_a_token(traded: TradedVenue) -> None:
     async with aiohttp.ClientSession(traded.url, headers={"X-Forwarded-For": "192.0.2.1"}) as session:
         for route in CONSOLE_ROUTES:
@@ -165,12 +177,14 @@ async def test_no_query_of_the_console_is_served_without_a_token(traded: TradedV
                 assert response.status == 401
 
 
+@pytest.mark.long
 async def test_other_sites_cannot_use_the_port(traded: TradedVenue) -> None:
     await assert_site_is_protected(f"{traded.url}/api/v1/operator/sessions")
     await assert_site_is_protected(f"{traded.url}/api/v1/admin/tokens", "demo")
     await assert_site_is_protected(f"{traded.url}/api/v1/member", "acme")
 
 
+@pytest.mark.long
 async def test_wrong_token_appears_in_the_metrics_and_the_log(traded: TradedVenue) -> None:
     async with aiohttp.request("GET", f"{traded.url}/metrics", headers={"Authorization": "Bearer guess", "Host": "x"}):
         pass
@@ -184,12 +198,14 @@ def limited(traded: TradedVenue, **limits: int) -> ProcessConfig:
     return replace(config, limits=LimitTable({**config.limits.values, **limits}))
 
 
+@pytest.mark.long
 async def test_query_beyond_the_slots_waits(traded: TradedVenue) -> None:
     runner = LogQueryRunner(limited(traded, console_queries=1))
     lists = await asyncio.gather(*(runner.run(holder, OrdersQuery(), OrderList) for holder in ("ana", "ben")))
     assert [len(each.orders) for each in lists] == [5, 5]
 
 
+@pytest.mark.long
 async def test_slow_query_is_killed_and_frees_its_slot(traded: TradedVenue) -> None:
     runner = LogQueryRunner(limited(traded, console_queries=1, console_query_timeout_ms=20))
     children = Path("/proc/thread-self/children")
@@ -200,6 +216,7 @@ async def test_slow_query_is_killed_and_frees_its_slot(traded: TradedVenue) -> N
     assert set(children.read_text().split()) <= before
 
 
+@pytest.mark.long
 def test_queries_work_without_a_supervisor(tmp_path: Path) -> None:
     port_base, config = free_port_base(PORT_OFFSETS), write_demo(tmp_path)
     add_credentials(tmp_path, f'\n[tokens.demo]\nsha256 = "{hash_token("demo")}"\nrole = "viewer"\n')

@@ -48,12 +48,14 @@ def test_importing_the_package_loads_nothing_else() -> None:
     assert run_python("import sys, ordinal; print([it for it in sys.modules if 'ordinal.' in it])") == ("[]\n", "")
 
 
+@pytest.mark.long
 def test_the_guide_runs_and_a_client_needs_no_closing(url: str) -> None:
     code = re.findall(r"```python\n(.*?)```", (ROOT / "docs/bots/python.md").read_text(), re.DOTALL)[0]
     code += f"kept = Client('{url}', 'acme'); kept.get_book('ALFA'); Client('{url}', 'acme').list_orders()"
     assert run_python(code.replace("http://127.0.0.1:9080", url)) == ("new 9.50\n9.60\ncanceled\nPRICE_OFF_TICK\n", "")
 
 
+@pytest.mark.long
 def test_a_trade_appears_in_events_fills_book_and_positions(url: str, bolt_client: Client) -> None:
     def read_gains() -> dict[str, Decimal]:
         return {it.asset: it.quantity - it.net_deposits for it in bolt_client.get_positions().positions}
@@ -78,6 +80,7 @@ def test_a_trade_appears_in_events_fills_book_and_positions(url: str, bolt_clien
     wait_for(lambda: bolt_client.get_book("GAMA").asks, [])
 
 
+@pytest.mark.long
 async def test_a_statement_joins_its_pages_and_a_position_has_its_average(url: str) -> None:
     await list_instrument(url, "PAGE")
     async with AsyncClient(url, "acme") as acme, AsyncClient(url, "bolt") as bolt:
@@ -101,6 +104,7 @@ async def list_instrument(url: str, symbol: str) -> None:
         wait_until(anyone.list_instruments, lambda found: symbol in [each.symbol for each in found])
 
 
+@pytest.mark.long
 async def test_anyone_lists_more_trades_than_the_feed_keeps(
     venue: RunningVenue, url: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -145,6 +149,7 @@ async def test_removed_trades_are_an_error_only_after_a_start(caplog: pytest.Log
     assert caplog.messages == ["list_trades: the venue no longer has the older trades of this range"]
 
 
+@pytest.mark.long
 async def test_a_book_is_followed_until_the_timeout_or_the_close(url: str) -> None:
     await list_instrument(url, "SEEN")
     async with AsyncClient(url) as anyone, AsyncClient(url, "bolt") as bolt:
@@ -168,6 +173,7 @@ async def test_a_book_is_followed_until_the_timeout_or_the_close(url: str) -> No
     assert [book async for book in books] == []
 
 
+@pytest.mark.long
 def test_loops_with_a_timeout_lose_and_repeat_no_event(bolt_client: Client) -> None:
     def read(count: int, cursor: str | None = None, timeout_s: float = 0) -> list[str]:
         found: list[str] = []
@@ -196,6 +202,7 @@ def test_loops_with_a_timeout_lose_and_repeat_no_event(bolt_client: Client) -> N
     assert read(0) == []
 
 
+@pytest.mark.long
 async def test_every_list_makes_a_data_frame(url: str) -> None:
     pandas = pytest.importorskip("pandas")
     await list_instrument(url, "ROWS")
@@ -227,6 +234,7 @@ async def test_every_list_makes_a_data_frame(url: str) -> None:
     assert (list(frame["order.open_quantity"]), list(frame["fill.price"].fillna(0))) == ([5, 3], [0, 10.05])
 
 
+@pytest.mark.long
 def test_ctrl_c_interrupts_a_wait_that_no_signal_wakes(url: str) -> None:
     """`interrupt_main` only sets a flag, which is what Ctrl-C does on Windows."""
     code = f"""
@@ -241,6 +249,7 @@ with ordinal.Client("{url}", "bolt") as client:
     assert run_python(code) == ("BOLT\n", "")
 
 
+@pytest.mark.long
 async def test_failures_have_codes(url: str) -> None:
     async with AsyncClient(url, "acme") as client:
         with pytest.raises(RejectError) as rejected:
@@ -268,6 +277,7 @@ async def test_failures_have_codes(url: str) -> None:
                 await client.buy("ALFA", 1, 1)
 
 
+@pytest.mark.long
 def test_only_an_omitted_price_makes_a_market_or_stop_order(bolt_client: Client) -> None:
     last: Any = bolt_client.get_book("BETA").last
     with pytest.raises(ApiError, match=r"^invalid_request: price: None is not a price"):
@@ -278,6 +288,7 @@ def test_only_an_omitted_price_makes_a_market_or_stop_order(bolt_client: Client)
     assert bolt_client.buy("BETA", 1, 51, stop_price=50).type == "stop_limit"
 
 
+@pytest.mark.long
 def test_a_client_has_every_term_and_its_orders_go_with_it(url: str, bolt_client: Client) -> None:
     expiry = datetime(2200, 1, 1, tzinfo=UTC)
     cursor = bolt_client.get_cursor()
@@ -293,6 +304,7 @@ def test_a_client_has_every_term_and_its_orders_go_with_it(url: str, bolt_client
     wait_for(bolt_client.list_orders, [])
 
 
+@pytest.mark.long
 def test_values_from_pandas_are_arguments(bolt_client: Client) -> None:
     pandas = pytest.importorskip("pandas")
     expiry, is_passive = pandas.Timestamp("2200-01-01T01:00:00.000001999+01:00"), pandas.Series([1]).gt(0).iloc[0]
@@ -306,6 +318,7 @@ def test_values_from_pandas_are_arguments(bolt_client: Client) -> None:
         bolt_client.get_statement(expiry)
 
 
+@pytest.mark.long
 def test_an_empty_result_has_its_columns(bolt_client: Client) -> None:
     pytest.importorskip("pandas")
     client, book = bolt_client, bolt_client.get_book("DLTA")
@@ -316,6 +329,7 @@ def test_an_empty_result_has_its_columns(bolt_client: Client) -> None:
     assert "headline" in to_frame(client.list_news())
 
 
+@pytest.mark.long
 async def test_one_address_can_follow_500_books(url: str) -> None:
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http, AsyncClient(url, "acme") as last:
         sockets = [await http.ws_connect(f"{url}/api/v1/stream") for _ in range(499)]
@@ -323,6 +337,7 @@ async def test_one_address_can_follow_500_books(url: str) -> None:
         await asyncio.gather(*(socket.close() for socket in sockets))
 
 
+@pytest.mark.long
 async def test_a_rejected_token_does_not_decide_a_lost_attempt(venue: RunningVenue) -> None:
     connections = count()
 
@@ -359,6 +374,7 @@ async def test_a_throttled_retry_does_not_decide_a_lost_attempt() -> None:
                 await client.replace("sym-1-1", quantity=5)
 
 
+@pytest.mark.long
 def test_the_market_maker_quotes_against_its_position(url: str, bolt_client: Client) -> None:
     def read_quotes() -> list[str]:
         book = bolt_client.get_book("ALFA")
@@ -377,6 +393,7 @@ def test_the_market_maker_quotes_against_its_position(url: str, bolt_client: Cli
     wait_for(read_quotes, [])
 
 
+@pytest.mark.long
 def test_the_market_maker_quotes_a_contract_and_the_book_shows_its_result(venue: RunningVenue, url: str) -> None:
     terms = "--tick 0.01 --lot 1 --largest-order 100 --cash-settled --max-price 1 --closes-at 2199-01-01T00:00:00Z"
     assert admin(venue, "instrument", "add", "RAIN", *terms.split())[0] == 0
@@ -402,6 +419,7 @@ def test_the_market_maker_quotes_a_contract_and_the_book_shows_its_result(venue:
     assert book.settles_at < book.closes_at
 
 
+@pytest.mark.long
 def test_the_default_limit_of_fills_is_reported_once(
     url: str, bolt_client: Client, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

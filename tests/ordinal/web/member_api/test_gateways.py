@@ -200,6 +200,7 @@ async def tunnelled(cluster: VenueConfig, directory: Path) -> AsyncIterator[tupl
         yield running, await stack.enter_async_context(probing(gateways))
 
 
+@pytest.mark.long
 async def test_a_tunnel_keeps_the_order_of_messages_while_the_gateway_does_not_read(
     cluster: VenueConfig, tmp_path: Path
 ) -> None:
@@ -219,6 +220,7 @@ async def test_a_tunnel_keeps_the_order_of_messages_while_the_gateway_does_not_r
         assert link.writer.is_closing()
 
 
+@pytest.mark.long
 async def test_another_nats_user_cannot_pose_as_a_monitor(cluster: VenueConfig, tmp_path: Path) -> None:
     address = peer_config(cluster, tmp_path, OBSERVER).jetstream
     async with tunnelled(cluster, tmp_path) as (running, _), open_relay(address, OBSERVER) as relay:

@@ -17,6 +17,8 @@ from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S, until
 
+pytestmark = pytest.mark.long
+
 
 def select(document: Json, *keys: str) -> tuple[object, ...]:
     return tuple(document[key] for key in keys)

@@ -15,6 +15,8 @@ from tests.kit.operations import administer
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 async def operator(venue: RunningVenue) -> AsyncIterator[AdminClient]:

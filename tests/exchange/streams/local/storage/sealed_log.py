@@ -12,7 +12,7 @@ from ordinal.exchange.streams.retention import Retention
 from tests.kit.local_streams import client, open_log, sequencer
 from tests.kit.waiting import until
 
-LIMITS = StreamLimits(segment_bytes=3 * CHUNK_BYTES, recent_bytes=CHUNK_BYTES)
+LIMITS = StreamLimits(segment_bytes=3 * CHUNK_BYTES, recent_bytes=CHUNK_BYTES, level_interval_ms=1)
 SEALED = 3
 """The number of segments that `write` seals. It also starts one more."""
 

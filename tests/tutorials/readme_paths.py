@@ -1,0 +1,103 @@
+"""Each path of README.md, followed with the page's own commands until it has done its job. None needs a browser."""
+
+import asyncio
+import csv
+import re
+import tomllib
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from ordinal import Client
+from tests.kit.fix_client import FixClient, values
+from tests.kit.guide import Guide, Terminal
+from tests.kit.ports import HOST, HTTP_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS, free_port_base
+from tests.kit.running_venue import call
+from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
+
+
+@contextmanager
+def _serve_beside_demo(terminal: Terminal, commands: str) -> Iterator[tuple[int, str]]:
+    """Keep the last of the commands running, on free ports. Yield its port base and its greeting."""
+    *preparation, command = commands.splitlines()
+    terminal.run("\n".join(preparation))
+    base = free_port_base(PORT_OFFSETS)
+    with terminal.keep_running(re.sub(r"(?<=--port-base )\d+", str(base), command)) as greeting:
+        yield base, greeting
+
+
+def _enter_order(terminal: Terminal, port_base: int, order: str, session: str, password: str) -> str:
+    address = f"{HOST}:{port_base + ORDER_ENTRY_OFFSET}"
+    return terminal.run(f"echo '{order}' | ordinal client {address} --session {session} --password={password}")
+
+
+def try_fix_client(guide: Guide, terminal: Terminal) -> None:
+    with _serve_beside_demo(terminal, *guide.take("Test a FIX client")) as (base, greeting):
+        assert "FIX order entry" in greeting
+        with ThreadPoolExecutor(1) as thread:  # the caller may have an event loop
+            reports = thread.submit(asyncio.run, _buy_anything(base + ORDER_ENTRY_OFFSET)).result()
+        assert (values(reports, 39), values(reports, 32), values(reports, 31)) == (["0", "2"], ["5"], ["7"])
+
+
+async def _buy_anything(port: int) -> list[str]:
+    client = await FixClient.connect(port, "MY-OMS")
+    client.target = "MY-BROKER"
+    await client.log_on("98=0|108=30|554=any password|")
+    await client.frames(1)
+    await client.order("FIRST", "buy 5 ANYTHING 7")
+    return [*await client.frames(2), *await client.log_off()]
+
+
+def run_class(guide: Guide, terminal: Terminal) -> None:
+    [command] = guide.take("Run a class")
+    with _serve_beside_demo(terminal, f"{command.strip()} --host {HOST}") as (base, greeting):
+        url = f"http://{HOST}:{base + HTTP_OFFSET}"
+        teacher, code = re.findall(r"#token=(\S+)", greeting)[0], re.findall(r"join code: (\S+)", greeting)[0]
+        with Client.join(url, code, "Ada") as ada:
+            assert call(f"{url}/api/v1/game/start", teacher, {"round": 1})[0] == 200
+            wait_until(lambda: ada.buy("BEANS-1", 1, 99, time_in_force="ioc").status == "filled")
+        assert call(f"{url}/api/v1/game/end", teacher, {"round": 1})[0] == 200
+        request = urllib.request.Request(f"{url}/api/v1/game/results.csv", None, {"Authorization": f"Bearer {teacher}"})
+        with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
+            grades = csv.DictReader(response.read().decode("utf-8-sig").splitlines())
+        assert [(row["name"], row["volume"]) for row in grades] == [("Ada", "1")]
+
+
+def write_bot(guide: Guide, terminal: Terminal) -> None:
+    with Client(terminal.move_ports("http://127.0.0.1:9080")) as public:  # a reader is slower than the bots
+        wait_until(lambda: public.list_trades("GAMA") and public.get_book("GAMA").asks)
+    [bot] = guide.take("Write a bot", "python")
+    assert terminal.run(f"python - <<'END'\n{bot}END").startswith("filled 18")
+
+
+def run_venue(guide: Guide, terminal: Terminal) -> None:
+    with _serve_beside_demo(terminal, *guide.take("Run a venue")) as (base, greeting):
+        assert "venue is open" in greeting
+        passwords = tomllib.loads((terminal.directory / "my-venue" / "passwords.toml").read_text())["passwords"]
+        assert "accepted: " in _enter_order(terminal, base, "sell BTC/USD 0.1 @ 60000", "ACME-1", passwords["ACME-1"])
+        assert "traded: " in _enter_order(terminal, base, "buy BTC/USD 0.1 @ 60000", "BOLT-1", passwords["BOLT-1"])
+
+
+def book_drop_copy(guide: Guide, terminal: Terminal) -> None:
+    """ALFA has no bots, so the trade is the only one in it."""
+
+    def read_positions() -> list[str]:
+        output = terminal.run("ordinal dropcopy positions config/dropcopy.toml || true")
+        return [" ".join(line.split()) for line in output.splitlines() if " ALFA " in line]
+
+    config = terminal.directory / "config" / "dropcopy.toml"
+    terminal.save("config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}"))
+    with terminal.keep_running(*guide.take("Book a drop copy"), ready=""):
+        _enter_order(terminal, terminal.port_base, "sell ALFA 40 @ 10.50", "ACME-1", "demo")
+        _enter_order(terminal, terminal.port_base, "buy ALFA 40 @ 10.50", "BOLT-1", "demo")
+        wait_for(read_positions, ["ACME ALFA -40 10.5 0 0"])
+        terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
+
+
+def audit_demo(guide: Guide, terminal: Terminal) -> None:
+    assert "no difference" in terminal.run(*guide.take("Understand the design"))
+
+
+PATHS = (try_fix_client, run_class, write_bot, run_venue, book_drop_copy, audit_demo)
+"""In the README's order. Each needs a terminal in whose directory the demo runs."""

@@ -1,0 +1,35 @@
+"""The README's paths work from end to end. These are the only tests of `make test` that start servers.
+
+`test_front_pages.py` follows the same paths in a fresh installation, and adds the browser.
+"""
+
+import shutil
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tests.kit.guide import Guide, Terminal
+from tests.kit.running_venue import http, wait_until_healthy
+from tests.tidy.sources import ROOT
+from tests.tutorials.readme_paths import PATHS
+
+
+@pytest.fixture(scope="module")
+def terminal(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
+    """A terminal beside the demo, which runs with the last command of `make run`."""
+    terminal = Terminal(tmp_path_factory.mktemp("reader"))
+    shutil.copytree(ROOT / "config", terminal.directory / "config", ignore=shutil.ignore_patterns("data"))
+    with terminal.serve("ordinal run config/demo.toml --bots"):
+        yield terminal
+
+
+def test_demo_is_healthy_and_serves_its_console(terminal: Terminal) -> None:
+    port = int(terminal.move_ports("9080"))
+    wait_until_healthy(port)
+    status, page = http(port, "/")
+    assert (status, "<title>Ordinal" in page) == (200, True)
+
+
+@pytest.mark.parametrize("follow_path", PATHS)
+def test_path_works(follow_path: Callable[[Guide, Terminal], None], terminal: Terminal) -> None:
+    follow_path(Guide("README.md"), terminal)
