@@ -13,7 +13,8 @@ RUN python3 -m venv /opt/ordinal \
     && install --directory --owner ordinal --mode 0700 /data
 
 ENV PATH=/opt/ordinal/bin:$PATH
-USER ordinal
+# A number, because Kubernetes cannot check a name for `runAsNonRoot`.
+USER 10001
 # Commands find venue.toml in the working directory. The default data directory of /config/NAME.toml is /data/NAME.
 WORKDIR /config
 VOLUME /data

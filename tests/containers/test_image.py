@@ -60,7 +60,7 @@ def test_default_command_runs_a_live_market_and_continues_after_a_stop(image: Im
     with Containers(image, {"venue": {}}, tmp_path) as containers:
         containers.start("venue")
         containers.wait_until_healthy("venue")
-        assert (image.config["User"], containers.execute("venue", "id", "-un").stdout) == ("ordinal", "ordinal\n")
+        assert (image.config["User"], containers.execute("venue", "id", "-un").stdout) == ("10001", "ordinal\n")
         check_live_market(containers, "venue", "venue")
         assert containers.stop("venue") == 0
         containers.start("venue")
