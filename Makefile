@@ -17,6 +17,8 @@ INSTALLED_BENCH := $(VENV)/.installed-bench
 INSTALLED_MUTATION := $(VENV)/.installed-mutation
 INSTALLED_SITE := $(VENV)/.installed-site
 JSPUREFIX := build/jspurefix/.installed
+# deno.jsonc has its settings. The cache would otherwise be in the home directory.
+DENO := DENO_DIR=build/deno DENO_NO_UPDATE_CHECK=1 DENO_NO_PACKAGE_JSON=1 $(BIN)/deno
 BASE_IMAGE := build/base-image
 NEWEST := python3.15
 # Followed by the number of workers. tests/conftest.py groups the tests.
@@ -51,6 +53,9 @@ check: $(INSTALLED_TEST)
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache --no-logo
+	$(DENO) lint --quiet
+	$(DENO) check --quiet ordinal
+	$(DENO) check --quiet tests
 
 # The static checks, the tests in memory, and each path of the README. It installs nothing outside this directory.
 # Three workers keep two cores busy, because many tests wait for a timer or a disk.

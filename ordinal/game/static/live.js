@@ -34,7 +34,9 @@ export class LiveGame {
   #accepted = 0;
 
   constructor(path, onChange, signal) {
-    Object.assign(this, { path, onChange, signal });
+    this.path = path;
+    this.onChange = onChange;
+    this.signal = signal;
     let shown;
     const timer = setInterval(() => {
       const [before, now] = [shown, `${this.isLive} ${this.seconds}`];
@@ -98,7 +100,9 @@ export class LiveMarket {
   #loaded = {};
 
   constructor(symbol, onChange, signal) {
-    Object.assign(this, { symbol, onChange, signal });
+    this.symbol = symbol;
+    this.onChange = onChange;
+    this.signal = signal;
     subscribe(symbol, DEPTH, (feed) => this.#receive(feed), signal);
   }
 

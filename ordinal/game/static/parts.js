@@ -121,7 +121,7 @@ export function sentence({ message }) {
 }
 
 /** Ask before `run` is called. The dialog stays open with the message of an ApiError. */
-export function confirmAction({ title, effect, verb, isDangerous = true, fields }, run) {
+export function confirmAction({ title, effect = null, verb, isDangerous = true, fields = null }, run) {
   const [button, problem] = [
     el(`button.primary.${isDangerous ? "danger" : ""}`, verb),
     el("p.down", { role: "alert" }),

@@ -53,7 +53,9 @@ export class PlayerScreen {
 
   /** `callbacks` has onReady, onRefused for a token that is not a player's, and onLeave. */
   constructor(root, callbacks, signal) {
-    Object.assign(this, { root, callbacks, signal });
+    this.root = root;
+    this.callbacks = callbacks;
+    this.signal = signal;
     const { header, contract, news, standing, welcome, interlude } = this.#parts;
     this.#chart = new PriceChart(signal);
     this.#panel = new TradingPanel();

@@ -75,7 +75,8 @@ class TeacherScreen {
   #node;
 
   constructor(onRefused, signal) {
-    Object.assign(this, { onRefused, signal });
+    this.onRefused = onRefused;
+    this.signal = signal;
     const parts = this.#parts;
     this.#results = new ResultsView(signal);
     this.#desk = el(

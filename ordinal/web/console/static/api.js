@@ -21,7 +21,8 @@ export class ApiError extends Error {
 
   constructor(status, code, message) {
     super(message);
-    Object.assign(this, { status, code });
+    this.status = status;
+    this.code = code;
   }
 
   /** Whether the venue has rejected the request. Otherwise it, or an earlier attempt, may have taken effect. */

@@ -50,7 +50,8 @@ function route() {
   const name = VIEWS.has(path) ? path : "market";
   document.title = `${toLabel(name)} · Ordinal`;
   const section = name === "messages" ? "#/sessions" : `#/${name}`;
-  for (const link of document.querySelectorAll(".top nav a")) link.ariaCurrent = link.hash === section ? "page" : null;
+  const links = document.querySelector(".top nav").getElementsByTagName("a");
+  for (const link of links) link.ariaCurrent = link.hash === section ? "page" : null;
   const hadFocus = main.contains(document.activeElement);
   VIEWS.get(name)(openView(name), new URLSearchParams(query), view.signal);
   if (hadFocus && !main.contains(document.activeElement)) main.focus({ preventScroll: true });

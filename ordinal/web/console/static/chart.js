@@ -111,7 +111,7 @@ export class Chart {
           side: 1,
           size: () => this.#axisPx,
           space: 40,
-          incrs: () => TICK_STEPS.map((ticks) => Number((ticks * this.#tick).toFixed(decimalsOf(this.#tick)))),
+          incrs: () => TICK_STEPS.map((ticks) => Number((ticks * Number(this.#tick)).toFixed(decimalsOf(this.#tick)))),
           values: (plot, prices) => prices.map((price) => this.#priceLabel(plot, price)),
         },
       ],
@@ -142,7 +142,7 @@ export class Chart {
     if (!this.#candles.length) return [null, null];
     const low = Math.min(...this.#candles.map((candle) => candle.low));
     const high = Math.max(...this.#candles.map((candle) => candle.high));
-    const [middle, span] = [(low + high) / 2, Math.max(high - low, 10 * this.#tick)];
+    const [middle, span] = [(low + high) / 2, Math.max(high - low, 10 * Number(this.#tick))];
     return [middle - 0.9 * span, middle + 0.6 * span];
   }
 

@@ -184,9 +184,9 @@ export function addInstrument(listed, findUnready) {
       field("Quote asset", quote),
       input("partition", "Partition", { placeholder: "sym-1" }),
     ],
-    async run({ symbol, cash_settled, closes_at, why, ...keys }, call) {
+    async run({ symbol, cash_settled, closes_at, why: _why, ...keys }, call) {
       const closing = closes_at && new Date(closes_at);
-      if (closing && !(closing > Date.now()))
+      if (closing && !(closing > new Date()))
         throw new ApiError(400, "invalid_request", "Trading ends: choose a time in the future, or none.");
       if (cash_settled && !symbol.includes("/")) keys.quote ||= contractAsset;
       const body = omitEmpty({ ...keys, cash_settled: Boolean(cash_settled), closes_at: closing && closing.toJSON() });

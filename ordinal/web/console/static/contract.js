@@ -16,7 +16,7 @@ export function moment(time) {
 }
 
 function isPastClosingTime({ status: phase, closes_at }) {
-  return phase === "closed" && closes_at != null && new Date(closes_at) <= Date.now();
+  return phase === "closed" && closes_at != null && new Date(closes_at) <= new Date();
 }
 
 /** Return why trading has stopped, and the description and the terms that an instrument has. Most have none. */

@@ -50,7 +50,8 @@ export function confirmCommand({ title, effect, verb, isDangerous, fields, hasRe
 
   async function submit() {
     if (button.ariaDisabled === "true") return;
-    if (!inputs.disabled) values = Object.fromEntries([...new FormData(body)].map(([key, text]) => [key, text.trim()]));
+    const entered = [...new FormData(body)].map(([key, text]) => [key, String(text).trim()]);
+    if (!inputs.disabled) values = Object.fromEntries(entered);
     [button.ariaDisabled, inputs.disabled] = ["true", true];
     patch(problem);
     try {

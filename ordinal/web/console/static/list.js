@@ -11,7 +11,10 @@ const PAGE_SIZE = 50;
  * Return {node, body, refresh} of a panel. `load({search, offset, limit})` returns {total, content}.
  * The list is reloaded every `intervalMs`, if that is given. `extras` go in the panel's heading.
  */
-export function pagedList({ name, title, searchLabel, search = "", load, intervalMs, extras, empty }, signal) {
+export function pagedList(
+  { name, title, searchLabel, search = "", load, intervalMs = null, extras = null, empty = null },
+  signal,
+) {
   const [input, body, footer] = [searchBox(searchLabel, search), scroller(notice("Loading…")), el("footer.pager")];
   let wanted = { search, offset: 0, limit: PAGE_SIZE };
 

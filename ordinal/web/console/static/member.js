@@ -38,7 +38,8 @@ export class Member extends EventTarget {
   /** Without `isValued`, it does not request the positions and PnL. */
   constructor(signal, { isValued = true } = {}) {
     super();
-    [this.#signal, this.isValued] = [signal, isValued];
+    this.#signal = signal;
+    this.isValued = isValued;
     if (memberToken.get()) this.#follow();
   }
 

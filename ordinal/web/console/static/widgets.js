@@ -64,7 +64,7 @@ export function errorNotice(error) {
  * A table. A column is [heading, row => content, classes]. If `kind` is "cards", a phone shows each row as a card,
  * without the cells that are empty or have the class "minor". `keyOf` returns a row's key for `patch`.
  */
-export function table(columns, rows, kind = "", keyOf = () => null) {
+export function table(columns, rows, kind = "", keyOf = (_row) => null) {
   const cell = (heading, content, classes = "") =>
     el(`td.${classes}.${content == null ? "minor" : ""}`, { "data-label": heading }, content ?? "–");
   const cells = (row) => columns.map(([heading, content, classes]) => cell(heading, content(row), classes));

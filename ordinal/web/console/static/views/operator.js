@@ -114,7 +114,7 @@ function showInstruments(signal) {
 
 function describeNext({ announced_price, settles_at, closes_at }) {
   if (announced_price != null) return [`Pays ${grouped(announced_price)} on `, moment(settles_at)];
-  return closes_at && [new Date(closes_at) > Date.now() ? "Closes on " : "Closed on ", moment(closes_at)];
+  return closes_at && [new Date(closes_at) > new Date() ? "Closes on " : "Closed on ", moment(closes_at)];
 }
 
 /** An operator needs the participant's own name too, because commands take that one. */
