@@ -13,7 +13,7 @@ import msgspec
 
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.loss import check_local_engine
-from ordinal.config.loader import load_venue
+from ordinal.config.loader import load_venue, locate_credentials, parse_toml
 from ordinal.config.process_plan import sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, ConfigErrors, UnreachableError, UsageError
@@ -188,9 +188,11 @@ def _create_directory(backup: Path) -> None:
 
 def _write_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> tuple[Manifest, AuditReport]:
     (backup / CONFIG_DIR).mkdir(mode=0o700)
-    for file in filter(None, (venue.file, venue.credentials_file)):
-        copy_file(file, backup / CONFIG_DIR / file.name)
     config = f"{CONFIG_DIR}/{venue.file.name}"
+    copy_file(venue.file, backup / config)
+    if venue.credentials_file is not None:  # the original may be named after the target of a linked config
+        expected = locate_credentials(backup / config, parse_toml(backup / config).get("venue", {}))
+        copy_file(venue.credentials_file, backup / CONFIG_DIR / expected.name)
     copied_venue = load_venue(backup / config, is_backup=True)  # the audit must need nothing but the backup
     copy_logs(data_dir, backup, time.time_ns)
     log = read_log(observer_config(copied_venue, backup))

@@ -80,4 +80,11 @@ def warn_if_readable(path: Path, contents: str) -> None:
         mode = stat.S_IMODE(path.stat().st_mode)
         if mode & stat.S_IROTH and all(parent.stat().st_mode & stat.S_IXOTH for parent in path.resolve().parents):
             problem = f"has {contents}, and every user can read it (mode {mode:04o})"
-            print(f"warning: {path}: {problem}; run chmod 600 {path}", file=sys.stderr)
+            print(f"warning: {path}: {problem}; {advise_private_mode(path)}", file=sys.stderr)
+
+
+def advise_private_mode(path: Path) -> str:
+    """Return the remedy for a file that other users can access. Raises OSError."""
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        return "it is mounted read-only, so change the mode at its source (in Kubernetes, set defaultMode: 0440)"
+    return f"run chmod 600 {path}"

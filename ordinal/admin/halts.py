@@ -7,8 +7,8 @@ from pathlib import Path
 
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
 from ordinal.admin.stream_summary import StreamSummary
-from ordinal.config.process_plan import default_data_dir
 from ordinal.config.venue import Venue
+from ordinal.config_paths import place_data_dir
 from ordinal.errors import UnreachableError
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.platform.epochs import RecordsLost
@@ -56,7 +56,7 @@ async def _fetch_phases(peer: OperatorPeer, partition: str) -> dict[str, str]:
 def explain_halt(venue: Venue, data_dir: Path, symbol: str) -> str:
     """Return the end of the error for an action that needs a halt, with the command to run."""
     command = ["ordinal", "admin", str(venue.file), "instrument", "halt", symbol]
-    if data_dir != default_data_dir(venue.file):
+    if data_dir != place_data_dir(venue.file):
         command += ["--data", str(data_dir)]
     return f"needs a halt and cancels its resting orders; first run: {shlex.join(command)}"
 

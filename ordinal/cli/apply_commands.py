@@ -2,9 +2,11 @@
 
 import csv
 import json
+import os
 import re
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -17,15 +19,17 @@ from ordinal.cli.parameters import Config, Data, Json, PortBase
 from ordinal.client.admin_messages import Apply, Keys
 from ordinal.config.deployment import load_deployment, resolve_deployment
 from ordinal.config.loader import (
+    JETSTREAM_FILES,
     TABLES,
     apply_venue_defaults,
     check_not_world_writable,
-    default_credentials_file,
     load_venue,
+    locate_credentials,
     parse_toml,
 )
 from ordinal.config.process_plan import default_data_dir
-from ordinal.config.tables import VenueTable
+from ordinal.config.tables import TlsTable, VenueTable
+from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors, UsageError
 from ordinal.exchange.records.tables import InvalidKeysError, Table, list_keys, read_row
 from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session
@@ -125,22 +129,32 @@ def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:
     except ConfigError:  # the service reports invalid entities, and the next start everything else
         return None
     settings = _START_TABLES | _START_KEYS
-    return [key for key, name in settings.items() if getattr(venue, name) != getattr(running.venue, name)]
+    venue, started = _resolve_files(venue), _resolve_files(running.venue)
+    return [key for key, name in settings.items() if getattr(venue, name) != getattr(started, name)]
+
+
+def _resolve_files(venue: Venue) -> Venue:
+    """Follow the links in the paths of the PEM files, which depend on the name by which the config was given."""
+
+    def resolve(table: object, keys: Iterable[str]) -> dict[str, str]:
+        return {key: os.path.realpath(path) for key in keys if (path := getattr(table, key)) is not None}
+
+    tls, jetstream = venue.tls, venue.jetstream
+    if tls is not None:
+        tls = replace(tls, **resolve(tls, list_keys(TlsTable)))
+    if jetstream is not None:
+        jetstream = msgspec.structs.replace(jetstream, **resolve(jetstream, JETSTREAM_FILES))
+    return replace(venue, tls=tls, jetstream=jetstream)
 
 
 def _list_start_tables(config: Path) -> list[str]:
     """Return the tables of a config and its credentials file that only a start reads."""
     text = parse_toml(config)
-    credentials_file = _find_credentials(config, text.get("venue", {}))
+    credentials_file = locate_credentials(config, text.get("venue", {}))
     names = list(text)
     if credentials_file.exists():
         names += parse_toml(credentials_file)
     return [name for name in names if name not in (*_ENTITY_TABLES, "venue", "schedule", "passwords")]
-
-
-def _find_credentials(config: Path, settings: Keys) -> Path:
-    file, named = config.resolve(), settings.get("credentials")
-    return file.parent / str(named) if named else default_credentials_file(file)
 
 
 def _read_config(config: Path, prune: bool) -> Keys:
@@ -156,7 +170,7 @@ def _read_config(config: Path, prune: bool) -> Keys:
         errors.add(name, f"no such table; allowed: {', '.join(TABLES)}")
     for key in (key for key in settings if key not in (*list_keys(VenueTable), *_CALENDAR_KEYS)):
         errors.add(f"venue.{key}", f"no such key; allowed: {', '.join(list_keys(VenueTable))}")
-    credentials_file = _find_credentials(config, settings)
+    credentials_file = locate_credentials(config, settings)
     check_not_world_writable(credentials_file, errors)
     credentials = parse_toml(credentials_file) if credentials_file.exists() else {}
     errors.raise_if_any()

@@ -9,7 +9,7 @@ import typer
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir
 from ordinal.config.venue import Venue
-from ordinal.errors import ConfigError
+from ordinal.errors import UsageError
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading import clock, operator_commands, reference_data, trade_tape
@@ -28,12 +28,12 @@ def _from_config(names: Callable[[Venue, Path, str], Iterable[str]]) -> Complete
         # While an option lacks its value, nothing is parsed and the raw words are in ctx.args.
         given = _merged_params(ctx)
         words = ctx.args or [str(given[name]) for name in ("config", "partition") if given.get(name)]
+        data = dict(pairwise(words)).get("--data") or given.get("data")
         try:
             venue = load_venue(Path(words[0]))
-        except (ConfigError, IndexError):
+            data_dir = Path(str(data)) if data else default_data_dir(venue.file)
+        except (UsageError, IndexError):
             return []
-        data = dict(pairwise(words)).get("--data") or given.get("data")
-        data_dir = Path(str(data)) if data else default_data_dir(venue.file)
         return [name for name in names(venue, data_dir, "".join(words[1:2])) if name.startswith(incomplete)]
 
     return complete

@@ -250,7 +250,7 @@ def demo(
     elif (name := load_venue(DEFAULT_CONFIG).name) != _VENUE_NAME:
         remedy = "run ordinal demo in an empty directory"
         raise UsageError(f'{DEFAULT_CONFIG}: is the venue "{name}", not the demo; {remedy}')
-    path = shlex.quote(str(DEFAULT_CONFIG.resolve()))
+    path = shlex.quote(str(DEFAULT_CONFIG.absolute()))
     print(f"For other commands: export {CONFIG_VARIABLE}={path}", flush=True)
     run(DEFAULT_CONFIG, data, port_base, host, plain_tcp, allow_demo_credentials, bots=not no_bots)
 

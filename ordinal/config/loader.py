@@ -50,6 +50,7 @@ from ordinal.config.tables import (
     VenueTable,
 )
 from ordinal.config.venue import BOTS, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
+from ordinal.config_paths import AmbiguousPathError, Placement, locate, place_relative
 from ordinal.errors import ConfigError, ConfigErrors
 from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.process_config import AUDITOR, CLOCK, INDEXER, Role, list_services
@@ -70,10 +71,13 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.tls import TlsEntry, server_context
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
+from ordinal.files import advise_private_mode
 from ordinal.gateway.http.tokens import Tokens
 from ordinal.gateway.sessions.credentials import find_hash_problem
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
+JETSTREAM_FILES = ("authorities", "certificate", "key")
+"""The keys of `[jetstream]` that name a file."""
 _PAIR_KINDS = (*(spec.kind for spec in DECODERS), CLOCK)
 _TOKEN_KEYS = ("sha256", "role", "accounts", "participant", "shared_references")
 _SHA256 = re.compile(r"[0-9a-f]{64}")
@@ -90,8 +94,6 @@ def load_venue(
     config, and the TLS files need not exist.
     """
     text = parse_toml(file)
-    if file.is_symlink():  # a config must mean the same under every name, so its paths are relative to the target
-        file = file.resolve()
     errors = ConfigErrors(file)
     text = add_layout(text, errors)
     venue = _read_tables(text, errors)
@@ -114,7 +116,7 @@ def load_venue(
     check_durability(venue, errors)
     check_limits(venue.limits, errors)
     check_streams_tls(venue, errors)
-    credentials = _find_credentials(venue, settings.get("credentials"), errors)
+    credentials = _find_credentials(venue, settings, errors)
     if credentials is not None and is_backup:
         credentials = file.with_name(credentials.name)
     elif credentials is not None:
@@ -142,16 +144,28 @@ def default_credentials_file(config: Path) -> Path:
     return config.with_name(f"{config.stem}.credentials.toml")
 
 
-def _find_credentials(venue: Venue, configured: str | None, errors: ConfigErrors) -> Path | None:
+def locate_credentials(config: Path, settings: Mapping[str, Any]) -> Path:
+    """Return the credentials file of a config with these `[venue]` settings. It need not exist. Raises ConfigError."""
+    named = settings.get("credentials")
+    place: Placement = (lambda file: file.parent / str(named)) if named else default_credentials_file
+    return _locate(config, "venue.credentials", place)
+
+
+def _locate(config: Path, key: str, place: Placement) -> Path:
+    try:
+        return locate(config, place)
+    except AmbiguousPathError as error:
+        raise ConfigError(f"{config}: {key}: {error}") from error
+
+
+def _find_credentials(venue: Venue, settings: Mapping[str, Any], errors: ConfigErrors) -> Path | None:
     """Return the path of the credentials file, or None if there is none. Record an error if the venue needs one."""
-    if configured:
-        return venue.file.parent / configured
-    default = default_credentials_file(venue.file)
-    if os.path.lexists(default):
-        return default
+    file = locate_credentials(venue.file, settings)
+    if settings.get("credentials") or os.path.lexists(file):
+        return file
     if venue.jetstream or venue.sessions:
         remedy = 'create it with a [passwords] table of SESSION = "HASH" lines (ordinal hash-password makes a hash)'
-        errors.add("venue.credentials", f"missing, and there is no {default.name}; {remedy}")
+        errors.add("venue.credentials", f"missing, and there is no {file.name}; {remedy}")
     return None
 
 
@@ -159,9 +173,8 @@ def check_not_world_writable(credentials: Path, errors: ConfigErrors) -> None:
     """Record an error if any user could change the credentials file."""
     with suppress(OSError):  # reported when the file is read
         if (mode := stat.S_IMODE(credentials.stat().st_mode)) & stat.S_IWOTH:
-            errors.add(
-                "venue.credentials", f"the file is world-writable (mode {mode:04o}); run chmod 600 {credentials}"
-            )
+            problem = f"the file is world-writable (mode {mode:04o})"
+            errors.add("venue.credentials", f"{problem}; {advise_private_mode(credentials)}")
 
 
 def _with_system_partitions(venue: Venue) -> Venue:
@@ -270,7 +283,7 @@ def _read_jetstream(text: object, errors: ConfigErrors) -> JetStreamTable | None
     table = _read_table(JetStreamTable, text, JETSTREAM, errors)
     if table is None:
         return None
-    table = structs.replace(table, **_resolve_paths(table, ("authorities", "certificate", "key"), errors))
+    table = structs.replace(table, **_locate_files(table, JETSTREAM, JETSTREAM_FILES, errors))
     if table.authorities is not None:
         try:
             ssl.create_default_context(cafile=table.authorities)
@@ -289,7 +302,7 @@ def _read_tls(text: object, errors: ConfigErrors) -> TlsEntry | None:
     table = _read_table(TlsTable, text, "tls", errors)
     if table is None:
         return None
-    return TlsEntry(**_resolve_paths(table, list_keys(TlsTable), errors))
+    return TlsEntry(**_locate_files(table, "tls", list_keys(TlsTable), errors))
 
 
 def _check_tls_files(entry: TlsEntry, errors: ConfigErrors) -> None:
@@ -314,10 +327,13 @@ def _read_table(model: type[_Model], table: object, key: str, errors: ConfigErro
         return None
 
 
-def _resolve_paths(table: Table, keys: Iterable[str], errors: ConfigErrors) -> dict[str, str]:
-    """Return the absolute paths of those `keys` that are set."""
-    directory = Path(errors.file).parent.resolve()
-    return {key: str(directory / name) for key in keys if (name := getattr(table, key)) is not None}
+def _locate_files(table: Table, table_name: str, keys: Iterable[str], errors: ConfigErrors) -> dict[str, str]:
+    """Return the absolute paths of those `keys` that are set. Raises ConfigError."""
+    return {
+        key: str(_locate(Path(errors.file), f"{table_name}.{key}", place_relative(name)))
+        for key in keys
+        if (name := getattr(table, key)) is not None
+    }
 
 
 def _read_named(model: type[_Model], text: Mapping[str, Any], key: str, errors: ConfigErrors) -> dict[str, _Model]:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from ordinal.config.ports import PURPOSES
 from ordinal.config.venue import Process, Venue
+from ordinal.config_paths import AmbiguousPathError, locate, place_data_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.process_config import (
@@ -53,11 +54,12 @@ _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
 def default_data_dir(config: Path) -> Path:
     """Return the data directory to use without `--data`. It does not depend on the working directory.
 
-    It is `data/NAME` next to the config `NAME.toml`, or next to the config's directory if that is named `config`.
+    Raises UsageError if the config is a link, and both it and its target have one.
     """
-    file = config.resolve()
-    root = file.parent.parent if file.parent.name == "config" else file.parent
-    return root / "data" / file.stem
+    try:
+        return locate(config, place_data_dir)
+    except AmbiguousPathError as error:
+        raise UsageError(f"{config}: data directory: {error}, or choose one with --data") from error
 
 
 def nats_store_dir(data_dir: Path) -> Path:

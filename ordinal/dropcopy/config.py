@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, Self, get_args
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 from zoneinfo import ZoneInfo
 
 from pydantic import (
@@ -28,6 +28,14 @@ from pydantic import (
     model_validator,
 )
 
+from ordinal.config_paths import (
+    AmbiguousPathError,
+    Placement,
+    locate,
+    place_data_dir,
+    place_relative,
+    warn_if_beside_target,
+)
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.gateway.fix.codec.messages import ROUTING_TAGS
 from ordinal.gateway.fix.dictionary.tags import Tag
@@ -108,7 +116,16 @@ def _parse_address(value: object) -> Address:
 
 
 def _resolve_file(path: Path, info: ValidationInfo) -> Path:
-    return Path(info.context or "") / path
+    return path if info.context is None else locate(info.context, place_relative(path))
+
+
+def _resolve_output(path: Path, info: ValidationInfo) -> Path:
+    return path if info.context is None else _locate_data(info.context, place_relative(path))
+
+
+def _locate_data(config: Path, place: Placement) -> Path:
+    warn_if_beside_target(config, place)
+    return locate(config, place)
 
 
 def _wrap_in_list(value: object) -> object:
@@ -117,7 +134,8 @@ def _wrap_in_list(value: object) -> object:
 
 HostPort = Annotated[Address, BeforeValidator(_parse_address)]
 File = Annotated[Path, AfterValidator(_resolve_file)]
-"""A file or directory, relative to the config's directory."""
+"""A file to read, relative to the config's directory."""
+OutputDirectory = Annotated[Path, AfterValidator(_resolve_output)]
 Name = Annotated[str, Field(pattern=r"^[ -~]+$")]
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 FixFields = dict[Annotated[int, Field(gt=0)], Annotated[Name, Field(coerce_numbers_to_str=True)]]
@@ -361,7 +379,7 @@ class Booking(StrictTable):
 class Reporting(StrictTable):
     """`[reporting]`: enables the Parquet copy."""
 
-    directory: File
+    directory: OutputDirectory
 
 
 class Monitoring(StrictTable):
@@ -411,9 +429,13 @@ def load_config(file: Path, overrides: Mapping[str, Any] | None = None) -> DropC
     Paths in the file are relative to it, and a database in `overrides` is relative to the working directory.
     Raises InvalidInputError with one line per problem, naming the file, the key and what is allowed.
     """
-    tables, target = _read(file), file.resolve()
-    tables["database"] = _locate_database(tables.get("database"), target)
-    tables = _merge({"profile": {"name": "generic"}}, tables, overrides or {})
+    tables, overrides = _read(file), overrides or {}
+    if overrides.get("database") is None:
+        try:
+            tables["database"] = _locate_database(tables.get("database"), file)
+        except AmbiguousPathError as error:
+            raise InvalidInputError(f"{file}: database: {error}, or choose one with --db") from error
+    tables = _merge({"profile": {"name": "generic"}}, tables, overrides)
     if not isinstance(tables["profile"], dict):
         raise InvalidInputError(f'{file}: profile: not a table; allowed: [profile] with name = "..."')
     name, names = tables["profile"]["name"], sorted(path.stem for path in _PROFILES.glob("*.toml"))
@@ -421,18 +443,18 @@ def load_config(file: Path, overrides: Mapping[str, Any] | None = None) -> DropC
         raise InvalidInputError(f"{file}: profile.name: {name!r} is not allowed; allowed: {', '.join(names)}")
     tables["profile"] = _merge(_read(_PROFILES / "generic.toml"), _read(_PROFILES / f"{name}.toml"), tables["profile"])
     try:
-        return DropCopyConfig.model_validate(tables, context=target.parent)
+        return DropCopyConfig.model_validate(tables, context=file)
     except ValidationError as error:
         raise InvalidInputError("\n".join(f"{file}: {_describe(problem)}" for problem in error.errors())) from None
 
 
 def _locate_database(url: object, file: Path) -> object:
     """Return the default database, or the configured one with a relative SQLite path made absolute."""
-    if url is None:  # the same rule as for a venue's data directory
-        root = file.parent.parent if file.parent.name == "config" else file.parent
-        return _SQLITE + quote(bytes(root / "data" / file.stem / "dropcopy.db"))
+    if url is None:
+        return _SQLITE + quote(bytes(_locate_data(file, lambda config: place_data_dir(config) / "dropcopy.db")))
     if isinstance(url, str) and _RELATIVE_SQLITE.match(url):
-        return f"{_SQLITE}{quote(bytes(file.parent))}/{url.removeprefix(_SQLITE)}"
+        name, mark, query = url.removeprefix(_SQLITE).partition("?")
+        return _SQLITE + quote(bytes(_locate_data(file, place_relative(unquote(name))))) + mark + query
     return url
 
 
