@@ -155,14 +155,14 @@ def test_venue_does_not_run_in_a_backup(ordinal: Command) -> None:
     assert ordinal("run", "backup/config/venue.toml") == (2, f"--data {Path.cwd()}/backup/data/venue: {error}")
 
 
-def test_backup_and_restore_follow_a_link_to_the_config(ordinal: Command, tmp_path: Path) -> None:
+def test_backup_of_a_linked_config_has_the_credentials_from_beside_its_target(ordinal: Command, tmp_path: Path) -> None:
     write_demo(tmp_path / "real", ('credentials = "demo.credentials.toml"', ""))
     Path("real/demo.credentials.toml").rename("real/venue.credentials.toml")
     Path("link.toml").symlink_to("real/venue.toml")
     assert ordinal("restore", "link.toml", "backup")[0] == 0
-    assert Path("real/data/venue", SEGMENT).is_file()
+    assert Path("data/link", SEGMENT).is_file()
     assert ordinal("backup", "link.toml", "second")[0] == 0
-    assert sorted(file.name for file in Path("second/config").iterdir()) == ["venue.credentials.toml", "venue.toml"]
+    assert sorted(file.name for file in Path("second/config").iterdir()) == ["link.credentials.toml", "link.toml"]
 
 
 def test_restore_overwrites_no_log(ordinal: Command, tmp_path: Path) -> None:

@@ -30,7 +30,7 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ("acme/other.toml", "acme/data/other"),
         ("acme/config/venue.toml", "acme/data/venue"),
         ("acme/config/../venue.toml", "acme/data/venue"),
-        ("link.toml", "acme/data/venue"),
+        ("link.toml", "data/link"),
         ("linked/venue.toml", "acme/data/venue"),
     ],
 )

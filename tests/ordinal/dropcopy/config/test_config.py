@@ -35,11 +35,46 @@ def test_paths_are_relative_to_the_config(file, configured, override, expected, 
     target.parent.mkdir(parents=True)
     database = f'database = "{configured.format(tmp_path=tmp_path)}"\n' if configured else ""
     target.write_text(database + CONFIG.read_text() + '[reporting]\ndirectory = "copy"\n')
-    (tmp_path / "link.toml").symlink_to(file)
-    for name in (target, tmp_path / "link.toml"):
-        config = load_config(name, {"database": override})
+    config = load_config(target, {"database": override})
+    with closing(Database(config.database)) as opened:
+        assert (opened.file, config.reporting.directory) == (tmp_path / expected, target.with_name("copy"))
+
+
+@pytest.mark.parametrize(
+    ("setting", "own", "former"),
+    [
+        ("", "data/link/dropcopy.db", "real/data/c/dropcopy.db"),
+        ('database = "sqlite:///my%20fills.db?timeout=9"\n', "my fills.db", "real/my fills.db"),
+    ],
+)
+def test_a_linked_config_keeps_what_exists_beside_its_target(setting, own, former, tmp_path, capsys):
+    def locate(database=None):
+        config = load_config(link, {"database": database})
         with closing(Database(config.database)) as opened:
-            assert (opened.file, config.reporting.directory) == (tmp_path / expected, target.with_name("copy"))
+            paths = (opened.file, config.reporting.directory, config.source.tls.authorities)
+        return [str(path.relative_to(tmp_path)) for path in paths]
+
+    def create(*names):
+        for name in names:
+            (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+            (tmp_path / name).touch()
+
+    link = tmp_path / "link.toml"
+    link.symlink_to("real/c.toml")
+    create("real/c.toml")
+    tables = '[reporting]\ndirectory = "copy"\n[source.tls]\nauthorities = "ca.pem"\n'
+    link.write_text(setting + CONFIG.read_text() + tables)
+    assert (locate(), capsys.readouterr().err) == ([own, "copy", "ca.pem"], "")
+    create(former, "real/copy/1.parquet", "real/ca.pem")
+    assert locate() == [former, "real/copy", "real/ca.pem"]
+    assert capsys.readouterr().err.count("is beside its target") == 2
+    create(own)
+    with pytest.raises(InvalidInputError, match=r"link.toml: database: both .* or choose one with --db"):
+        locate()
+    assert locate(f"sqlite:///{tmp_path}/other.db")[0] == "other.db"
+    create("ca.pem")
+    with pytest.raises(InvalidInputError, match=r"source.tls.authorities: .* both "):
+        locate(f"sqlite:///{tmp_path}/other.db")
 
 
 def test_rates_are_read_exactly(tmp_path):
