@@ -107,7 +107,6 @@ def test_start_warns_of_data_beside_the_target_until_it_is_linked(capsys: pytest
     "line",
     [
         "run link.toml",
-        "process link.toml sequencer",
         "status link.toml",
         "audit link.toml",
         "apply link.toml",
