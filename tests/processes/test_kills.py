@@ -44,7 +44,7 @@ def write_config(scratch: Path, layout: str) -> Path:
     return set_layout(config_with(scratch, checkpoint_records=3_000), layout)
 
 
-@pytest.mark.parametrize("role", [pytest.param(MATCHER_A, marks=pytest.mark.long), "sequencer"])
+@pytest.mark.parametrize("role", [MATCHER_A, "sequencer"])
 async def test_reports_arrive_once_despite_kills(role: str, scratch: Path) -> None:
     await load_with_kills((role,), 1, write_config(scratch, "standard"))
 

@@ -46,7 +46,7 @@ asyncio.run(hold())
 """
 
 
-@pytest.fixture(scope="module", params=["local", pytest.param("jetstream", marks=pytest.mark.long)])
+@pytest.fixture(scope="module", params=["local", "jetstream"])
 def venue(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     """A venue in its config's default data directory, whose config is broken and whose credentials are deleted."""
     directory = tmp_path_factory.mktemp("emergency")
