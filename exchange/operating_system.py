@@ -1,14 +1,15 @@
 """System calls that differ between platforms. Those that only Linux has fall back to POSIX (decision 86).
 
-`ORDINAL_PORTABLE=1` in the environment forces the fallbacks, so that they can be tested on Linux.
+`ORDINAL_PORTABLE=1` in the environment forces the fallbacks, so that they can be tested on Linux. A name that only
+Linux has also needs a test of `sys.platform` in its own `if` statement, which is the only form that mypy understands.
 """
 
 import asyncio
 import ctypes
-import fcntl
 import io
 import os
 import pwd
+import resource
 import select
 import signal
 import socket
@@ -18,9 +19,12 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from types import ModuleType
 from typing import NamedTuple
+
+from ordinal.files import sync_file
 
 USES_LINUX_CALLS = sys.platform == "linux" and os.environ.get("ORDINAL_PORTABLE") != "1"
 
@@ -34,6 +38,15 @@ _PEER_CREDENTIALS = struct.Struct("3i")
 _libc = ctypes.CDLL(None, use_errno=True)
 _MAX_ADDRESS_BYTES = 103
 """A socket address holds 107 bytes on Linux and 103 on macOS (unix(7))."""
+_MAX_DESCRIPTORS = 2**20
+"""The limit on open files that a process asks for. Linux allows no more by default."""
+_MACOS_OPEN_MAX = 10_240
+"""A limit on open files that every version of macOS accepts (setrlimit(2))."""
+
+
+def _may_use(module: ModuleType, linux_name: str) -> bool:
+    """Return whether to use a name that only Linux has. Even there, it depends on how Python was built."""
+    return USES_LINUX_CALLS and hasattr(module, linux_name)
 
 
 # --- files and sockets
@@ -41,18 +54,41 @@ _MAX_ADDRESS_BYTES = 103
 
 def sync_data(descriptor: int) -> None:
     """Block until the data written to a file is durable. Raise OSError on failure."""
-    if USES_LINUX_CALLS:
+    if sys.platform == "linux" and _may_use(os, "fdatasync"):
         os.fdatasync(descriptor)
-    elif hasattr(fcntl, "F_FULLFSYNC"):  # on macOS, fsync(2) leaves the data in the drive's cache
-        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
     else:
-        os.fsync(descriptor)
+        sync_file(descriptor)
+
+
+def raise_descriptor_limit() -> None:
+    """Raise the soft limit on open files. It is usually 1,024, or 256 on macOS: too low for two full FIX ports."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY:
+        return
+    highest = _MAX_DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, _MAX_DESCRIPTORS)
+    for limit in (highest, _MACOS_OPEN_MAX):
+        with suppress(ValueError, OSError):  # macOS may allow less than its hard limit, and some sandboxes no change
+            resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, limit), hard))
+            return
+
+
+def close_descriptors(keep: int) -> None:
+    """Close all descriptors except the standard streams and `keep`.
+
+    The limit on open files is no usable bound: it may be infinite, and most systems would try each number below it.
+    """
+    os.closerange(3, keep)  # first, because the listing needs a free descriptor
+    listed = []
+    with suppress(OSError):
+        listed = [int(name) for name in os.listdir("/dev/fd")]  # noqa: PTH208 - a fork should run little code
+    is_complete = keep in listed  # FreeBSD lists only the standard streams
+    os.closerange(keep + 1, max(listed) + 1 if is_complete else _MAX_DESCRIPTORS)
 
 
 @contextmanager
 def alias_directory(directory: Path) -> Iterator[str]:
     """Yield a short path to `directory` that is valid inside the block. May raise OSError if it does not exist."""
-    if USES_LINUX_CALLS:
+    if sys.platform == "linux" and _may_use(os, "O_PATH"):
         descriptor = os.open(directory, os.O_PATH | os.O_DIRECTORY)
         try:
             yield f"/proc/self/fd/{descriptor}"
@@ -92,6 +128,34 @@ async def listen_unix(protocol_factory: Callable[[], asyncio.Protocol], path: Pa
     return server
 
 
+def connect_unix(path: Path) -> socket.socket:
+    """Return a non-blocking connection to the socket at `path`. Raise OSError on failure."""
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.setblocking(False)
+        with unix_address(path) as address:
+            connection.connect(address)  # on a Unix socket, this completes or fails at once
+    except OSError:
+        connection.close()
+        raise
+    return connection
+
+
+def check_port_free(host: str, port: int) -> None:
+    """Raise OSError if a TCP port is in use, or cannot be bound for another reason.
+
+    Only Linux refuses a port on one address while it is in use on all addresses, and the reverse. Elsewhere, two
+    venues would both start, and local clients would reach only one of them.
+    """
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    wildcard, loopback = ("::", "::1") if ":" in host else ("0.0.0.0", "127.0.0.1")
+    overlapping = () if USES_LINUX_CALLS else (loopback if host == wildcard else wildcard,)
+    for address in (host, *overlapping):
+        with socket.socket(family) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((address, port))
+
+
 def is_trusted_peer(connection: socket.socket) -> bool:
     """Return whether the peer of a Unix socket runs as this user or as root.
 
@@ -102,10 +166,10 @@ def is_trusted_peer(connection: socket.socket) -> bool:
 
 def find_peer_uid(connection: socket.socket) -> int:
     """Return the user ID of a Unix socket's peer. The fallback returns this process's own."""
-    if not USES_LINUX_CALLS:
-        return os.getuid()
-    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
-    return int(_PEER_CREDENTIALS.unpack(credentials)[1])
+    if sys.platform == "linux" and _may_use(socket, "SO_PEERCRED"):
+        credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+        return int(_PEER_CREDENTIALS.unpack(credentials)[1])
+    return os.getuid()
 
 
 def name_unix_user(uid: int) -> str:
@@ -119,7 +183,10 @@ def name_unix_user(uid: int) -> str:
 def has_hung_up(connected: socket.socket) -> bool:
     """Return whether the peer has closed a connection. Elsewhere than on Linux, unread input may hide that."""
     poll = select.poll()
-    poll.register(connected, select.POLLRDHUP if USES_LINUX_CALLS else select.POLLHUP)
+    if sys.platform == "linux" and _may_use(select, "POLLRDHUP"):
+        poll.register(connected, select.POLLRDHUP)
+    else:
+        poll.register(connected, select.POLLHUP)
     return bool(poll.poll(0))
 
 
@@ -128,7 +195,7 @@ def set_send_timeout(listener: socket.socket, timeout_ms: int) -> None:
 
     On an accepted connection, 0 removes the timeout.
     """
-    if USES_LINUX_CALLS:
+    if sys.platform == "linux" and _may_use(socket, "TCP_USER_TIMEOUT"):
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, min(timeout_ms, 2**31 - 1))
 
 
@@ -188,7 +255,8 @@ def open_pidfd(pid: int) -> int:
 class ProcessActivity(NamedTuple):
     """Whether a signal or debugger has suspended a process, and the CPU time that it has used, in seconds.
 
-    A process is asleep if its main thread waits for something other than a CPU or a disk.
+    A process is asleep if its main thread waits for something other than a CPU or a disk. macOS reports no
+    process as asleep.
     """
 
     is_suspended: bool = False
@@ -229,7 +297,9 @@ def read_resident_bytes() -> int:
 
 def count_usable_cpus() -> int:
     """Return the number of CPUs that this process may run on. The fallback counts all CPUs."""
-    return len(os.sched_getaffinity(0)) if USES_LINUX_CALLS else os.cpu_count() or 1
+    if sys.platform == "linux" and _may_use(os, "sched_getaffinity"):
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
 
 
 def set_thread_niceness(niceness: int) -> None:

@@ -4,21 +4,44 @@ Every layer may import this module. Syncing a file makes only its contents durab
 directory, which must be synced too, and so must the name of each directory above it.
 """
 
+import errno
+import fcntl
 import os
 import stat
 import sys
 import tempfile
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 _GROUP_AND_OTHERS = stat.S_IRWXG | stat.S_IRWXO
+_NO_FULL_SYNC = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY)
+"""How the file systems of macOS that lack F_FULLFSYNC, such as SMB, say so."""
+
+
+def sync_file(descriptor: int) -> None:
+    """Block until an open file or directory is durable. Raises OSError."""
+    if hasattr(fcntl, "F_FULLFSYNC"):  # on macOS, fsync(2) leaves the data in the drive's cache
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            return
+        except OSError as error:
+            if error.errno not in _NO_FULL_SYNC:
+                raise
+    os.fsync(descriptor)
 
 
 def sync_directory(path: Path) -> None:
     """Block until a directory's entries are durable. Raises OSError."""
+    with _open_directory(path) as descriptor:
+        sync_file(descriptor)
+
+
+@contextmanager
+def _open_directory(path: Path) -> Iterator[int]:
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        yield descriptor
     finally:
         os.close(descriptor)
 
@@ -35,8 +58,14 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
     for parent in path.parents:
         if parent.stat().st_dev != device:  # the entry of a mount point belongs to another file system
             break
-        with suppress(PermissionError):  # a directory that we may only pass through cannot be opened
-            sync_directory(parent)
+        try:
+            with _open_directory(parent) as descriptor:
+                # Not `sync_file`, which is slow on macOS. Syncing anything in `path` also flushes these entries.
+                os.fsync(descriptor)
+        except OSError as error:
+            # A directory that we may only pass through cannot be opened, and the root of macOS is read-only.
+            if error.errno not in (errno.EACCES, errno.EPERM, errno.EROFS):
+                raise
 
 
 def write_private_file(path: Path, text: str) -> None:
@@ -49,7 +78,7 @@ def write_private_file(path: Path, text: str) -> None:
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
             file.write(text)
             file.flush()
-            os.fsync(descriptor)
+            sync_file(descriptor)
         Path(name).replace(path)
     finally:
         Path(name).unlink(missing_ok=True)

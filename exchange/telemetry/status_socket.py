@@ -8,7 +8,6 @@ as disconnected.
 import asyncio
 import os
 import resource
-import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,7 +16,7 @@ from typing import cast
 
 import msgspec
 
-from ordinal.exchange.operating_system import listen_unix, read_resident_bytes, unix_address
+from ordinal.exchange.operating_system import connect_unix, listen_unix, read_resident_bytes
 from ordinal.exchange.telemetry.status import ProcessStatus, StatusDocument
 
 _READ_BYTES = 65_536
@@ -86,9 +85,7 @@ async def read_status(path: Path, timeout_s: float | None = 2.0, request: bytes 
     """
     loop, chunks = asyncio.get_running_loop(), []
     # A plain socket, because setting up a transport and a stream would cost more than the rest of a poll.
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
-        with unix_address(path) as address:
-            connection.connect(address)  # on a Unix socket, this completes or fails at once
+    with connect_unix(path) as connection:
         if request:
             connection.sendall(request)
         async with asyncio.timeout(timeout_s):

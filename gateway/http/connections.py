@@ -97,6 +97,7 @@ class _HttpProtocol(web.RequestHandler):
             logger=_SILENT,
             access_log=_SILENT,
             keepalive_timeout=limits.timeout_ms / 1000,
+            tcp_keepalive=False,  # `bind_tcp` sets it: on macOS, setting it fails for a connection that has been reset
             lingering_time=limits.timeout_ms / 1000,
             max_headers=_HEADER_COUNT,
             max_field_size=limits.header_bytes,

@@ -40,6 +40,7 @@ def bind_tcp(host: str, port: int, limits: ListenerLimits) -> socket.socket:
     listening = socket.create_server((host, port), family=family, backlog=_BACKLOG)
     # Otherwise a closing connection would wait forever for a client that does not read.
     set_send_timeout(listening, limits.timeout_ms)
+    listening.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # accepted connections inherit it
     return listening
 
 

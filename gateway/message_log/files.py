@@ -8,6 +8,8 @@ import heapq
 import os
 import re
 import struct
+import sys
+import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from enum import IntEnum
@@ -52,7 +54,16 @@ def logs_directory(data_dir: Path) -> Path:
 
 def log_directory(gateway_dir: Path, session: str, is_authenticated: bool) -> Path:
     """Return the log of a session's authenticated connections, or that of its other connections."""
-    return gateway_dir / ("sessions" if is_authenticated else "logons") / session
+    name = session
+    # macOS would give ACME and Acme the same directory.
+    if sys.platform == "darwin" and session not in (session.upper(), UNIDENTIFIED):
+        name += f"~{zlib.crc32(session.encode()):08x}"
+    return gateway_dir / ("sessions" if is_authenticated else "logons") / name
+
+
+def list_sessions(gateway_dir: Path) -> set[str]:
+    """Return the sessions that have a log."""
+    return {log.name.partition("~")[0] for log in gateway_dir.glob("*/*")}
 
 
 def list_files(directory: Path) -> list[Path]:

@@ -48,7 +48,7 @@ from ordinal.cli.sandbox_commands import sandbox_app
 from ordinal.cli.venue_command import describe_data, run
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
-from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes, run_dir
+from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes
 from ordinal.config.venue import BOTS
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.book_socket import BookView
@@ -65,7 +65,7 @@ from ordinal.history.trace import print_trace, trace_order
 from ordinal.history.venue_log import read_settled_log
 from ordinal.monitor.status import print_status, venue_status
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
-from ordinal.supervisor.data_directory import prepare_data_dir, write_deployment
+from ordinal.supervisor.data_directory import make_run_dir, prepare_data_dir, write_deployment
 from ordinal.supervisor.node import write_process_config
 from ordinal.supervisor.supervision import pid_of
 
@@ -126,7 +126,7 @@ def process(
     names = (*venue.processes, *([BOTS] if venue.bots else []), OPERATOR)
     if name not in names:
         raise UsageError(f"{config}: no process {name}; allowed: {', '.join(names)}")
-    running = uvloop.run(pid_of(run_dir(data_dir) / f"{name}.sock"))
+    running = uvloop.run(pid_of(make_run_dir(data_dir) / f"{name}.sock"))
     if running is not None:
         raise UsageError(f"{config}: {name} is already running with pid {running}; stop it first")
     if name == BOTS:

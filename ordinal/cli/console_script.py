@@ -12,8 +12,10 @@ def main() -> None:
     """
     _reopen_standard_streams()
     gc.disable()
+    from ordinal.exchange.operating_system import raise_descriptor_limit
     from ordinal.exchange.telemetry.log import set_up_logging
 
+    raise_descriptor_limit()
     set_up_logging("ordinal", "critical")  # by default, the log would be mixed into a command's output
     if sys.argv[1:2] == ["run"]:
         from ordinal.cli.venue_command import run_command

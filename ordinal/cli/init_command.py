@@ -18,7 +18,7 @@ from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.files import make_directory, sync_directory
+from ordinal.files import make_directory, sync_directory, sync_file
 from ordinal.gateway.http.tokens import generate_token, hash_token
 from ordinal.gateway.sessions.credentials import hashed_password
 
@@ -221,7 +221,7 @@ def create_files(directory: Path, files: Mapping[Path, tuple[str, int]]) -> None
                 created.append(path)
                 file.write(text)
                 file.flush()
-                os.fsync(file.fileno())  # the log will have the hashes of passwords that exist only here
+                sync_file(file.fileno())  # the log will have the hashes of passwords that exist only here
             sync_directory(path.parent)
     except OSError as error:
         for path in created:

@@ -79,7 +79,6 @@ def _run(
     from ordinal.sandbox.rules import InvalidRulesError, Rules, load_example
     from ordinal.sandbox.server import Sandbox
     from ordinal.sandbox.tls import AUTHORITY_NAME
-    from ordinal.supervisor.host import raise_descriptor_limit
 
     exit_with_supervisor()  # such as a test's process
     try:
@@ -88,7 +87,6 @@ def _run(
         raise UsageError(f"{rules_file}: {line}" for line in str(error).splitlines()) from error
     hide_routine_events(True)
     set_up_logging("sandbox")
-    raise_descriptor_limit()
     with ExitStack() as stack:
         directory = (data or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ordinal-")))).absolute()
 

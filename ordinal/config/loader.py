@@ -173,8 +173,10 @@ def check_not_world_writable(credentials: Path, errors: ConfigErrors) -> None:
     """Record an error if any user could change the credentials file."""
     with suppress(OSError):  # reported when the file is read
         if (mode := stat.S_IMODE(credentials.stat().st_mode)) & stat.S_IWOTH:
-            problem = f"the file is world-writable (mode {mode:04o})"
-            errors.add("venue.credentials", f"{problem}; {advise_private_mode(credentials)}")
+            remedy = advise_private_mode(credentials)
+            if mode == 0o777:  # the mode of every file on a file system without modes
+                remedy += ", or if that has no effect, move it to a local disk (in WSL, not under /mnt)"
+            errors.add("venue.credentials", f"the file is world-writable (mode {mode:04o}); {remedy}")
 
 
 def _with_system_partitions(venue: Venue) -> Venue:

@@ -28,6 +28,7 @@ from ordinal.gateway.message_log.files import (
     ChunkKind,
     MessageLogEntry,
     has_deleted_entries,
+    list_sessions,
     logs_directory,
 )
 from ordinal.gateway.messages.dictionary import message_table
@@ -60,7 +61,7 @@ async def find_gateway_logs(venue: Venue, data_dir: Path, session: str) -> tuple
         if gateway.node is not None and not any(path.with_suffix(".json").exists() for path in sockets):
             elsewhere.append(f"{gateway.name} keeps its message log on node {gateway.node}; run this command there")
     directories = [directory for root in roots for directory in sorted(logs_directory(root).glob("*"))]
-    if session not in {UNIDENTIFIED, *(log.name for each in directories for log in each.glob("*/*"))}:
+    if session != UNIDENTIFIED and not any(session in list_sessions(each) for each in directories):
         entities = await asyncio.to_thread(find_entities, venue, data_dir)
         if session not in (names := [entry.comp_id for entry in entities.sessions]):
             raise UsageError(f"{venue.file}: no session {session}; allowed: {list_names(names)}, {UNIDENTIFIED}")

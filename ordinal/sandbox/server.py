@@ -19,6 +19,7 @@ from ordinal.config.loader import check_self_contained
 from ordinal.config.process_plan import default_data_dir, join_address
 from ordinal.errors import CheckFailedError, ConfigError, UsageError
 from ordinal.exchange.hosting.termination import handle_stop_signals
+from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.records.trading.entities import Purpose
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
@@ -110,6 +111,7 @@ class Sandbox:
         http = self._config.limits.select(HttpLimits)
         timeout_ms = http.http_client_timeout_ms if name == "http" else _UNREAD_TIMEOUT_MS
         try:
+            check_port_free(self._host, port)
             return bind_tcp(self._host, port, ListenerLimits(http.http_connections, timeout_ms, 0))
         except OSError as error:
             problem = f"{join_address(self._host, port)}: {system_reason_of(error).lower()}"

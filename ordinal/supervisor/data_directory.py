@@ -1,7 +1,13 @@
-"""Chooses a node's data directory, and keeps the data of the two engines apart."""
+"""Chooses a node's data directory, checks its file system, and keeps the data of the two engines apart."""
 
+import errno
+import fcntl
 import os
-from contextlib import suppress
+import socket
+import stat
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,9 +17,11 @@ from ordinal.config.venue import Venue
 from ordinal.config_paths import place_data_dir, warn_if_beside_target
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.local_storage import find_log_directories
+from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.api import LogNotFoundError
+from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.files import make_directory, sync_directory, write_private_file
 from ordinal.gateway.http.tokens import hash_token
 
@@ -23,6 +31,8 @@ BACKUP_MARKER = "ordinal-backup"
 """An empty file in each backup, even an incomplete one."""
 RESTORE_MARKER = "restoring"
 """An empty file in a data directory from the beginning of a restore to its end."""
+_NOT_WRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
+_USE_LOCAL_DISK = "choose a directory on a local disk, not a shared folder or network drive (in WSL, not under /mnt)"
 
 
 def check_node(venue: Venue, node: str | None) -> None:
@@ -74,6 +84,51 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     except OSError as error:
         raise UsageError(f"--data {data}: {error.strerror}; choose a writable directory") from error
     return data
+
+
+def make_run_dir(data_dir: Path) -> Path:
+    """Create a data directory and its directory of sockets and locks, and return the latter.
+
+    Raises UsageError if it is not writable, or if its file system lacks something that a venue needs.
+    """
+    directory = run_dir(data_dir)
+    try:
+        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.mkdir(mode=0o700, exist_ok=True)
+        _check_file_system(data_dir)
+        make_directory(data_dir)
+    except OSError as error:
+        raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
+    return directory
+
+
+def _check_file_system(data_dir: Path) -> None:
+    @contextmanager
+    def require(ability: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if error.errno in _NOT_WRITABLE:
+                raise
+            problem = f"its file system cannot {ability} ({system_reason_of(error)})"
+            raise UsageError(f"--data {data_dir}: {problem}; {_USE_LOCAL_DISK}") from error
+
+    with tempfile.NamedTemporaryFile(dir=run_dir(data_dir), prefix="probe-") as file:
+        path = Path(f"{file.name}.sock")
+        with require("hold a Unix socket"), socket.socket(socket.AF_UNIX) as probe, unix_address(path) as address:
+            probe.bind(address)
+        try:
+            # The directory will have passwords, and whoever can open its sockets is the operator.
+            with require("keep files private"):
+                path.chmod(0o600)
+                if (mode := stat.S_IMODE(path.stat().st_mode)) & (stat.S_IRWXG | stat.S_IRWXO):
+                    raise PermissionError(f"mode 0600 becomes {mode:04o}")
+        finally:
+            path.unlink()
+        with require("lock a file"):
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    with require("sync a directory"):
+        sync_directory(data_dir)
 
 
 def write_deployment(venue: Venue, data_dir: Path) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import importlib
-import resource
 import sys
 import time
 from collections.abc import Collection, Mapping
@@ -23,6 +22,7 @@ from ordinal.exchange.hosting.process_config import (
 )
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART, Body, Process, Service
 from ordinal.exchange.hosting.termination import STOP_GATEWAY, exit_with_supervisor, handle_stop_signals
+from ordinal.exchange.operating_system import raise_descriptor_limit
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.telemetry.log import last_error, logger, set_up_logging
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -248,13 +248,6 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
             config.reason_path.touch(0o600)
             config.reason_path.write_text(host.reason or last_error())
     return exit_code
-
-
-def raise_descriptor_limit() -> None:
-    """Raise RLIMIT_NOFILE to its hard limit: the usual soft limit of 1,024 is too low for two full FIX ports."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with suppress(ValueError, OSError):  # some sandboxes forbid it
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 if __name__ == "__main__":

@@ -4,7 +4,6 @@ import asyncio
 import fcntl
 import os
 import signal
-import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -32,15 +31,16 @@ from ordinal.exchange.hosting.process_config import (
 )
 from ordinal.exchange.hosting.status_client import NODE, name_supervisor, open_status_client, relay_statuses
 from ordinal.exchange.hosting.termination import handle_hangup
+from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.streams.api import ForeignRecordsError
 from ordinal.exchange.telemetry.log import hide_routine_events, logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.exchange.telemetry.status import NodeStatus, ProcessState
 from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.files import make_directory, write_private_file
+from ordinal.files import write_private_file
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
-from ordinal.supervisor.data_directory import write_deployment
+from ordinal.supervisor.data_directory import make_run_dir, write_deployment
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.start_lock import take_start_lock
 from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
@@ -90,11 +90,9 @@ async def check_node_stopped(operator: ProcessConfig, node: str) -> None:
 
 @contextmanager
 def lock_data_dir(data_dir: Path) -> Iterator[None]:
-    """Lock the data directory, creating it if needed. Raise UsageError if another venue holds the lock."""
-    directory = run_dir(data_dir)
+    """Lock the data directory, creating it if needed. Raise UsageError if it is unusable or has a running venue."""
+    directory = make_run_dir(data_dir)
     try:
-        make_directory(data_dir)
-        directory.mkdir(mode=0o700, exist_ok=True)
         lock = os.open(directory / "node.lock", os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
         raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
@@ -128,13 +126,11 @@ def check_ports_free(venue: Venue, node: str | None = None, servers: bool = Fals
         for name, table in venue.nodes.items():
             addresses |= {f"node.{name}.{key}": (table.host, port) for key, port in table.ports.items()}
     for key, (host, port) in addresses.items():
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind((host, port))
-            except OSError as error:
-                message = f"{port} on {host}: {system_reason_of(error).lower()}"
-                errors.add(key, f"{message}; choose a free port, or shift all with --port-base")
+        try:
+            check_port_free(host, port)
+        except OSError as error:
+            message = f"{port} on {host}: {system_reason_of(error).lower()}"
+            errors.add(key, f"{message}; choose a free port, or shift all with --port-base")
     errors.raise_if_any()
 
 

@@ -1,50 +1,100 @@
-"""The Linux system calls and their portable fallbacks behave alike, and no other module makes those calls."""
+"""The Linux system calls and their portable fallbacks behave alike."""
 
+import errno
 import os
-import re
+import resource
 import signal
 import socket
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from ordinal.exchange import operating_system
 from ordinal.exchange.operating_system import ProcessActivity
-from tests.tidy.sources import PACKAGES, ROOT
-
-LINUX_ONLY = re.compile(
-    r"\.prctl\(|\.syscall\(|os\.(pidfd_open|fdatasync|sched_\w+|O_PATH|O_TMPFILE|posix_fallocate|copy_file_range)"
-    r"|socket\.(SO_PEERCRED|TCP_USER_TIMEOUT)|\"/proc"
-)
+from ordinal.gateway.http.listener import bind_unix
+from tests.kit.macos import imitate_in_this_process
+from tests.kit.macos.sitecustomize import imitate_macos
 
 
-@pytest.fixture(params=["linux", "portable"], autouse=True)
+@pytest.fixture(params=["native", "macos", "missing names"])
 def platform(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    if request.param == "portable":
-        monkeypatch.setattr(operating_system, "USES_LINUX_CALLS", False)
-        monkeypatch.setattr(operating_system, "_libc", None)
-        for name in ("fdatasync", "sched_getaffinity", "O_PATH"):
-            monkeypatch.delattr(os, name)
-        for name in ("SO_PEERCRED", "TCP_USER_TIMEOUT"):
-            monkeypatch.delattr(socket, name)
+    if request.param == "macos":
+        imitate_in_this_process(monkeypatch)
+    elif request.param == "missing names":  # as in a Python for Linux that was built without them
+        imitate_macos(partial(monkeypatch.setattr, raising=False), monkeypatch.delattr)
 
 
-def test_only_one_module_makes_linux_only_calls() -> None:
-    files = [file for package in PACKAGES for file in (ROOT / package).rglob("*.py")]
-    callers = [str(file.relative_to(ROOT)) for file in files if LINUX_ONLY.search(file.read_text())]
-    assert callers == ["exchange/operating_system.py"]
-
-
+@pytest.mark.usefixtures("platform")
 def test_sync_reports_failure(tmp_path: Path) -> None:
     with (tmp_path / "file").open("wb") as file:
         operating_system.sync_data(file.fileno())
-    left, right = socket.socketpair()
-    with left, right, pytest.raises(OSError, match="Invalid argument"):
-        operating_system.sync_data(left.fileno())
+        closed = file.fileno()
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        operating_system.sync_data(closed)
 
 
+@pytest.mark.parametrize(
+    ("soft", "hard", "accepted", "expected"),
+    [
+        (1024, 524_288, 524_288, 524_288),
+        (256, "infinite", 2**63, 1_048_576),  # macOS 11 and later
+        (256, "infinite", 24_576, 10_240),  # earlier versions
+        (20_000, "infinite", 24_576, 20_000),
+        (256, 4096, 0, 256),  # a sandbox
+    ],
+)
+def test_descriptor_limit_is_raised_to_a_finite_value(
+    monkeypatch: pytest.MonkeyPatch, soft: int, hard: int | str, accepted: int, expected: int
+) -> None:
+    hard = resource.RLIM_INFINITY if hard == "infinite" else hard
+    limits = [(soft, hard)]
+
+    def set_limit(_: int, wanted: tuple[int, int]) -> None:
+        if not 0 <= wanted[0] <= accepted:
+            raise ValueError("current limit exceeds maximum limit")
+        limits.append(wanted)
+
+    monkeypatch.setattr(resource, "getrlimit", lambda _: limits[-1])
+    monkeypatch.setattr(resource, "setrlimit", set_limit)
+    operating_system.raise_descriptor_limit()
+    assert limits[-1] == (expected, hard)
+
+
+def test_only_the_range_of_open_descriptors_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    closed: list[tuple[int, int]] = []
+    monkeypatch.setattr(os, "closerange", lambda *bounds: closed.append(bounds))
+    monkeypatch.setattr(os, "listdir", lambda _: ["0", "1", "2", "100", "9", "20"])
+    operating_system.close_descriptors(keep=9)
+    assert closed == [(3, 9), (10, 101)]
+
+
+@pytest.mark.parametrize(("used", "wanted"), [("0.0.0.0", "127.0.0.1"), ("127.0.0.1", "0.0.0.0")])
+def test_port_in_use_on_an_overlapping_address_is_not_free(
+    monkeypatch: pytest.MonkeyPatch, used: str, wanted: str
+) -> None:
+    def bind_like_macos(_: socket.socket, address: tuple[str, int]) -> None:
+        if address == (used, 9001):
+            raise OSError(errno.EADDRINUSE, "Address already in use")
+
+    monkeypatch.setattr(operating_system, "USES_LINUX_CALLS", False)
+    monkeypatch.setattr(socket.socket, "bind", bind_like_macos)
+    operating_system.check_port_free(wanted, 9002)
+    with pytest.raises(OSError, match="Address already in use"):
+        operating_system.check_port_free(wanted, 9001)
+
+
+@pytest.mark.usefixtures("platform")
+def test_unix_socket_at_a_long_path_is_reached(tmp_path: Path) -> None:
+    path = tmp_path / ("d" * 200) / "process.sock"
+    path.parent.mkdir()
+    with bind_unix(path), operating_system.connect_unix(path) as connection:
+        assert (connection.getblocking(), operating_system.has_hung_up(connection)) == (False, False)
+
+
+@pytest.mark.usefixtures("platform")
 def test_alias_of_a_long_directory_is_short_and_temporary(tmp_path: Path) -> None:
     directory = tmp_path / ("d" * 200)
     directory.mkdir()
@@ -55,18 +105,20 @@ def test_alias_of_a_long_directory_is_short_and_temporary(tmp_path: Path) -> Non
     assert not Path(alias, "file").exists()
 
 
+@pytest.mark.usefixtures("platform")
 def test_peer_of_the_same_user_is_trusted() -> None:
     left, right = socket.socketpair()
     with left, right:
         assert operating_system.is_trusted_peer(left)
 
 
+@pytest.mark.usefixtures("platform")
 async def test_child_is_seen_suspended_and_exited() -> None:
     child = subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE)  # noqa: ASYNC220
     with child:
         assert not operating_system.read_activity(child.pid).is_suspended
         child.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, child.pid, os.WSTOPPED)  # noqa: ASYNC222
+        os.waitpid(child.pid, os.WUNTRACED)  # noqa: ASYNC222
         is_suspended = operating_system.read_activity(child.pid).is_suspended
         child.kill()
         assert is_suspended
@@ -74,6 +126,7 @@ async def test_child_is_seen_suspended_and_exited() -> None:
     assert operating_system.read_activity(child.pid) == ProcessActivity(False, 0.0)
 
 
+@pytest.mark.usefixtures("platform")
 def test_own_process_is_measured() -> None:
     assert 2**20 < operating_system.read_resident_bytes() < 2**36
     assert operating_system.read_activity(os.getpid()).cpu_s > 0

@@ -28,4 +28,6 @@ go through `operations`. An in-process venue has its own methods for both, chief
 `fake_clock` shifts a venue's clock, `program` runs commands with `command_server` and venues with `forked_venue`,
 `servers` keeps those out of `make test`, and `waiting` polls. Benchmarks
 import `running_venue`, `load` and `postgres`, so these must not import pytest.
+
+`macos` imitates macOS on Linux, and has the marker `needs_linux`.
 """

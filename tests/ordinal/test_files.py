@@ -1,5 +1,7 @@
 """New directories and files survive a power failure, and only their owner can read those with secrets."""
 
+import errno
+import fcntl
 import io
 import os
 import stat
@@ -36,6 +38,7 @@ class Syncs:
                 self._entries[status.st_ino] = os.listdir(descriptor)
 
         monkeypatch.setattr(os, "fsync", observe)
+        monkeypatch.delattr(fcntl, "F_FULLFSYNC", raising=False)
 
     def list_losable(self, root: Path) -> list[str]:
         """Return the paths below `root` that a power failure could remove, except for locks, which need not last."""
@@ -73,6 +76,28 @@ def test_a_new_log_is_durable_whoever_created_its_directories(tmp_path: Path, sy
     Log(tmp_path / "a" / "b", StreamLimits(), lambda *_: None, lambda _: None).close()
     assert (tmp_path / "a/b/log/segment-00000001.log").exists()
     assert syncs.list_losable(tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    ("refusal", "expected"), [(0, ["full", "full"]), (errno.ENOTSUP, ["plain", "plain"]), (errno.EIO, ["failed"])]
+)
+def test_macos_flushes_the_drive_unless_the_file_system_cannot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refusal: int, expected: list[str]
+) -> None:
+    def sync_fully(*_: int) -> None:
+        if refusal:
+            raise OSError(refusal, os.strerror(refusal))
+        done.append("full")
+
+    done: list[str] = []
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", sync_fully)
+    monkeypatch.setattr(os, "fsync", lambda _: done.append("plain"))
+    try:
+        write_private_file(tmp_path / "file", "text")
+    except OSError:
+        done.append("failed")
+    assert done == expected
 
 
 def test_a_new_data_directory_is_durable_and_private(public: Path, syncs: Syncs) -> None:

@@ -20,7 +20,7 @@ import msgpack
 from ordinal.exchange.child_watch import CHECK_INTERVAL_S, ChildWatch
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
 from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.operating_system import die_with_parent
+from ordinal.exchange.operating_system import close_descriptors, die_with_parent
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
 
@@ -83,7 +83,8 @@ def _encode_and_exit(parts: Iterable[Part], known: Container[str], write_fd: int
     code = 1
     try:
         die_with_parent(parent)  # if the parent has died already, the first write fails
-        _close_all_but(write_fd)
+        # Otherwise a connection that the parent closes would stay open, and its ports and locks would outlive it.
+        close_descriptors(keep=write_fd)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, (signal.SIGTERM, signal.SIGINT))
@@ -96,15 +97,6 @@ def _encode_and_exit(parts: Iterable[Part], known: Container[str], write_fd: int
         code = 0
     finally:
         os._exit(code)
-
-
-def _close_all_but(write_fd: int) -> None:
-    """Close the inherited sockets and lock files, and the read end of the pipe.
-
-    Otherwise a connection that the parent closes would stay open, and its ports and locks would outlive it.
-    """
-    os.closerange(3, write_fd)
-    os.closerange(write_fd + 1, os.sysconf("SC_OPEN_MAX"))
 
 
 class _Child:

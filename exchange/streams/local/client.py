@@ -189,7 +189,8 @@ class LocalClient(asyncio.Protocol):
                 self._flush()
                 self._is_half_closed = True
                 # Half-close: a write to a fully closed socket would make the sequencer drop our last frames unread.
-                with contextlib.suppress(RuntimeError):  # the peer may have closed before uvloop reports it
+                # The peer may have closed before the loop reports it. uvloop then raises the first, macOS the second.
+                with contextlib.suppress(RuntimeError, OSError):
                     if self._transport.can_write_eof():
                         self._transport.write_eof()
                     else:  # TLS has no half-close, but sends buffered data first

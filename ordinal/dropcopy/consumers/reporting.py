@@ -4,7 +4,6 @@ Each file holds a fixed range of log positions and is replaced atomically as it 
 duplicates nothing. The files are never read: the watermark and the log alone determine what is written.
 """
 
-import os
 from collections.abc import Callable, Sequence
 from importlib.util import find_spec
 from itertools import groupby
@@ -22,7 +21,7 @@ from ordinal.dropcopy.database.log import LogRow, read_log, read_watermark
 from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
-from ordinal.files import make_directory, sync_directory
+from ordinal.files import make_directory, sync_directory, sync_file
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.times import UtcNs
 
@@ -150,7 +149,7 @@ def _replace_file(file: Path, table: Any) -> None:
         with temporary.open("wb") as stream:
             parquet.write_table(table, stream, compression="zstd", use_dictionary=False)
             stream.flush()
-            os.fsync(stream.fileno())
+            sync_file(stream.fileno())
         temporary.replace(file)
         sync_directory(file.parent)
     except OSError as error:

@@ -70,6 +70,7 @@ def build_engine(text: str) -> Engine:
 
 def _configure_sqlite(connection: sqlite3.Connection, _: object) -> None:
     connection.execute("PRAGMA synchronous = FULL")
+    connection.execute("PRAGMA fullfsync = ON")  # on macOS, a commit would otherwise stay in the drive's cache
 
 
 def _build_postgresql_engine(url: URL) -> Engine:

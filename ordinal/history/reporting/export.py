@@ -18,7 +18,7 @@ from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.record_text import escape_cell, time_text
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.files import make_directory, sync_directory
+from ordinal.files import make_directory, sync_directory, sync_file
 from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import (
     DecimalText,
@@ -116,7 +116,7 @@ def _replace_files(paths: Sequence[Path]) -> Iterator[list[BinaryIO]]:
         yield streams
         for stream in streams:
             stream.flush()
-            os.fsync(stream.fileno())
+            sync_file(stream.fileno())
         for temporary, path in zip(temporaries, paths, strict=True):
             temporary.replace(path)
         sync_directory(paths[0].parent)

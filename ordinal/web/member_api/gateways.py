@@ -15,7 +15,7 @@ import msgspec
 
 from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.engine import Relay
-from ordinal.exchange.operating_system import unix_address
+from ordinal.exchange.operating_system import connect_unix
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, locate_hop_socket
@@ -135,7 +135,7 @@ class Gateways:
         return Link(reader, writer, lambda: gateway.transports.discard(writer.transport), old_ports is not None)
 
     async def _open_socket(self, path: Path) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        connection = _connect_unix(path)
+        connection = connect_unix(path)
         try:
             _require_accepted(await _greet_on_socket(connection, Hello(self._monitor)))
         except BaseException:
@@ -177,7 +177,7 @@ class Gateways:
         try:
             if gateway.path is None:
                 return await self._greet_through_nats(gateway.name, Hello())
-            with _connect_unix(gateway.path) as connection:
+            with connect_unix(gateway.path) as connection:
                 async with asyncio.timeout(HOP_TIMEOUT_S):
                     return await _greet_on_socket(connection, Hello())
         except (OSError, ValueError) as error:
@@ -214,18 +214,6 @@ def _require_accepted(welcome: Welcome) -> Welcome:
     if not welcome.is_accepted:
         raise _RefusedError(welcome.problem)
     return welcome
-
-
-def _connect_unix(path: Path) -> socket.socket:
-    connection = socket.socket(socket.AF_UNIX)
-    try:
-        connection.setblocking(False)
-        with unix_address(path) as address:
-            connection.connect(address)  # on a Unix socket, this completes or fails at once
-    except OSError:
-        connection.close()
-        raise
-    return connection
 
 
 async def _greet_on_socket(connection: socket.socket, hello: Hello) -> Welcome:

@@ -2,12 +2,21 @@
 
 import errno
 import os
+import sys
 from pathlib import Path
 
 import pytest
 
 from ordinal.cli.app import run_command
-from ordinal.gateway.message_log.files import HEADER, ChunkKind, RotatingLog, list_files, read_chunks
+from ordinal.gateway.message_log.files import (
+    HEADER,
+    ChunkKind,
+    RotatingLog,
+    list_files,
+    list_sessions,
+    log_directory,
+    read_chunks,
+)
 from tests.kit.configs import DEMO
 
 
@@ -18,6 +27,17 @@ def chunk(time: int) -> bytearray:
 
 def read_times(directory: Path) -> list[int]:
     return [found.time for path in list_files(directory) for found in read_chunks(path)]
+
+
+def test_sessions_that_differ_only_in_case_have_separate_logs_on_macos(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys, "platform", "darwin")
+    directories = [log_directory(tmp_path, session, is_authenticated=True) for session in ("ACME", "Acme", "acme")]
+    assert len({directory.name.lower() for directory in directories}) == 3
+    for directory in directories:
+        directory.mkdir(parents=True)
+    assert list_sessions(tmp_path) == {"ACME", "Acme", "acme"}
 
 
 def test_oldest_files_are_deleted_at_the_limit(tmp_path: Path) -> None:

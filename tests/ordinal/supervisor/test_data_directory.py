@@ -1,7 +1,11 @@
 """The config determines the data directory. Each node has its own, and a directory belongs to one engine."""
 
+import errno
+import fcntl
+import os
+import socket
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -10,12 +14,14 @@ import pytest
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
-from ordinal.supervisor.data_directory import prepare_data_dir
+from ordinal.errors import UsageError
+from ordinal.supervisor.data_directory import make_run_dir, prepare_data_dir
 from tests.kit.configs import CLUSTER, CONFIGS, DEMO, write_cluster, write_demo
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL, ordinal
 
 REMEDY = "a venue cannot change its engine, so choose another directory"
+USE_LOCAL_DISK = "choose a directory on a local disk, not a shared folder or network drive (in WSL, not under /mnt)"
 
 
 @pytest.fixture(autouse=True)
@@ -118,3 +124,49 @@ def test_wrong_use_is_one_line(arguments: list[object], expected: str) -> None:
     done = ordinal(*map(str, arguments))
     assert (done.returncode, done.stderr) == (2, f"{expected}\n")
     assert not Path("data").exists()
+
+
+def fail_with(number: int) -> Callable[..., None]:
+    def fail(*_: object) -> None:
+        raise OSError(number, "Reason")
+
+    return fail
+
+
+@pytest.mark.parametrize(
+    "command", [["run", str(DEMO)], ["process", str(DEMO), "sequencer"], ["game", "--host", "127.0.0.1"], ["sandbox"]]
+)
+def test_directory_without_unix_sockets_is_rejected(
+    command: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(socket.socket, "bind", fail_with(errno.EOPNOTSUPP))
+    monkeypatch.setattr(os, "execv", fail_with(errno.ENOEXEC))
+    assert run_command([*command, "--data", str(tmp_path / "data")]) == 2
+    problem = "its file system cannot hold a Unix socket (Reason)"
+    assert capsys.readouterr().err == f"--data {tmp_path / 'data'}: {problem}; {USE_LOCAL_DISK}\n"
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "replacement", "problem"),
+    [
+        (fcntl, "flock", fail_with(errno.ENOLCK), "lock a file (Reason)"),
+        (os, "fsync", fail_with(errno.EINVAL), "sync a directory (Reason)"),
+        (Path, "chmod", fail_with(errno.EPERM), "keep files private (Reason)"),
+        (Path, "chmod", lambda path, _: os.chmod(path, 0o777), "keep files private (mode 0600 becomes 0777)"),  # noqa: PTH101
+    ],
+)
+def test_directory_without_locks_syncs_or_modes_is_rejected(
+    owner: object, name: str, replacement: object, problem: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(fcntl, "F_FULLFSYNC", raising=False)
+    monkeypatch.setattr(owner, name, replacement)
+    with pytest.raises(UsageError) as raised:
+        make_run_dir(Path("data"))
+    assert str(raised.value) == f"--data data: its file system cannot {problem}; {USE_LOCAL_DISK}"
+    assert list(Path("data/run").iterdir()) == []
+
+
+def test_full_disk_is_not_blamed_on_its_file_system(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket.socket, "bind", fail_with(errno.ENOSPC))
+    with pytest.raises(UsageError, match=r"^--data data: Reason; choose a writable directory$"):
+        make_run_dir(Path("data"))

@@ -9,10 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from ordinal import Client
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.operating_system import open_pidfd
 from ordinal.exchange.records.partitions import VENUE_PARTITIONS
 from tests.kit.configs import DEMO, SINGLE, write_demo
 from tests.kit.local_streams import open_log
+from tests.kit.macos import imitate_in_new_processes
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -193,14 +196,23 @@ def test_sockets_and_configs_are_owner_only(venue: RunningVenue) -> None:
 
 
 @pytest.mark.long
-def test_a_venue_runs_without_linux_only_calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("ORDINAL_PORTABLE", "1")
-    config = write_demo(tmp_path)
+def test_a_venue_trades_checkpoints_and_recovers_on_imitated_macos(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    imitate_in_new_processes(monkeypatch)
+    config = write_demo(tmp_path, clearing=True, funded=True, layout="standard")
     with running_venue(tmp_path / ("d" * 200), config) as venue:
+        url = f"http://{venue.host}:{venue.http_port}"
+        venue.wait_until_healthy()
+        with Client(url, "acme") as acme, Client(url, "bolt") as bolt:
+            acme.sell("ALFA", 10, "10.50")
+            assert bolt.buy("ALFA", 10, "10.50").status == "filled"
         killed = venue.pids()["sequencer"]
         os.kill(killed, signal.SIGKILL)
         wait_until(lambda: venue.children()["sequencer"], lambda it: it.state == "running" and it.pid != killed)
         venue.wait_until_healthy()
         assert venue.stop() == 0
+    # Each decoder writes a checkpoint when it stops.
+    assert any(record.stream.startswith("checkpoint") for record in open_local_history(venue.data).records("sym-1"))
     audit = venue.run("audit")
     assert (audit.returncode, audit.stderr) == (0, "")
