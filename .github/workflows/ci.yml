@@ -49,3 +49,35 @@ jobs:
         with:
           python-version: "3.15"
       - run: make test-newest
+
+  macos:
+    name: demo and make test on ${{ matrix.runner }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-latest, macos-15-intel]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # With the runner's own make and Python, as on a user's Mac. CC=false proves that nothing is compiled.
+      - run: CC=false make install
+      - name: Start the demo, trade, stop and audit
+        timeout-minutes: 5
+        run: |
+          make run > demo.out &
+          demo=$!
+          until curl --silent --fail --output /dev/null http://127.0.0.1:9080/health/ready; do kill -0 $demo; sleep 1; done
+          .venv/bin/python - <<'END'
+          from ordinal import Client
+
+          with Client("http://127.0.0.1:9080", "acme") as acme, Client("http://127.0.0.1:9080", "bolt") as bolt:
+              acme.sell("ALFA", 10, "10.50")
+              assert bolt.buy("ALFA", 10, "10.50").status == "filled"
+          END
+          kill $demo
+          wait $demo || true  # make reports the signal
+          .venv/bin/ordinal audit config/demo.toml
+      - run: make test
