@@ -10,6 +10,7 @@ import pytest
 from ordinal.exchange.operating_system import open_pidfd
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, framed, numbers, values
+from tests.kit.macos import needs_linux
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 
@@ -61,6 +62,7 @@ def kill(venue: RunningVenue, gateway: str) -> None:
     os.close(gone)
 
 
+@needs_linux
 async def test_failover_keeps_seq_nums_and_reports(scratch: Path) -> None:
     with running_venue(scratch / "data", write_demo(scratch, append=SECOND_GATEWAY)) as venue:
         acme = await log_on(venue, "ACME-1")

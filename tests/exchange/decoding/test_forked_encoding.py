@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 import zstandard
 from structlog.testing import capture_logs
@@ -23,6 +24,7 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress
 from ordinal.exchange.decoding.decoder import Part
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
+from tests.kit.macos import needs_linux
 from tests.kit.waiting import DEADLINE_S, until
 
 DYING_PARENT = """
@@ -52,12 +54,9 @@ async def encode(work: Callable[[], bytes]) -> bytes:
     return decompress(part.data)
 
 
-def open_files() -> bytes:
-    """List this process's open files, except the standard streams and the directory being listed."""
-    found = [
-        str(file.readlink()) for file in Path("/proc/self/fd").iterdir() if int(file.name) > 2 and file.is_symlink()
-    ]
-    return "\n".join(name.split(":")[0] for name in found if not name.startswith("/proc/")).encode()
+def count_open_files() -> bytes:
+    """Count this process's open descriptors, except the standard streams."""
+    return b"%d" % sum(int(file.name) > 2 and file.exists() for file in list(Path("/dev/fd").iterdir()))
 
 
 def stop() -> bytes:
@@ -93,8 +92,8 @@ def stopping_echo(*stuck: int) -> type[Echo]:
 
 async def test_child_closes_all_inherited_files_except_its_pipe(tmp_path: Path) -> None:
     with (tmp_path / "held by the parent").open("wb"):
-        assert b"held by the parent" in open_files()
-        assert await encode(open_files) == b"pipe"
+        assert int(count_open_files()) > 1
+        assert await encode(count_open_files) == b"1"
 
 
 def test_stuck_child_ends_with_its_parent() -> None:
@@ -124,6 +123,7 @@ async def test_children_finish_while_threads_allocate_hash_compress_and_log() ->
 
 
 @pytest.mark.parametrize(("work", "problem"), [(stop, "was stopped"), (deadlock, "did no work")])
+@needs_linux
 async def test_stuck_child_is_killed_and_logged(
     monkeypatch: pytest.MonkeyPatch, work: Callable[[], bytes], problem: str
 ) -> None:
@@ -132,7 +132,7 @@ async def test_stuck_child_is_killed_and_logged(
         await encode(work)
     (event,) = events
     assert (event["event"], event["reason"]) == ("stuck child killed", f"the snapshot process {problem} for 0.5 s")
-    await until(lambda: not Path(f"/proc/{event['pid']}").exists())
+    await until(lambda: not psutil.pid_exists(event["pid"]))
 
 
 async def test_slow_child_gets_more_time_until_it_finishes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -150,7 +150,7 @@ async def test_cancelling_kills_the_child(tmp_path: Path) -> None:
     encoding = encode_in_child([Part("state", False, lambda: pid.write_text(str(os.getpid())) and stop())], ())
     await until(lambda: pid.exists() and pid.read_text())
     encoding.cancel()
-    await until(lambda: not Path("/proc", pid.read_text()).exists())
+    await until(lambda: not psutil.pid_exists(int(pid.read_text())))
 
 
 async def test_checkpoints_go_on_after_a_stuck_child(tmp_path: Path) -> None:

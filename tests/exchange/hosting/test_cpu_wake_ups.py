@@ -43,7 +43,7 @@ def test_missing_device_raises(tmp_path: Path) -> None:
 def test_device_is_opened_only_once(tmp_path: Path) -> None:
     device = tmp_path / "device"
     device.touch()
-    descriptors = Path("/proc/self/fd")
+    descriptors = Path("/dev/fd")
     before = len(list(descriptors.iterdir()))
     guard = CpuLatencyGuard(1000, device)
     for count in range(1, 10):

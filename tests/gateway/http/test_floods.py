@@ -20,6 +20,7 @@ from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.tokens import hash_token
 from tests.kit.load.http_flood import create_client_context, request
+from tests.kit.macos import needs_linux
 from tests.kit.ports import HOST
 from tests.kit.waiting import DEADLINE_S
 
@@ -129,12 +130,14 @@ async def test_request_overtakes_one_byte_tls_records() -> None:
 @pytest.mark.parametrize(
     ("address", "path", "headers"), [("127.0.0.2", "/", ""), (HOST, "/", ACME), (HOST, "/health/ready", "")]
 )
+@needs_linux
 async def test_request_overtakes_a_flood_of_new_connections(address: str, path: str, headers: str) -> None:
     async with serve() as server:
         server.pile_up(200, request("/costly"), address)
         assert await server.probe(path, headers) < 100
 
 
+@needs_linux
 async def test_flood_of_closed_connections_is_not_served() -> None:
     async with serve() as server:
         for connection in server.pile_up(200, request("/costly")):
@@ -142,6 +145,7 @@ async def test_flood_of_closed_connections_is_not_served() -> None:
         assert await server.probe() < 100
 
 
+@needs_linux
 async def test_address_gets_no_more_time_for_more_connections() -> None:
     async with serve() as server:
         server.pile_up(30, request("/costly") * 100, "127.0.0.2")
@@ -152,6 +156,7 @@ async def test_address_gets_no_more_time_for_more_connections() -> None:
 
 
 @pytest.mark.parametrize(("headers", "peer"), [("", "127.0.0.2"), (BOLT, "participant BOLT")])
+@needs_linux
 async def test_log_names_the_flooding_peer(headers: str, peer: str) -> None:
     with structlog.testing.capture_logs() as lines:
         async with serve() as server:

@@ -19,6 +19,7 @@ from ordinal.gateway.http.sites import Site
 from ordinal.gateway.http.tokens import authenticate, generate_token, hash_token
 from ordinal.gateway.http.wrong_tokens import WrongTokens
 from ordinal.gateway.transport import failed_logons
+from tests.kit.macos import needs_linux
 from tests.kit.waiting import until
 
 GENERATED = generate_token()
@@ -89,6 +90,7 @@ async def test_wrong_tokens_are_counted_and_a_few_are_logged_without_their_secre
     assert len(lines) < 10
 
 
+@needs_linux
 async def test_beyond_the_limit_only_the_responses_to_wrong_tokens_are_held_back(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -100,6 +102,7 @@ async def test_beyond_the_limit_only_the_responses_to_wrong_tokens_are_held_back
     assert not guess.done()
 
 
+@needs_linux
 async def test_beyond_the_limit_guesses_wait_to_be_checked_and_tokens_in_use_do_not(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -21,6 +21,7 @@ from ordinal.gateway.ledger_api.operations import Deposit
 from ordinal.gateway.ledger_api.responses import Outcome
 from ordinal.gateway.ledger_api.statement_job import StatementJob
 from tests.gateway.ledger_api.conftest import Api
+from tests.kit.macos import needs_linux
 from tests.kit.site_checks import assert_site_is_protected
 from tests.kit.waiting import DEADLINE_S, until
 from tests.tidy.sources import CLI_AND_CONFIG_LIBRARIES, packages_loaded_by
@@ -91,6 +92,7 @@ async def test_client_that_does_not_read_loses_its_connection(api: Api, tmp_path
 @pytest.mark.parametrize(
     "data", [b"", POST[:30], b"POST /nothing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{"]
 )
+@needs_linux
 async def test_flood_evicts_only_its_own_connections(api: Api, data: bytes) -> None:
     api.start(ledger_connections=8, ledger_client_timeout_ms=600_000)
     known, known_writer = await api.send(STATUS)
@@ -106,6 +108,7 @@ async def test_flood_evicts_only_its_own_connections(api: Api, data: bytes) -> N
     assert api.server.disconnects.counts["evicted"] == 36
 
 
+@needs_linux
 async def test_connections_with_a_token_cannot_fill_the_port(api: Api) -> None:
     api.start(ledger_connections=8, ledger_client_timeout_ms=600_000)
     for _ in range(20):

@@ -16,6 +16,7 @@ from openapi_spec_validator import validate
 from tests.gateway.public_api.api_client import DOCUMENT, ApiClient, Json, RebuiltBook, Stream, open_api
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient
+from tests.kit.macos import needs_linux
 from tests.kit.operations import admin, administer
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -265,6 +266,7 @@ async def test_rebuilt_books_equal_the_matchers(venue: RunningVenue, api: ApiCli
         assert levels == {"bids": printed["bids"], "asks": printed["asks"]}
 
 
+@needs_linux
 async def test_slow_client_is_closed_and_delays_nobody(venue: RunningVenue, api: ApiClient, member: FixClient) -> None:
     def create_small_socket(_address: object) -> socket.socket:
         created = socket.socket()

@@ -12,6 +12,7 @@ import pytest
 from ordinal import ApiError, AsyncClient
 from tests.gateway.public_api.api_client import ApiClient, open_api
 from tests.kit.configs import write_demo
+from tests.kit.macos import needs_linux
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.long
 LIMITS = "\n[limits]\nhttp_connections = 64\nwebsocket_connections = 4\nhttp_client_timeout_ms = 2_000\n"
 PAGE = {"Origin": "https://app.test"}
 LIVE = b"GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n"
+pytestmark = needs_linux
 
 
 @pytest.fixture(scope="module")

@@ -12,6 +12,7 @@ from ordinal.gateway.transport import failed_logons
 from ordinal.gateway.transport.failed_logons import FailedLogons
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import PASSWORD_HASH, Venue, venue
+from tests.kit.macos import needs_linux
 from tests.kit.waiting import until
 
 ACCEPTED = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
@@ -101,6 +102,7 @@ async def test_a_rejected_logon_changes_no_password() -> None:
         assert changes(running) == []
 
 
+@needs_linux
 async def test_password_guessing_is_blocked_without_locking_out_the_member(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failed_logons, "FAILED_LOGONS_S", 10**12)  # no window ends during the test
     async with venue(failed_logons=3) as running:

@@ -7,6 +7,7 @@ import pytest
 
 from tests.kit.fix_client import FixClient, close_all
 from tests.kit.in_process_venue import enable_mutual_tls, rejected_logons, venue
+from tests.kit.macos import needs_linux
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import until
 
@@ -21,6 +22,7 @@ PER_PORT = "TOO_MANY_CONNECTIONS: more connections than the limit `connections` 
 @pytest.mark.parametrize(
     ("limits", "reason"), [({"pending_connections": 3}, PER_ADDRESS), ({"connections": 4}, PER_PORT)]
 )
+@needs_linux
 async def test_the_oldest_connections_of_the_busiest_address_are_evicted(
     limits: dict[str, int], reason: str, has_tls: bool
 ) -> None:
@@ -47,6 +49,7 @@ async def test_authenticated_connections_do_not_count_against_the_address() -> N
 
 
 @pytest.mark.long
+@needs_linux
 async def test_descriptor_exhaustion_is_logged_and_a_member_still_logs_on(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as running:
         resource.prlimit(running.pids()["gateway-1"], resource.RLIMIT_NOFILE, (64, 64))

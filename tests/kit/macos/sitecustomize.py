@@ -10,6 +10,7 @@ import selectors
 import signal
 import socket
 import sys
+import time
 from collections.abc import Callable
 from types import ModuleType
 
@@ -17,7 +18,7 @@ _LINUX_NAMES = {
     os: r"fdatasync|pipe2|posix_fa\w+|sched_[gs]et\w+|pidfd_open|P_PIDFD|memfd_create|eventfd\w*|timerfd\w*|splice"
     r"|copy_file_range|getrandom|\w+xattr|[gs]etres[ug]id|unshare|setns|waitid|O_(PATH|TMPFILE|DIRECT|NOATIME|RSYNC)",
     socket: r"SOCK_(NONBLOCK|CLOEXEC)|SO_(PEERCRED|PASSCRED|DOMAIN|PROTOCOL|PRIORITY|MARK|BINDTODEVICE)|MSG_MORE"
-    r"|TCP_(USER_TIMEOUT|KEEPIDLE|QUICKACK|CORK|INFO|DEFER_ACCEPT|CONGESTION)|AF_(NETLINK|PACKET)",
+    r"|TCP_(USER_TIMEOUT|KEEPIDLE|QUICKACK|CORK|INFO|DEFER_ACCEPT|CONGESTION)|AF_NETLINK",
     signal: r"SIGRTM..|SIGPWR|SIGPOLL|SIGCLD|sigwaitinfo|sigtimedwait|pidfd_send_signal",
     select: r"epoll|EPOLL\w+|POLLRDHUP",
     fcntl: r"F_[GS]ETPIPE_SZ|F_OFD_\w+",
@@ -36,7 +37,7 @@ def imitate_macos(replace: Callable[[object, str, object], None], delete: Callab
         for name in filter(re.compile(pattern).fullmatch, dir(module)):
             delete(module, name)
     replace(selectors, "DefaultSelector", selectors.PollSelector)
-    for module, name, value in (*_imitate_limits(), *_imitate_full_sync()):
+    for module, name, value in (*_imitate_limits(), *_imitate_full_sync(), *_imitate_clocks()):
         replace(module, name, value)
 
 
@@ -68,6 +69,13 @@ def _imitate_full_sync() -> list[tuple[ModuleType, str, object]]:
         return fsync(descriptor) if command == _F_FULLFSYNC else control(descriptor, command, *arguments)
 
     return [(fcntl, "F_FULLFSYNC", _F_FULLFSYNC), (fcntl, "fcntl", control_or_sync)]
+
+
+def _imitate_clocks() -> list[tuple[ModuleType, str, object]]:
+    def count_microseconds(read_ns: Callable[[], int]) -> Callable[[], int]:
+        return lambda: read_ns() // 1000 * 1000
+
+    return [(time, name, count_microseconds(getattr(time, name))) for name in ("time_ns", "thread_time_ns")]
 
 
 def _hide_proc(event: str, arguments: tuple[object, ...]) -> None:

@@ -38,6 +38,7 @@ from ordinal.config.deployment import load_deployment
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.polling import poll_statuses
 from tests.kit.configs import write_demo
+from tests.kit.macos import needs_linux
 from tests.kit.operations import admin as run_command
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
@@ -282,6 +283,7 @@ async def test_the_serving_interpreter_never_reads_the_log(
     assert called == set()
 
 
+@needs_linux
 async def test_the_monitor_lists_orders_in_a_child_process(venue: RunningVenue, desk: Desk) -> None:
     pid = (await venue.processes())[await asyncio.to_thread(venue.find, "monitor")]
 

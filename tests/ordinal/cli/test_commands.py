@@ -16,6 +16,7 @@ import trustme
 
 from ordinal.cli.app import run_command
 from tests.kit.configs import CONFIGS, DEMO, SCENARIOS, SINGLE, write_demo
+from tests.kit.macos import needs_linux
 from tests.kit.program import ORDINAL, ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_for
@@ -493,6 +494,7 @@ def test_command_works_with_a_closed_standard_stream(venue: RunningVenue, closed
 
 
 @pytest.mark.long
+@needs_linux
 def test_write_failure_is_reported_in_one_line(venue: RunningVenue) -> None:
     with Path("/dev/full").open("w") as full:
         command = [ORDINAL, "tail", CONFIG, "sym-1", "--data", str(venue.data), "--to", "20"]

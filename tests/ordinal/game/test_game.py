@@ -3,7 +3,6 @@
 import csv
 import json
 import re
-import sys
 from contextlib import closing
 from decimal import Decimal
 from fractions import Fraction
@@ -18,6 +17,7 @@ from ordinal.client.local_book import Book
 from ordinal.client.member import AsyncClient
 from ordinal.game.case import Bot, parse_case
 from ordinal.game.house import HouseBot, Market
+from tests.kit.macos import needs_linux
 from tests.kit.program import assert_audit_passes, ordinal
 from tests.kit.running_game import CASES, Player, RunningGame
 from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
@@ -294,7 +294,7 @@ def call_from(game: RunningGame, device: int, path: str, body: object = None, to
 
 
 @pytest.mark.long
-@pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
+@needs_linux
 def test_players_at_one_address_are_shown_removed_and_flagged(tmp_path: Path) -> None:
     with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
 

@@ -11,6 +11,7 @@ from ordinal.api.errors import ApiError
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table
 from tests.kit.configs import CLEARING_DEMO
+from tests.kit.macos import needs_linux
 from tests.kit.program import ordinal
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox
 
@@ -120,6 +121,7 @@ async def test_bad_request_changes_nothing(sandbox: RunningSandbox, path: str, b
 
 
 @pytest.mark.long
+@needs_linux
 async def test_reset_forgets_everything_and_leaks_nothing(sandbox: RunningSandbox) -> None:
     pid = json.loads(sandbox.venue.run_command("status", "--json"))["processes"][0]["pid"]
     usage, runs = [], []

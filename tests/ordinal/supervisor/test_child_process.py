@@ -13,6 +13,7 @@ import pytest
 
 from ordinal.exchange.operating_system import open_pidfd
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
+from tests.kit.macos import needs_linux
 from tests.kit.waiting import until
 
 
@@ -68,6 +69,7 @@ time.sleep(60)
 
 @pytest.mark.parametrize("started", [True, False], ids=["running", "starting"])
 @pytest.mark.parametrize("portable", ["0", "1"], ids=["linux", "portable"])
+@needs_linux
 def test_a_child_dies_with_a_parent_that_is_killed(started: bool, portable: str) -> None:
     command = [sys.executable, "-c", PARENT, CHILD.format(started=started)]
     parent = subprocess.Popen(

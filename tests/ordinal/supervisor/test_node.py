@@ -12,10 +12,10 @@ import pytest
 from ordinal import Client
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.operating_system import open_pidfd
-from ordinal.exchange.records.partitions import VENUE_PARTITIONS
+from ordinal.exchange.records.partitions import STATE, VENUE_PARTITIONS
 from tests.kit.configs import DEMO, SINGLE, write_demo
 from tests.kit.local_streams import open_log
-from tests.kit.macos import imitate_in_new_processes
+from tests.kit.macos import imitate_in_new_processes, needs_linux
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -125,6 +125,7 @@ def test_a_data_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@needs_linux
 def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as venue:
         watched = {open_pidfd(pid) for pid in venue.pids().values()}
@@ -212,7 +213,7 @@ def test_a_venue_trades_checkpoints_and_recovers_on_imitated_macos(
         wait_until(lambda: venue.children()["sequencer"], lambda it: it.state == "running" and it.pid != killed)
         venue.wait_until_healthy()
         assert venue.stop() == 0
-    # Each decoder writes a checkpoint when it stops.
-    assert any(record.stream.startswith("checkpoint") for record in open_local_history(venue.data).records("sym-1"))
+    assert venue.events("checkpoint failed") == []
+    assert next(open_local_history(venue.data).records(STATE), None), "a decoder stores a snapshot when it stops"
     audit = venue.run("audit")
     assert (audit.returncode, audit.stderr) == (0, "")

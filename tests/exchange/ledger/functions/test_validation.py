@@ -10,6 +10,7 @@ import pytest
 from ordinal.exchange.ledger.functions.host import InvalidFunctionError
 from ordinal.exchange.ledger.functions.registry import validate_function
 from tests.exchange.ledger.functions.modules import EXAMPLES, OK, build_module, load_example
+from tests.kit.macos import needs_linux
 
 DISABLED = "malformed or uses a disabled feature"
 
@@ -141,6 +142,7 @@ def test_damaged_module_raises_no_other_error(count: int) -> None:
             validate_function(bytes(binary))
 
 
+@needs_linux
 def test_wasmtime_is_imported_on_first_use_and_starts_no_thread() -> None:
     script = f"""
 import os, sys

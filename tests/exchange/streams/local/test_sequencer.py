@@ -28,6 +28,7 @@ from ordinal.exchange.streams.local.sequencer_peer import Peer
 from ordinal.times import LogTimeNs
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, address, client, sequencer
+from tests.kit.macos import needs_linux
 from tests.kit.waiting import until
 
 BINDING = (0, "streams", 0, b"\x93\x01\x01\xa4tape")
@@ -69,6 +70,7 @@ async def test_client_that_is_closing_sends_nothing_and_raises_no_error(tmp_path
     assert errors == []
 
 
+@needs_linux
 async def test_records_sent_on_close_are_sequenced_if_the_sequencer_writes_first(tmp_path: Path) -> None:
     async def publish_and_close(opened: threading.Event, is_busy: threading.Event) -> None:
         async with client(tmp_path, "writer") as leaving:

@@ -12,6 +12,7 @@ from ordinal.errors import CheckFailedError
 from ordinal.exchange.streams.api import RecordsLostError
 from ordinal.history.audit import workers
 from ordinal.history.audit.workers import MIN_RECORDS, Progress, run_tasks
+from tests.kit.macos import needs_linux
 from tests.kit.waiting import DEADLINE_S
 from tests.ordinal.history.audit.worker_tasks import plan_tasks
 from tests.tidy.sources import ROOT
@@ -89,6 +90,7 @@ def test_stopped_worker_is_replaced(
     ("partition", "limit", "problem"),
     [("sleep", "_IDLE_S", "did no work for 0.5 s"), ("spin", "_OVERDUE_S", "was still busy after 1 s")],
 )
+@needs_linux
 def test_second_stuck_worker_fails_the_audit(
     run: Run, monkeypatch: pytest.MonkeyPatch, partition: str, limit: str, problem: str
 ) -> None:

@@ -20,6 +20,7 @@ from ordinal.web.console.log_queries import LogQueryRunner, OrdersQuery
 from ordinal.web.console.operator_responses import OrderList
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES
 from tests.kit.configs import write_demo
+from tests.kit.macos import needs_linux
 from tests.kit.operations import add_credentials
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL
@@ -206,6 +207,7 @@ async def test_query_beyond_the_slots_waits(traded: TradedVenue) -> None:
 
 
 @pytest.mark.long
+@needs_linux
 async def test_slow_query_is_killed_and_frees_its_slot(traded: TradedVenue) -> None:
     runner = LogQueryRunner(limited(traded, console_queries=1, console_query_timeout_ms=20))
     children = Path("/proc/thread-self/children")

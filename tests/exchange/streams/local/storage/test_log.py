@@ -27,6 +27,7 @@ from ordinal.exchange.streams.local.storage.segment import (
 from ordinal.times import LogTimeNs
 from tests.kit.disks import DeferredDisk, FullDisk
 from tests.kit.local_streams import open_log
+from tests.kit.macos import needs_linux
 from tests.simulation.machines import Machine
 from tests.simulation.world import KilledError, World
 
@@ -369,6 +370,7 @@ def test_missing_first_or_middle_segment_is_rejected(tmp_path: Path, missing: in
         open_log(tmp_path)
 
 
+@needs_linux
 def test_full_disk_is_reported_without_retry() -> None:
     outcomes: list[Committed | OSError] = []
     committer = Committer(Path("/dev/full"), outcomes.append, DISK)
