@@ -55,12 +55,16 @@ run-cluster: $(INSTALLED_CLUSTER) bytecode
 check: $(INSTALLED_TEST)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(BIN)/mypy --platform linux
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+	@$(MAKE) --no-print-directory --jobs 2 mypy-linux mypy-darwin
 	$(BIN)/lint-imports --no-cache --no-logo
 	$(DENO) lint --quiet
 	$(DENO) check --quiet ordinal
 	$(DENO) check --quiet tests
+
+# The run for darwin finds the names that macOS lacks (decision 86).
+.PHONY: mypy-linux mypy-darwin
+mypy-linux mypy-darwin: mypy-%:
+	$(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
 
 # The static checks, the tests in memory, and each path of the README. It installs nothing outside this directory.
 # Three workers keep two cores busy, because many tests wait for a timer or a disk.
