@@ -11,6 +11,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
+from ordinal.api.tasks import log_failure, spawn, start_awaited
 from ordinal.exchange.hosting.cpu_wake_ups import keep_awake_while_busy
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import GatewayEntry, ProcessConfig
@@ -90,6 +91,7 @@ class Gateway:
         """Whether the stored reference data has been read. Until then, changes of sessions are history."""
         self._opening: dict[str, asyncio.Task[None]] = {}
         """The tasks that add a session, by CompID, and those that wait for a user partition, by `/` and its name."""
+        self._opening_step = "it is reading the reference data"
         self._validity = Validity()
         self._dates = TradeDates()
         self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
@@ -239,14 +241,15 @@ class Gateway:
             log.info("session added", session=entry.comp_id)
 
     def _start_opening(self, name: str, work: Coroutine[Any, Any, None]) -> None:
-        opening = self._opening[name] = asyncio.get_running_loop().create_task(work)
+        opening = self._opening[name] = spawn(work, self._fail)
         opening.add_done_callback(partial(self._on_opened, name))
 
     def _on_opened(self, name: str, opening: asyncio.Task[None]) -> None:
         if self._opening.get(name) is opening:
             del self._opening[name]
-        error = None if opening.cancelled() else opening.exception()
-        if error is not None and not self._failed.done():
+
+    def _fail(self, error: Exception) -> None:
+        if not self._failed.done():
             self._failed.set_exception(error)
 
     def _resets_of(self, session: Session) -> Resets:
@@ -323,14 +326,18 @@ class Gateway:
             for name in reader.state.sessions:
                 self._session_changed(name)
         while self._opening:
+            self._opening_step = f"it is opening {', '.join(name.lstrip('/') for name in list(self._opening)[:3])}"
             await asyncio.wait(self._opening.values())
+        self._opening_step = "it waits for the first heartbeat of each symbol partition"
         for dispatcher in list(self._dispatchers.values()):
             await dispatcher.read_stored_heartbeats(list(self._references))
         # A gateway that starts during a stall must not accept orders.
         while self._list_uninitialized_detectors():  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
         if "market_data" in self.ports:
+            self._opening_step = "it is loading the market data"
             await self.market_data.follow(self._config.market_data_partitions)
+        self._opening_step = ""
         self._validity = read_validity(entry.tls)
         for purpose, number in entry.ports.items():
             port = self.ports[purpose]
@@ -384,6 +391,7 @@ class Gateway:
         lags = {session: handler.reports.count_backlog() for session, handler in self._drop_copy.handlers.items()}
         return GatewayStatus(
             ready=self._listening and all(client.connected for client in self._distinct_clients),
+            reason=self._opening_step,
             sequencers=sequencer_status(self._config, self._clients),
             sessions=[
                 _session_status(self._config.name, session, lags.get(session), self._journalled)
@@ -422,13 +430,11 @@ async def run_gateway(config: ProcessConfig, service: Service, adapt: Adapt | No
     gateway = Gateway(config, config.gateway, service.connect(), adapt)
     service.report(gateway.status)
     gateway.start()
-    loop = asyncio.get_running_loop()
-    opening = loop.create_task(gateway.open())
-    schedule = loop.create_task(gateway.run_reset_schedule())
-    stalls = loop.create_task(gateway.monitor_stalls())
-    awake = loop.create_task(
-        keep_awake_while_busy(lambda: gateway.order_entry.requests, config.limits.select(GatewayLimits).cpus_awake_ms)
-    )
+    opening = start_awaited(gateway.open())
+    schedule = start_awaited(gateway.run_reset_schedule())
+    stalls = start_awaited(gateway.monitor_stalls())
+    awake_ms = config.limits.select(GatewayLimits).cpus_awake_ms
+    awake = spawn(keep_awake_while_busy(lambda: gateway.order_entry.requests, awake_ms), log_failure)
     numbers: asyncio.Task[None] | None = None
     try:
         async with gateway.open_hop():
@@ -437,7 +443,7 @@ async def run_gateway(config: ProcessConfig, service: Service, adapt: Adapt | No
             await asyncio.wait(first, return_when=asyncio.FIRST_COMPLETED)
             if opening.done():
                 opening.result()
-                numbers = loop.create_task(gateway.read_stored_numbers())
+                numbers = spawn(gateway.read_stored_numbers(), log_failure)
             await service.wait(failures)
             await gateway.stop()
     finally:

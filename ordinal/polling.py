@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from msgspec import Struct
 
+from ordinal.api.tasks import start_awaited
 from ordinal.exchange.hosting.engine import MessageTooLargeError, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
@@ -268,11 +269,11 @@ class PartitionPoller:
         """Ask one indexer after another, until one reaches every leader. A silent one does not hold up the next."""
         reason, self.is_running = NO_INDEXER, False
         unasked = list_indexers(self._config)
-        polls: set[asyncio.Task[dict[str, IndexerStatus]]] = set()
+        polls: set[asyncio.Future[dict[str, IndexerStatus]]] = set()
         try:
             while unasked or polls:
                 if unasked:
-                    polls.add(asyncio.create_task(poll_statuses(self._client, (unasked.pop(0),), IndexerStatus)))
+                    polls.add(start_awaited(poll_statuses(self._client, (unasked.pop(0),), IndexerStatus)))
                 timeout_s = _HEAD_START_S if unasked else None
                 done, polls = await asyncio.wait(polls, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
                 for status in (status for poll in done for status in poll.result().values()):

@@ -7,14 +7,19 @@ the same payload. A clock publishes at the stream end that it last observed, so 
 import asyncio
 import time
 
+from ordinal.api.tasks import spawn
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.clock import STREAM, TICK_PAYLOAD
 from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.exchange.telemetry.status import DecoderStatus
 from ordinal.times import MILLISECOND_NS, SECOND_NS
 
 _TIMER_ERROR_NS = 2 * MILLISECOND_NS
 """How early an event loop timer can fire. A tick sequenced just before `day_end` would not end the day."""
+
+log = logger()
 
 
 class Clock:
@@ -50,7 +55,16 @@ class ClockDriver:
         self._clock = Clock()
         self._writer = client.publication(partition, STREAM, tag)
         self._ticked_ns = time.monotonic_ns()
-        self._task = asyncio.get_running_loop().create_task(self._run())
+        self._stopped = ""
+        self._task = spawn(self._run(), self._fail)
+
+    def _fail(self, error: Exception) -> None:
+        """Stop like any other replica. The other roles of the process continue."""
+        reason = kind_and_reason(error)
+        log.error(
+            "replica failed", decoder="clock", partition=self._partition, tag=self._tag, reason=reason, exc_info=error
+        )
+        self._stopped = f"failed with {reason}; restart its process"
 
     async def _run(self) -> None:
         await self._writer.wait_open()
@@ -84,5 +98,6 @@ class ClockDriver:
             partition=self._partition,
             position=self._writer.end,
             input_end=self._writer.end,
+            stopped=self._stopped,
             age_ns=time.monotonic_ns() - self._ticked_ns,
         )

@@ -1,9 +1,9 @@
 """The service of an extra committer, which keeps a copy of a sequencer's log."""
 
-import asyncio
 from errno import ENOSPC
 from pathlib import Path
 
+from ordinal.api.tasks import spawn
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service, exit_code_for
 from ordinal.exchange.operating_system import listen_unix
@@ -30,7 +30,7 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
         return exit_code_for(error)
     server = await listen_unix(lambda: LeaderConnection(follower), Path(entry.unix_path))
     service.report(follower.status)
-    scrubbing = asyncio.ensure_future(Scrubber(lambda: follower.log.reader, limits.scrub_bytes_per_s).run())
+    scrubbing = spawn(Scrubber(lambda: follower.log.reader, limits.scrub_bytes_per_s).run())
     try:
         await service.wait([follower.failed])
     except OSError as error:

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeGuard, cast
 
+from ordinal.api.tasks import log_failure, spawn, start_awaited
 from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
 from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
 from ordinal.exchange.decoding.decisions import DecisionsReader, decisions_about
@@ -62,11 +63,12 @@ async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDe
     distinct = list(dict.fromkeys(clients.values()))
     for client in distinct:
         client.start()
-    starting = asyncio.ensure_future(decoders.start(drivers))
+    starting = start_awaited(decoders.start(drivers))
 
     def status() -> DecoderHostStatus:
         return DecoderHostStatus(
             ready=starting.done() and all(client.connected for client in distinct),
+            reason="" if starting.done() else "it is loading the checkpoints",
             sequencers=sequencer_status(config, clients),
             decoders=[_build_status(driver) for driver in drivers],
             halted=[instrument for driver in drivers for instrument in _list_halted(driver)],
@@ -136,7 +138,7 @@ class _Decoders:
             )
             if driver in self._waiting:
                 self._waiting.remove(driver)
-                start = asyncio.create_task(self._start(driver))
+                start = spawn(self._start(driver), driver.fail)
                 self._starts.add(start)
                 start.add_done_callback(self._starts.discard)
             elif self.decision is None:
@@ -148,7 +150,7 @@ class _Decoders:
     async def finish(self, timeout_s: float) -> None:
         """Checkpoint each decoder, waiting at most `timeout_s`."""
         if self._drivers:
-            await asyncio.wait([asyncio.ensure_future(driver.finish()) for driver in self._drivers], timeout=timeout_s)
+            await asyncio.wait([spawn(driver.finish(), log_failure) for driver in self._drivers], timeout=timeout_s)
 
 
 def _is_matcher(driver: Driver) -> TypeGuard[DecoderDriver]:

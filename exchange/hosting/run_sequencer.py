@@ -8,6 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from ordinal.api.tasks import spawn, start_awaited
 from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.process_config import ProcessConfig, build_retention
 from ordinal.exchange.hosting.service import Service, exit_code_for
@@ -53,7 +54,7 @@ async def run_sequencer(
     ]
     for committer in committers:
         committer.start()
-    starting = asyncio.ensure_future(_start(config, memory, committers, disk, wall_clock))
+    starting = start_awaited(_start(config, memory, committers, disk, wall_clock))
     await asyncio.wait((service.stop_requested, starting), return_when=asyncio.FIRST_COMPLETED)
     if not starting.done():
         starting.cancel()
@@ -69,8 +70,8 @@ async def run_sequencer(
     if memory is not None:
         memory.listen(lambda: Peer(sequencer))
     retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, sequencer.now)
-    retaining = asyncio.ensure_future(retainer.run())
-    scrubbing = asyncio.ensure_future(Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s).run())
+    retaining = spawn(retainer.run())
+    scrubbing = spawn(Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s).run())
     service.report(lambda: replace(sequencer.status(), retention=retainer.status()))
     await asyncio.wait((service.stop_requested, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
     if memory is not None:

@@ -170,6 +170,11 @@ class RecordsLostError(HistoryRemovedError):
         self.end = end
 
 
+def is_unexpected(error: Exception) -> bool:
+    """Return whether a client's failure is a fault in the code, which needs a traceback, and not one of the log."""
+    return not isinstance(error, ClaimRejectedError | ForeignRecordsError | LogError | ReadGapError | StreamClientError)
+
+
 # --- writing
 
 

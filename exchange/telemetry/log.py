@@ -6,6 +6,7 @@ Only a process's I/O layer logs; decoders do not (architecture, rule 1).
 """
 
 import json
+import logging
 import os
 import sys
 from collections.abc import MutableMapping
@@ -83,7 +84,9 @@ def _remember_error(_logger: object, _method: str, event: MutableMapping[str, An
     """Save an error for `last_error`. Must run after traceback formatting, because it uses the last line."""
     global _last_error  # noqa: PLW0603 - one process, one log
     if event["level"] == "error":
-        reason = event.get("reason") or event.get("exception", "").rpartition("\n")[2]
+        # The traceback of an exception group, such as a TaskGroup's, is drawn in a frame.
+        last_line = event.get("exception", "").rstrip("\n +-").rpartition("\n")[2].lstrip(" |")
+        reason = event.get("reason") or last_line
         _last_error = f"{event['event']}: {reason}" if reason else event["event"]
     return event
 
@@ -121,6 +124,17 @@ def _escape(text: str) -> str:
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
+class _AsyncioEvents(logging.Handler):
+    """Writes what asyncio reports, such as the exception of a task or a timer, to this log."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        source = record.getMessage().partition("\n")[0]
+        if record.levelno >= logging.ERROR:
+            logger().error("unexpected error", source=source, exc_info=record.exc_info)
+        else:
+            logger().warning("event loop warning", reason=source)
+
+
 def set_up_logging(process: str, level: str = "info") -> None:
     """Configure this process's log once, at its start. `process` is on every line; `level` is the lowest written."""
 
@@ -140,6 +154,8 @@ def set_up_logging(process: str, level: str = "info") -> None:
         logger_factory=lambda *_: _StderrLines(),
         cache_logger_on_first_use=True,
     )
+    # Without a handler, Python writes to stderr. A command that hides its log thus still shows such an exception.
+    logging.getLogger("asyncio").handlers = [] if level == "critical" else [_AsyncioEvents()]
 
 
 def logger(**values: object) -> Logger:

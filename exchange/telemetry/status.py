@@ -259,6 +259,8 @@ class DecoderHostStatus(ProcessStatus, tag="decoders"):
     decoders: list[DecoderStatus]
     halted: list[HaltedInstrument] = []
     kill_switches: list[KillSwitchStatus] = []
+    reason: str = ""
+    """What the service waits for while it starts."""
 
 
 # --- gateways
@@ -350,6 +352,8 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """None without an order-entry port."""
     certificate_problem: str = ""
     """Why clients reject the TLS certificate that it has loaded, or soon will."""
+    reason: str = ""
+    """What the gateway waits for before it opens its ports."""
 
 
 # --- the ledger service

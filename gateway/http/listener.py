@@ -13,6 +13,7 @@ from pathlib import Path
 
 from aiohttp import web
 
+from ordinal.api.tasks import spawn
 from ordinal.exchange.operating_system import set_send_timeout, unix_address
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.connections import IS_INVITED, ConnectionTable, HttpConnection, get_share, renew_connection
@@ -78,7 +79,7 @@ class HttpListener:
         is_invited = application.get(IS_INVITED, lambda *_: False)
         self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens, is_invited)
         listening.setblocking(False)
-        self._accepting = asyncio.create_task(self._accept_forever())
+        self._accepting = spawn(self._accept_forever())
 
     async def close(self) -> None:
         """Stop accepting, and close each connection after a short time for its response."""

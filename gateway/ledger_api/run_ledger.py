@@ -16,6 +16,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import start_awaited
 from ordinal.exchange.hosting.engine import Relay, select_engine
 from ordinal.exchange.hosting.process_config import LedgerServiceEntry, ProcessConfig, SupervisionLimits
 from ordinal.exchange.hosting.service import Service, sequencer_status
@@ -181,7 +182,7 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
             api.listen_relay(relay, config.name)
         service.report(status)
         stack.callback(ledger.close)
-        starting = asyncio.ensure_future(ledger.start())
+        starting = start_awaited(ledger.start())
         stack.callback(starting.cancel)
         await service.wait([client.failed for client in connections], starting)
         grace_s = config.limits.select(SupervisionLimits).stop_grace_ms / 1000

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 
+from ordinal.api.tasks import spawn
 from ordinal.exchange.market_data.feed import MarketDataFeed
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.records.platform.session_journal import ReportRun
@@ -91,18 +92,15 @@ class MarketDataApplication:
         self._start_ends_ns = started_ns + self._feed.limits.market_data_stale_ms * MILLISECOND_NS
         for partition in partitions:
             if partition not in self._loading:
-                self._loading[partition] = asyncio.get_running_loop().create_task(self._load(partition))
+                self._loading[partition] = spawn(self._feed.follow((partition,)), self._fail)
         deadline_ns = started_ns + _LOAD_WAIT_S * SECOND_NS
         while self._list_stale(now := instant()) and now.monotonic < deadline_ns:  # noqa: ASYNC110
             await asyncio.sleep(_LOAD_POLL_S)
         self.check_staleness(now)
 
-    async def _load(self, partition: str) -> None:
-        try:
-            await self._feed.follow((partition,))
-        except Exception as error:
-            if not self.failed.done():
-                self.failed.set_exception(error)
+    def _fail(self, error: Exception) -> None:
+        if not self.failed.done():
+            self.failed.set_exception(error)
 
     def update_listed(self) -> None:
         """Update the listed symbols if there is new reference data."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from itertools import count, islice
 from pathlib import Path
 
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.clock import instant, wall_time
@@ -106,7 +107,7 @@ class MessageLog:
             chunks = self._queue[target] = []
             self._waiting_from[target] = self.queued_bytes
             if self._writing is None:
-                self._writing = asyncio.get_running_loop().create_task(self._write_queue())
+                self._writing = spawn(self._write_queue(), log_failure)  # trading needs no message log
         chunks += header, data
         self.queued_bytes += size
 

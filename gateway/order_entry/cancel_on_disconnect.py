@@ -8,6 +8,7 @@ import asyncio
 import time
 from collections.abc import Iterable, Mapping
 
+from ordinal.api.tasks import spawn
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.clock import BASE_TICKS_PER_SECOND
 from ordinal.exchange.records.trading.entities import find_token_name
@@ -102,9 +103,7 @@ class CancelOnDisconnect:
     def _start_heartbeats(self, partitions: Iterable[str]) -> None:
         for partition in partitions:
             if partition not in self._heartbeat_tasks:
-                self._heartbeat_tasks[partition] = asyncio.get_running_loop().create_task(
-                    self._send_heartbeats(partition)
-                )
+                self._heartbeat_tasks[partition] = spawn(self._send_heartbeats(partition))
 
     async def _send_heartbeats(self, partition: str) -> None:
         """Send heartbeats to one partition. Each has its own task, so one sequencer outage cannot block the others."""

@@ -9,6 +9,7 @@ from contextlib import suppress
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import start_awaited
 from ordinal.exchange.operating_system import set_send_timeout
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.connections import get_share, renew_connection
@@ -114,7 +115,7 @@ class WebSocketConnection:
     async def _exchange_messages(self) -> tuple[int, str]:
         """Run until the connection must close, and return the close code and reason."""
         # Updates must not use up the address's share, because trading causes them. `send_updates` bounds them.
-        tasks = (asyncio.create_task(self._share.meter(self._read())), asyncio.create_task(self._write()))
+        tasks = (start_awaited(self._share.meter(self._read())), start_awaited(self._write()))
         try:
             await asyncio.wait((self._closing, *tasks), return_when=asyncio.FIRST_COMPLETED)
         finally:

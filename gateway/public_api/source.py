@@ -6,11 +6,12 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import start_awaited
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.feed import Listener, MarketDataFeed, MarketDataLimits
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.api import StreamClient, is_unexpected
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.gateway.http.child_query import ChildQueries
@@ -90,7 +91,12 @@ class MarketDataSource:
             except Exception as error:
                 if time.monotonic() - started > _MAX_RETRY_S:
                     delay_s = _FIRST_RETRY_S
-                log.error("market data feed failed", reason=kind_and_reason(error), retry_s=delay_s)
+                log.error(
+                    "market data feed failed",
+                    reason=kind_and_reason(error),
+                    retry_s=delay_s,
+                    exc_info=is_unexpected(error),
+                )
                 self._reason = "the market data feed has failed and is restarting; retry later, or see the venue's log"
             await asyncio.sleep(delay_s)
             delay_s = min(2 * delay_s, _MAX_RETRY_S)
@@ -108,7 +114,7 @@ class MarketDataSource:
                 failures.append(client.failed)
             stack.callback(self._interrupt)
             stack.callback(feed.close)
-            following = asyncio.create_task(self._follow(feed))
+            following = start_awaited(self._follow(feed))
             stack.callback(following.cancel)
             done, _ = await asyncio.wait((following, *failures), return_when=asyncio.FIRST_COMPLETED)
             await asyncio.gather(*done)

@@ -7,6 +7,7 @@ from contextlib import suppress
 from enum import IntEnum, auto
 from typing import Protocol, cast
 
+from ordinal.api.tasks import spawn
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
 from ordinal.gateway.clock import instant
@@ -297,21 +298,10 @@ class FixConnection(asyncio.Protocol):
 
     def run(self, work: Coroutine[object, None, None]) -> asyncio.Task[None]:
         """Run a task until it ends or the connection closes. If the task fails, abort the connection."""
-        task = self._loop.create_task(work)
+        task = spawn(work, self.failed)
         self._tasks.append(task)
-        task.add_done_callback(self._on_task_done)
+        task.add_done_callback(self._tasks.remove)
         return task
-
-    def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        self._tasks.remove(task)
-        try:
-            error = task.exception()
-        except asyncio.CancelledError:
-            # Raising it makes the task drop its traceback. Since Python 3.14, the frames of `asyncio.wait` in it refer
-            # back to the task, and a gateway has no garbage collector to free that cycle and this connection with it.
-            return
-        if error is not None:
-            self.failed(error)
 
     def set_timer(self, deadline: DeadlineNs) -> None:
         """Arm the timer unless it already fires before `deadline`.

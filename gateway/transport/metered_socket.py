@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, cast
 
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.operating_system import has_hung_up
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
@@ -113,9 +114,13 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
             self.abort()
             return
         self._is_opening = True
-        task = asyncio.create_task(self.share.meter(self._open_transport()))
+        task = spawn(self.share.meter(self._open_transport()), self._fail)
         _opening.add(task)
         task.add_done_callback(_opening.discard)
+
+    def _fail(self, error: Exception) -> None:
+        log_failure(error)
+        self.abort()
 
     async def _open_transport(self) -> None:
         try:

@@ -8,6 +8,7 @@ import asyncio
 import secrets
 from typing import Any
 
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay
 
 TUNNEL_CHUNK_BYTES = 65_536
@@ -124,9 +125,13 @@ class Tunnel(asyncio.Transport):
     def _start_sending(self) -> None:
         if self._peer and not self._is_sending:
             self._is_sending = True
-            task = asyncio.get_running_loop().create_task(self._send())
+            task = spawn(self._send(), self._fail)
             self._tunnels.tasks.add(task)
             task.add_done_callback(self._tunnels.tasks.discard)
+
+    def _fail(self, error: Exception) -> None:
+        log_failure(error)
+        self._end()
 
     async def _send(self) -> None:
         while self._output:

@@ -12,6 +12,7 @@ from functools import partial
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.operator_peer import TIMEOUT_S, Confirmation, OperatorPeer
 from ordinal.admin.stream_summary import StreamSummary
+from ordinal.api.tasks import start_awaited
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.process_plan import OPERATOR
@@ -94,9 +95,9 @@ async def run_emergency_command(
     peers = {name: OperatorPeer(venue, deployment.data_dir) for name in venue.symbol_partitions}
     names = {} if names is None else names
     names |= {name: PartitionNames(name) for name in peers if name not in names}
-    sending = asyncio.ensure_future(_send_to_partitions(peers, names, command))
-    watching = asyncio.ensure_future(_wait_for_stop(deployment, peers))
-    listing = asyncio.ensure_future(_list_running_partitions(deployment, command))
+    sending = start_awaited(_send_to_partitions(peers, names, command))
+    watching = start_awaited(_wait_for_stop(deployment, peers))
+    listing = start_awaited(_list_running_partitions(deployment, command))
     try:
         await asyncio.wait((sending, watching), return_when=asyncio.FIRST_COMPLETED)
         if not sending.done() and (reason := watching.result()):
@@ -226,7 +227,7 @@ async def _find_name(
             silent.append(str(error))
         return partition
 
-    reads = [asyncio.ensure_future(read(partition)) for partition in peers]
+    reads = [start_awaited(read(partition)) for partition in peers]
     try:
         for next_read in asyncio.as_completed(reads):
             if name in known.get(partition := await next_read, ()):

@@ -12,6 +12,7 @@ import msgspec
 from ordinal.admin.context import Context
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import start_awaited
 from ordinal.client.admin_messages import KEY_HEADER, AdminCall, Result
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.fair_queue import FairQueue
@@ -47,7 +48,7 @@ class RequestJournal:
         journal promptly shows a definite outcome, or has shown one before.
         """
         who, key = context.who, call.idempotency_key
-        starting = asyncio.ensure_future(self._start(context, call, is_urgent))
+        starting = start_awaited(self._start(context, call, is_urgent))
         try:
             await asyncio.wait((starting,), timeout=_URGENT_S if is_urgent else None)
             is_bypassed = is_urgent and (not starting.done() or isinstance(starting.exception(), CommandError))

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.writer import VenueWriter
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.client.admin_messages import KEY_HEADER, PublishNews
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
@@ -84,7 +85,7 @@ class NewsPublisher:
         outcome: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._waiting.append(_Waiting(body, who, key, outcome))
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._publish_waiting())
+            self._task = spawn(self._publish_waiting(), log_failure)
         return await outcome
 
     async def close(self) -> None:

@@ -16,6 +16,7 @@ from ordinal.admin.operator_peer import OperatorPeer, repeat_until_timeout
 from ordinal.admin.plan import Plan
 from ordinal.admin.replays import FindOverdrafts, TryAmendment
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import spawn
 from ordinal.errors import CommandError
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
@@ -249,7 +250,7 @@ async def _wait_for_any(
     peer: OperatorPeer, names: Iterable[str], kind: type[_Status], is_current: Callable[[_Status], object]
 ) -> _Status:
     """Return the first current status. Each process is polled by itself, so that a stuck one delays nothing."""
-    found: asyncio.Queue[_Status] = asyncio.Queue()
+    found: asyncio.Queue[_Status | Exception] = asyncio.Queue()
 
     async def poll(name: str) -> None:
         async for _ in repeat_until_timeout():
@@ -258,9 +259,11 @@ async def _wait_for_any(
                 found.put_nowait(status)
                 return
 
-    polls = [asyncio.create_task(poll(name)) for name in names]
+    polls = [spawn(poll(name), found.put_nowait) for name in names]
     try:
-        return await found.get()
+        if isinstance(first := await found.get(), Exception):
+            raise first
+        return first
     finally:
         for task in polls:
             task.cancel()

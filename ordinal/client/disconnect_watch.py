@@ -7,6 +7,7 @@ import aiohttp
 import msgspec
 
 from ordinal.api.errors import ApiError, reason_of
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.client import member_messages as messages
 from ordinal.client.http import NotSentError
 from ordinal.client.local_book import Connect
@@ -27,7 +28,7 @@ class DisconnectWatch:
         """Return once the WebSocket is open. Raises NotSentError if it cannot be reached, and otherwise ApiError."""
         async with self._opening:
             if self._reading is None or self._reading.done():
-                self._reading = asyncio.create_task(_answer_pings(await self._authenticate()))
+                self._reading = spawn(_answer_pings(await self._authenticate()), log_failure)
 
     async def close(self) -> None:
         """Close the WebSocket."""

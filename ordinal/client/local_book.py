@@ -13,6 +13,7 @@ import msgspec
 
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.client.frames import make_rows
 
 Connect = Callable[[], Awaitable[aiohttp.ClientWebSocketResponse]]
@@ -111,15 +112,18 @@ class BookFeed:
         """An event is set, and removed, at the next change of the symbol's book."""
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._task: asyncio.Task[None] | None = None
+        self._failure: ApiError | None = None
 
     def __contains__(self, symbol: str) -> bool:
         return symbol in self._books
 
     async def get_book(self, symbol: str) -> Book:
         """Return a book, and wait while there is no connection. Raises ApiError if the subscription is rejected."""
+        if self._failure is not None:
+            raise self._failure
         if (future := self._books.get(symbol)) is None:
             future = self._books[symbol] = asyncio.get_running_loop().create_future()
-            self._task = self._task or asyncio.create_task(self._follow())
+            self._task = self._task or spawn(self._follow(), self._fail)
             await self._subscribe([symbol])
         book = await asyncio.shield(future)
         if isinstance(book, ApiError):
@@ -143,6 +147,17 @@ class BookFeed:
                     await changed.wait()
             except TimeoutError:
                 return
+        if self._failure is not None:
+            raise self._failure
+
+    def _fail(self, error: Exception) -> None:
+        """Fail every reader, now and later. The books would otherwise look current, but never change again."""
+        log_failure(error)
+        self._failure = ApiError("internal_error", f"the client cannot follow the books: {error!r}; open a new client")
+        for symbol, future in self._books.items():
+            if not future.done():
+                future.set_result(self._failure)
+            self._announce_change(symbol)
 
     def _announce_change(self, symbol: str) -> None:
         if (changed := self._changes.pop(symbol, None)) is not None:

@@ -6,6 +6,7 @@ from contextlib import aclosing
 from typing import Generic, Protocol, TypeVar
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import log_failure, spawn
 
 _READ_AHEAD = 1_000
 """The events that wait for a loop. The venue keeps further ones."""
@@ -26,7 +27,7 @@ class _Reader(Generic[_Event]):
     def __init__(self, cursor: str, source: AsyncGenerator[_Event, None]) -> None:
         self.cursor = cursor
         self.events: asyncio.Queue[_Event | Exception] = asyncio.Queue(_READ_AHEAD)
-        self.task = asyncio.create_task(self._read(source))
+        self.task = spawn(self._read(source), log_failure)
 
     async def _read(self, source: AsyncGenerator[_Event, None]) -> None:
         try:

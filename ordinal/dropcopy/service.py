@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, ExitStack, closing
 from functools import partial
 
+from ordinal.api.tasks import report_long_wait, start_awaited, watch_process
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import Consumer, ConsumerLoop
 from ordinal.dropcopy.consumers.reporting import ReportingConsumer
@@ -70,7 +71,11 @@ async def run_until_signal(config: DropCopyConfig, roles: Mapping[str, Role], ht
 
     for number in _STOP_SIGNALS:
         asyncio.get_running_loop().add_signal_handler(number, request_stop)
+    failure = watch_process()
+    failure.add_done_callback(lambda _: stop.set())
     await run_service(config, roles, http, stop)
+    if failure.done():
+        raise IngestionError(failure.result())
 
 
 async def run_service(config: DropCopyConfig, roles: Mapping[str, Role], http: bool, stop: asyncio.Event) -> None:
@@ -85,7 +90,7 @@ async def run_service(config: DropCopyConfig, roles: Mapping[str, Role], http: b
             address = await stack.enter_async_context(serve_http(probe, config.monitoring))
             _log.info("serving http://%s/health/ready, /order-gate and /metrics", address)
         work = [_supervise(database, config.source.identity, name, role, stop) for name, role in roles.items()]
-        tasks = [asyncio.create_task(item) for item in (*work, _log_health(probe, stop))]
+        tasks = [start_awaited(item) for item in (*work, _log_health(probe, stop))]
         try:
             await asyncio.gather(*map(asyncio.shield, tasks))
         finally:
@@ -97,12 +102,18 @@ async def run_service(config: DropCopyConfig, roles: Mapping[str, Role], http: b
 async def _supervise(database: Database, identity: str, name: str, role: Role, stop: asyncio.Event) -> None:
     """Restart a role after any failure, so that a consumer's failure never interrupts the recorder."""
     backoff_s, has_run, logged = MIN_BACKOFF_S, False, ""
+
+    def report(what: str, waited_s: int) -> None:
+        _log.warning("%s: still starting after %d s; waits for %s", name, waited_s, what)
+
     while not stop.is_set():
         started = None
         try:
-            await asyncio.to_thread(database.create, identity)
+            with report_long_wait(partial(report, database.name)):
+                await asyncio.to_thread(database.create, identity)
             with ExitStack() as stack:
-                lock = await asyncio.to_thread(lambda: stack.enter_context(database.lock(name)))
+                with report_long_wait(partial(report, f"its lock in {database.name}")):
+                    lock = await asyncio.to_thread(lambda: stack.enter_context(database.lock(name)))
                 if not has_run:
                     _log.info("%s: started on %s", name, database.name)
                 has_run, started = True, time.monotonic()

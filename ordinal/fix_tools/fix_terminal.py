@@ -11,6 +11,7 @@ from typing import Any
 from rich.console import RenderableType
 from rich.text import Text
 
+from ordinal.api.tasks import start_awaited
 from ordinal.errors import CheckFailedError, CommandError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -88,9 +89,11 @@ def _read_stdin(loop: asyncio.AbstractEventLoop) -> "asyncio.Queue[str | None]":
 
     def read() -> None:
         with suppress(RuntimeError):  # the loop has ended before the input
-            for line in sys.stdin:
-                loop.call_soon_threadsafe(lines.put_nowait, line)
-            loop.call_soon_threadsafe(lines.put_nowait, None)
+            try:
+                for line in sys.stdin:
+                    loop.call_soon_threadsafe(lines.put_nowait, line)
+            finally:  # also after input that cannot be decoded
+                loop.call_soon_threadsafe(lines.put_nowait, None)
 
     # A daemon: a thread that waits for input must not keep the process alive.
     threading.Thread(target=read, daemon=True).start()
@@ -98,7 +101,7 @@ def _read_stdin(loop: asyncio.AbstractEventLoop) -> "asyncio.Queue[str | None]":
 
 
 async def _read_unless_ended(next_line: Coroutine[Any, Any, str | None], ended: asyncio.Event) -> str | None:
-    line, closed = asyncio.ensure_future(next_line), asyncio.ensure_future(ended.wait())
+    line, closed = start_awaited(next_line), start_awaited(ended.wait())
     await asyncio.wait((line, closed), return_when=asyncio.FIRST_COMPLETED)
     closed.cancel()
     if line.done():

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
+from ordinal.api.tasks import start_awaited
 from ordinal.errors import CheckFailedError, UnreachableError, connection_error
 from ordinal.exchange.record_text import printable
 from ordinal.fix_tools.requests import Request, encode_request
@@ -80,7 +81,7 @@ class ClientSession:
             await self._initiator.connect(logon.host, logon.port, logon.tls)
         except OSError as error:
             raise connection_error(logon.host, logon.port, error) from error
-        running = asyncio.create_task(self._run(heart_bt_int, b"8013=Y\x01" if cancel_on_disconnect else b""))
+        running = start_awaited(self._run(heart_bt_int, b"8013=Y\x01" if cancel_on_disconnect else b""))
         try:
             await self.wait_until(lambda: self.has_logged_on)
             yield

@@ -16,6 +16,7 @@ from aiohttp.typedefs import Handler
 
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import start_awaited
 from ordinal.client.admin import connect_admin
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.client.member import AsyncClient
@@ -73,7 +74,7 @@ class GameServer:
     @asynccontextmanager
     async def serve(
         self, application: web.Application, monitor: Monitor, operator: OperatorService, limits: ListenerLimits
-    ) -> AsyncIterator[Iterable[asyncio.Task[None]]]:
+    ) -> AsyncIterator[Iterable[asyncio.Future[None]]]:
         """See Extension. The game is ready when this has been entered."""
         data_dir = Path(self._config.data_dir)
         directory = GameDirectory(data_dir)
@@ -103,7 +104,7 @@ class GameServer:
             stack.push_async_callback(listener.close)
             stack.push_async_callback(conductor.close)
             await conductor.open()  # only now, because the house bots need the port
-            tasks = [asyncio.create_task(conductor.run()), asyncio.create_task(self._follow(observer))]
+            tasks = [start_awaited(conductor.run()), start_awaited(self._follow(observer))]
             stack.push_async_callback(asyncio.wait, tasks)
             for task in tasks:
                 stack.callback(task.cancel)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
 
+from ordinal.api.tasks import start_awaited
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
@@ -201,7 +202,7 @@ class _Follower:
         self._client.start()
         if self._stop is not None and self._query.first >= self._stop:
             self._finished.set()
-        finished = asyncio.ensure_future(self._finished.wait())
+        finished = start_awaited(self._finished.wait())
         disconnected_s = 0
         try:
             while not finished.done() and not self._client.failed.done():

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
+from ordinal.api.tasks import start_awaited
 from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OBSERVER, peer_config
 from ordinal.config.venue import Venue
@@ -81,7 +82,7 @@ async def explain_stop(venue: Venue, data_dir: Path) -> str:
     config = observer_config(venue, data_dir)
     async with connect_status(config) as client:
         names = list_supervisors(config) if venue.nodes else (NODE, *venue.processes)
-        checks = [asyncio.ensure_future(client.is_absent(name)) for name in names]
+        checks = [start_awaited(client.is_absent(name)) for name in names]
         try:
             for check in asyncio.as_completed(checks):
                 if not await check:

@@ -16,7 +16,7 @@ from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.partitions import COMMAND, PartitionKind
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.api import StreamClient, is_unexpected
 from ordinal.exchange.streams.tls import read_validity
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
@@ -144,7 +144,7 @@ class Monitor:
             try:
                 await asyncio.shield(client.failed)
             except Exception as error:  # the monitor must outlive any fault of the venue, in order to report it
-                log.error("cannot follow the plan log", reason=kind_and_reason(error))
+                log.error("cannot follow the plan log", reason=kind_and_reason(error), exc_info=is_unexpected(error))
             finally:
                 await client.close()
             await asyncio.sleep(_RETRY_S)

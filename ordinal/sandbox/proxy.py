@@ -20,6 +20,7 @@ from itertools import chain
 from typing import NamedTuple, Protocol
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.errors import CommandError
 from ordinal.exchange.records.tables import read_table
 from ordinal.exchange.records.trading.entities import Purpose, find_token_name
@@ -320,7 +321,7 @@ class Relay:
         self._resend_from: int | None = None
         self._resources = ExitStack()
         self._resources.enter_context(client)
-        self.task = asyncio.create_task(self._run())
+        self.task = spawn(self._run(), log_failure)
         self.task.add_done_callback(self._on_done)
 
     def _on_done(self, _: object) -> None:

@@ -12,6 +12,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import log_failure, spawn, wait_for_first, watch_process
 from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import Entities
 from ordinal.config.layouts import PORT_OFFSETS
@@ -74,6 +75,7 @@ class Sandbox:
     async def run(self, announce: Callable[[Mapping[str, int]], None]) -> None:
         """Run until a signal, and call `announce` with the ports once they are open. Raises CommandError."""
         handle_stop_signals(partial(self._end, ""))
+        watch_process().add_done_callback(lambda failure: self._end(failure.result()))
         async with AsyncExitStack() as stack:
             stack.enter_context(lock_data_dir(self._directory))
             self._config = write_config(self._directory, is_exposed=not is_loopback(self._host))
@@ -83,15 +85,18 @@ class Sandbox:
                 self._tls = TlsPorts(self._directory, self._host, self._on_tls_failure)
                 stack.push_async_callback(self._tls.close)
             stack.push_async_callback(self._stop)
-            await self._start(Entities(), Rules(self._first_rules))
-            for purpose in _FIX_PORTS:
-                stack.callback(asyncio.create_task(self._accept_forever(purpose)).cancel)
-            announce(self._ports)
+            await wait_for_first(self._start(Entities(), Rules(self._first_rules)), asyncio.shield(self._ended))
+            is_open = not self._ended.done()
+            if is_open:
+                for purpose in _FIX_PORTS:
+                    stack.callback(spawn(self._accept_forever(purpose)).cancel)
+                announce(self._ports)
             if reason := await self._ended:
                 raise CheckFailedError(f"the sandbox has failed: {reason}")
-            async with self._changing:
-                self._is_open.clear()
-                await self._venue.proxy.log_out()
+            if is_open:
+                async with self._changing:
+                    self._is_open.clear()
+                    await self._venue.proxy.log_out()
 
     @property
     def _ports(self) -> dict[str, int]:
@@ -235,7 +240,7 @@ class Sandbox:
         for route in (it for it in ROUTES if it.path.endswith("{symbol}")):  # EUR/USD works without escaping
             application.router.add_route(route.method, route.path.replace("}", ":.+/.*}"), partial(serve, route))
         while self._listeners:
-            task = asyncio.create_task(self._listeners.pop().close())
+            task = spawn(self._listeners.pop().close(), log_failure)
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
         self._listeners.append(HttpListener(self._sockets["http"].dup(), application, limits))

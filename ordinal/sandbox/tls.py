@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.files import write_private_file
@@ -53,7 +54,7 @@ class TlsPorts:
     def decrypt(self, client: socket.socket) -> socket.socket:
         """Return a socket with the plain text of a connection. Closing it closes the connection."""
         own, other = socket.socketpair()
-        task = asyncio.create_task(self._relay(client, own))
+        task = spawn(self._relay(client, own), log_failure)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return other

@@ -8,13 +8,13 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from aiohttp import web
 
 from ordinal.admin.activation import activate_installed
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
+from ordinal.api.tasks import log_failure, spawn, watch
 from ordinal.config.entity_checks import Entities
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.process_plan import default_data_dir, plan_processes
@@ -47,12 +47,12 @@ from ordinal.sandbox.run_ids import RunIds, create_suffix
 from ordinal.supervisor.data_directory import write_deployment
 from ordinal.supervisor.host import Host, import_bodies
 from ordinal.supervisor.node import write_process_config
+from ordinal.supervisor.slow_start import explain_unready, waiting_for
 from ordinal.web.run_monitor import run_monitor
 
 CONFIG_NAME = "sandbox.toml"
 _POLL_S = 0.002
 _IDLE_WAIT_S = 1.0
-_Result = TypeVar("_Result")
 _CONFIG = f"""\
 # Written by `ordinal sandbox` at every start, for commands such as `ordinal audit`. Changes are lost.
 [venue]
@@ -133,20 +133,22 @@ class SandboxVenue:
             "gateway": partial(run_gateway, adapt=self._adapt_gateway),
             "monitor": partial(run_monitor, extension=self, create=self._create_members),
         }
-        self._host = Host(self._config, bodies, held=self._config.services)
+        # The proxy and the driver would not find a restarted service.
+        self._host = Host(self._config, bodies, held=self._config.services, restarts_services=False)
 
     async def open(self, dialect: str) -> None:
         """Start the services in order. A session that is created on first use gets `dialect`. Raises CommandError."""
         write_deployment(self._venue, self._data_dir)
         write_process_config(self._config)
-        running = self._watch(asyncio.create_task(self._host.run()))
+        running = spawn(self._run_host(), self._fail)
         self._stack.push_async_callback(asyncio.wait, [running])
         self._stack.callback(self._host.stop)
         await self._start("sequencer")
-        await asyncio.gather(
-            publish_reference_data(self._venue, self._data_dir, warns=False),
-            activate_installed(self._venue, self._data_dir),
-        )
+        with waiting_for("the sequencer to store the reference data"):
+            await asyncio.gather(
+                publish_reference_data(self._venue, self._data_dir, warns=False),
+                activate_installed(self._venue, self._data_dir),
+            )
         await self._start(DECODER_SERVICE, "gateway")
         await self._start("monitor")  # last, so that its first health check finds the others ready
         first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
@@ -157,10 +159,11 @@ class SandboxVenue:
         self.members.proxy = self.valuer.proxy = weakref.proxy(self.proxy)
         self.proxy.tokens = self.members
         client.start()
-        self._watch(client.failed)
+        watch(client.failed, self._fail)
         self._stack.push_async_callback(client.close)
-        await self.driver.catch_up()
-        self._driving = self._watch(asyncio.create_task(self.driver.run()))
+        with waiting_for("the rules to read the log", lambda: client.reason):
+            await self.driver.catch_up()
+        self._driving = spawn(self.driver.run(), self._fail)
         self._stack.callback(self._driving.cancel)
         self._stack.push_async_callback(first_use.close)
         self._stack.push_async_callback(self.proxy.close)
@@ -188,19 +191,26 @@ class SandboxVenue:
     async def _start(self, *services: str) -> None:
         self._host.release(*services)
         for name in services:
-            while not self._host.is_ready(name):
-                if self.failed.done():
-                    raise CheckFailedError(f"the sandbox did not start: {self.failed.result()}")
-                await asyncio.sleep(_POLL_S)
+            with waiting_for(f"the service {name}", partial(self._explain_wait, name)):
+                while not self._host.is_ready(name):
+                    if self.failed.done():
+                        raise CheckFailedError(f"the sandbox did not start: {self.failed.result()}")
+                    await asyncio.sleep(_POLL_S)
 
-    def _watch(self, work: "asyncio.Future[_Result]") -> "asyncio.Future[_Result]":
-        def fail(_: object) -> None:
-            if not self.failed.done() and not work.cancelled():
-                error = work.exception()
-                self.failed.set_result(last_error() if error is None else repr(error))
+    def _explain_wait(self, service: str) -> str:
+        return explain_unready(self._host.status().services.get(service))
 
-        work.add_done_callback(fail)
-        return work
+    async def _run_host(self) -> None:
+        await self._host.run()
+        self._end(self._host.reason or last_error())
+
+    def _fail(self, error: Exception) -> None:
+        log_failure(error)
+        self._end(repr(error))
+
+    def _end(self, reason: str) -> None:
+        if not self.failed.done():
+            self.failed.set_result(reason)
 
     def _adapt_gateway(self, gateway: Gateway) -> Application:
         self._gateway = gateway

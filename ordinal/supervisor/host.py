@@ -11,6 +11,7 @@ from pathlib import Path
 
 import uvloop
 
+from ordinal.api.tasks import spawn, watch_process
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.process_config import (
     AUDITOR,
@@ -55,10 +56,18 @@ class Host:
     """Runs the services of a process, and stops them in the reverse order of their start.
 
     A service that fails is restarted like a process, while the others continue. The process exits instead if that is
-    its only service, or one that keeps a log. The services in `held` do not start until they are released.
+    its only service, or one that keeps a log, or without `restarts_services`. The services in `held` do not start until
+    they are released.
     """
 
-    def __init__(self, config: ProcessConfig, bodies: Mapping[str, Body], held: Collection[str] = ()) -> None:
+    def __init__(
+        self,
+        config: ProcessConfig,
+        bodies: Mapping[str, Body],
+        held: Collection[str] = (),
+        restarts_services: bool = True,
+    ) -> None:
+        self._restarts_services = restarts_services and len(config.services) > 1
         self._config = config
         self._bodies = bodies
         self._process = Process(config)
@@ -72,9 +81,8 @@ class Host:
 
     async def run(self) -> int:
         """Run until `stop` or until the process must exit, and return the exit code."""
-        loop = asyncio.get_running_loop()
-        running = {name: loop.create_task(self._keep_running(name)) for name in self._services}
-        serving = loop.create_task(self._serve_status())
+        running = {name: spawn(self._keep_running(name)) for name in self._services}
+        serving = spawn(self._serve_status())
         exit_code = await self._exit_code
         try:
             # After a failure, the other services may wait forever for the one that has failed, so limit the wait.
@@ -97,6 +105,10 @@ class Host:
         """Have `run` stop the services in order."""
         self._exit(0)
 
+    def fail(self) -> None:
+        """Have `run` stop the services and return 1. The reason is the last error in the log."""
+        self._exit(1)
+
     def stop_gateway(self) -> None:
         """Stop the gateway, if there is one. The other services continue until `stop`."""
         if "gateway" in self._services:
@@ -111,7 +123,8 @@ class Host:
             if "sequencer" in running and running["sequencer"].done():
                 task.cancel()  # no orderly stop can succeed, and its timeouts would delay the restart
             await asyncio.wait((task,))
-            exit_code = exit_code or (0 if task.cancelled() else task.result())
+            if not task.cancelled():
+                exit_code = exit_code or (1 if task.exception() else task.result())
         return exit_code
 
     def _exit(self, exit_code: int) -> None:
@@ -132,7 +145,7 @@ class Host:
             exit_code = await self._run_once(name)
             if self._services[name].stop_requested.done() and not self._exit_code.done():
                 return exit_code  # after `stop_gateway`
-            is_essential = name in _LOG_KEEPERS or len(self._services) == 1
+            is_essential = name in _LOG_KEEPERS or not self._restarts_services
             if is_essential or exit_code in (0, EXIT_RESTART) or self._exit_code.done():
                 self._exit(exit_code)
                 return exit_code
@@ -232,6 +245,7 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
     # The start-up checks need only the log. Until they pass, the other services would act on outdated reference data.
     held = [name for name in config.services if name not in _LOG_KEEPERS]
     host = Host(config, bodies, held)
+    watch_process().add_done_callback(lambda _: host.fail())
     handle_stop_signals(host.stop)
     asyncio.get_running_loop().add_signal_handler(STOP_GATEWAY, host.stop_gateway)
 
@@ -239,7 +253,7 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
         await wait_for_start_lock(Path(config.run_dir))
         host.release(*held)
 
-    releasing = asyncio.create_task(release_after_checks())
+    releasing = spawn(release_after_checks())
     exit_code = await host.run()
     releasing.cancel()
     if exit_code not in (0, EXIT_RESTART):

@@ -4,9 +4,10 @@ import asyncio
 import signal
 import sys
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
+from ordinal.api.tasks import spawn, wait_for_first, watch_process
 from ordinal.config.checks import is_loopback
 from ordinal.config.process_plan import run_dir
 from ordinal.config.venue import BOTS, Venue
@@ -22,6 +23,7 @@ from ordinal.supervisor.child_process import ChildProcess, command_line, describ
 from ordinal.supervisor.data_directory import prepare_data_dir, write_deployment
 from ordinal.supervisor.nats_server import ServerProgram, write_server_config
 from ordinal.supervisor.node import check_ports_free, lock_data_dir
+from ordinal.supervisor.slow_start import waiting_for
 
 RESTART_DELAY_S = 20
 """How long a killed node or server stays down, so that the user can watch the others take over."""
@@ -94,16 +96,14 @@ class _LocalCluster:
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, self._on_signal)
         handle_hangup(self._stop_requested.set)
-        running = asyncio.ensure_future(self._keep_running(announce))
-        stopping = asyncio.ensure_future(self._stop_requested.wait())
+        failure = watch_process()
+        failure.add_done_callback(lambda _: self._stop_requested.set())
         try:
-            await asyncio.wait((running, stopping), return_when=asyncio.FIRST_COMPLETED)
-            if running.done():
-                running.result()
+            await wait_for_first(self._keep_running(announce), self._stop_requested.wait())
         finally:
-            running.cancel()
-            stopping.cancel()
             await self._stop()
+        if failure.done():
+            raise CheckFailedError(f"the cluster was stopped: {failure.result()}")
 
     def _on_signal(self) -> None:
         if self._stop_requested.is_set():  # a second signal skips the orderly shutdown
@@ -114,9 +114,8 @@ class _LocalCluster:
     async def _keep_running(self, announce: Announcer) -> None:
         for name in self._commands:
             self._start(name)
-        while not all([await self._is_open(node) for node in self._venue.nodes]):
-            await asyncio.wait(self._exits.values(), timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED)
-            self._check_started()
+        for node in self._venue.nodes:
+            await self._wait_until_open(node)
         announce({name: child.pid for name, child in self._children.items()})
         if self._bots is not None:
             self._commands[BOTS] = command_line(BOTS_MODULE, write_plan(self._bots))
@@ -125,14 +124,24 @@ class _LocalCluster:
 
     def _start(self, name: str) -> None:
         child = self._children[name] = ChildProcess(self._commands[name], discard_stdout=True)
-        self._exits[name] = asyncio.ensure_future(child.exited())
+        self._exits[name] = spawn(child.exited())
         log.info("process started", child=name, pid=child.pid)
 
-    async def _is_open(self, node: str) -> bool:
-        with suppress(OSError, ValueError):
-            status = await fetch_status(run_dir(self._data_dir / node) / f"{NODE}.sock")
-            return isinstance(status, NodeStatus) and status.open
-        return False
+    async def _wait_until_open(self, node: str) -> None:
+        path = run_dir(self._data_dir / node) / f"{NODE}.sock"
+        reason = silent = f"its supervisor, pid {self._children[node].pid}, does not answer on {path}"
+        with waiting_for(f"the node {node}", lambda: reason):
+            while True:
+                try:
+                    status = await fetch_status(path)
+                except (OSError, ValueError):
+                    reason = silent
+                else:
+                    if isinstance(status, NodeStatus) and status.open:
+                        return
+                    reason = "its supervisor is starting its processes"
+                await asyncio.wait(self._exits.values(), timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED)
+                self._check_started()
 
     def _check_started(self) -> None:
         logs = {server_process_name(node): self._data_dir / node / "nats.log" for node in self._venue.server_nodes}

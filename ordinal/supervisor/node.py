@@ -7,10 +7,13 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
 from ordinal.admin.activation import activate_installed
 from ordinal.admin.start import publish_reference_data
+from ordinal.api.tasks import spawn, wait_for_first, watch_process
 from ordinal.config.ports import PORTS
 from ordinal.config.process_plan import (
     OPERATOR,
@@ -42,7 +45,8 @@ from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import make_run_dir, write_deployment
 from ordinal.supervisor.restarts import RestartPolicy
-from ordinal.supervisor.start_lock import take_start_lock
+from ordinal.supervisor.slow_start import waiting_for
+from ordinal.supervisor.start_lock import explain_start_lock, take_start_lock
 from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
 
 _RETRY_S = 0.25
@@ -61,15 +65,16 @@ async def run_venue(
     `announce` receives whether this start has created the venue. Each process runs `host_module`.
 
     On JetStream, run only the processes of `node`. Raises UsageError if `data_dir`, a port or `node` is in use or the
-    config does not fit the published entities,
-    CheckFailedError if a process fails during start-up, and UnreachableError if the NATS
-    cluster is unavailable for `cluster_wait_s`. In every case, all started processes are stopped first.
+    config does not fit the published entities, CheckFailedError if a process fails during start-up or the supervision
+    itself fails, and UnreachableError if the NATS cluster is unavailable for `cluster_wait_s`. In every case, all
+    started processes are stopped first.
     """
     plan = plan_processes(venue, data_dir, node)
     with lock_data_dir(data_dir):
         check_ports_free(venue, node=node)
         if node is not None:
-            await check_node_stopped(peer_config(venue, data_dir, OPERATOR), node)
+            with waiting_for("the NATS cluster to say whether this node is already running"):
+                await check_node_stopped(peer_config(venue, data_dir, OPERATOR), node)
         write_deployment(venue, data_dir)
         for config in plan.values():
             write_process_config(config)
@@ -155,6 +160,7 @@ class _Node:
         # The bots are clients: they are not in the node's status, so their failure does not affect health.
         self._bots = None if bots is None else self._supervise_bots(bots)
         self._tasks: list[asyncio.Task[None]] = []
+        self._start_lock: BinaryIO | None = None
         self._stop_requested = asyncio.Event()
         self._force_stop = asyncio.Event()
         self._is_open = False
@@ -181,21 +187,23 @@ class _Node:
         handle_hangup(self._stop_requested.set)
         path = run_dir(self._data_dir) / f"{NODE}.sock"
         server = await serve_status(path, NODE, lambda: self._status)
-        start_lock = take_start_lock(run_dir(self._data_dir))
-        opening = asyncio.ensure_future(self._open(start_lock.close, announce))
-        stopping = asyncio.ensure_future(self._stop_requested.wait())
+        failure = watch_process()
+        failure.add_done_callback(lambda _: self._stop_requested.set())
         try:
-            await asyncio.wait((opening, stopping), return_when=asyncio.FIRST_COMPLETED)
-            if opening.done():
-                opening.result()
-                await stopping
+            await wait_for_first(self._open(announce), self._stop_requested.wait())
+            await self._stop_requested.wait()
         finally:
-            opening.cancel()
-            stopping.cancel()
             await self._stop()
-            start_lock.close()  # only now, or a refused start would release the services that wait for it
+            self._release_services()  # only now, or a refused start would release the services that wait for the lock
             server.close()
             path.unlink(missing_ok=True)
+        if failure.done():
+            raise CheckFailedError(f"the supervisor has stopped the venue: {failure.result()}")
+
+    def _release_services(self) -> None:
+        if self._start_lock is not None:
+            self._start_lock.close()
+            self._start_lock = None
 
     @property
     def _status(self) -> NodeStatus:
@@ -210,11 +218,12 @@ class _Node:
             self._force_stop.set()  # a second signal skips the grace period
         self._stop_requested.set()
 
-    async def _open(self, release_services: Callable[[], None], announce: Callable[[bool], None]) -> None:
+    async def _open(self, announce: Callable[[bool], None]) -> None:
+        self._start_lock = await take_start_lock(run_dir(self._data_dir))
         is_new = False
         for service in SERVICES:
             if service == DECODER_SERVICE:
-                release_services()
+                self._release_services()
             group = [self._processes[name] for name, config in self._configs.items() if service in config.services]
             if service == INDEXER and group:
                 is_new |= await self._join_cluster(group[0])
@@ -222,13 +231,15 @@ class _Node:
             await asyncio.gather(*(self._start(process, service) for process in group))
             if service == "sequencer" and group:
                 # The config of a program with its own host, such as a game, is not meant to list the entities.
-                is_new |= await publish_reference_data(self._venue, self._data_dir, self._host_module == HOST_MODULE)
-                await activate_installed(self._venue, self._data_dir)
+                warns = self._host_module == HOST_MODULE
+                with waiting_for("the sequencer to store the reference data"):
+                    is_new |= await publish_reference_data(self._venue, self._data_dir, warns)
+                    await activate_installed(self._venue, self._data_dir)
         self._is_open = True
         self._log.info("venue open", data=str(self._data_dir), new=is_new)
         hide_routine_events(False)
         if self._bots is not None:
-            self._tasks.append(asyncio.ensure_future(self._bots.keep_running()))
+            self._tasks.append(spawn(self._bots.keep_running()))
         announce(is_new)
 
     async def _join_cluster(self, indexer: SupervisedProcess) -> bool:
@@ -248,10 +259,11 @@ class _Node:
         is_new = False
         while True:
             try:
-                # Both steps claim their streams before reading them, so concurrent nodes take turns.
-                is_new |= await publish_reference_data(self._venue, self._data_dir)
-                # A restarted node must not replace the version that the replicas on other nodes are running.
-                await activate_installed(self._venue, self._data_dir, only_new=True)
+                with waiting_for("the NATS cluster to store the reference data"):
+                    # Both steps claim their streams before reading them, so concurrent nodes take turns.
+                    is_new |= await publish_reference_data(self._venue, self._data_dir)
+                    # A restarted node must not replace the version that the replicas on other nodes are running.
+                    await activate_installed(self._venue, self._data_dir, only_new=True)
             except (UnreachableError, CheckFailedError) as error:
                 interrupted = isinstance(error.__cause__, TimeoutError | ForeignRecordsError)
                 if time.monotonic() > deadline or not (interrupted or isinstance(error, UnreachableError)):
@@ -265,14 +277,19 @@ class _Node:
         """Start a process unless an earlier service has, and wait until `service` is ready in it."""
         config = self._configs[process.name]
         if service == config.services[0]:
-            self._tasks.append(asyncio.ensure_future(process.keep_running()))
+            self._tasks.append(spawn(process.keep_running()))
         if service == "committer":
             return  # the sequencer itself waits for the committers that it needs
-        why = await process.wait_for_service(service)
+        with waiting_for(f"the service {service} of {process.name}", partial(self._explain_wait, process, service)):
+            why = await process.wait_for_service(service)
         if why and serves_only_market_data(config, service):
             self._log.error("continuing without market data", child=process.name, reason=why)
         elif why:
             raise CheckFailedError(f"{process.name}: failed before the venue was open: {why}")
+
+    def _explain_wait(self, process: SupervisedProcess, service: str) -> str:
+        is_released = self._start_lock is None
+        return (is_released and explain_start_lock(run_dir(self._data_dir))) or process.explain_wait(service)
 
     async def _stop(self) -> None:
         grace_s = self._venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
@@ -293,5 +310,5 @@ class _Node:
                     if "gateway" in config.services[1:]
                 ]
             await asyncio.gather(*stops)
-        await asyncio.gather(*self._tasks)
+        await asyncio.gather(*self._tasks, return_exceptions=True)  # `spawn` has reported them
         self._log.info("venue stopped")

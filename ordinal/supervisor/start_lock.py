@@ -5,32 +5,46 @@ It ends with its holder, so a process that is restarted, or started without a su
 
 import asyncio
 import fcntl
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import BinaryIO
+
+from ordinal.supervisor.slow_start import waiting_for
 
 _NAME = "start.lock"
 _POLL_S = 0.01
 
 
-def take_start_lock(run_dir: Path) -> BinaryIO:
-    """Take the lock, and return the file to close in order to release it."""
+async def take_start_lock(run_dir: Path) -> BinaryIO:
+    """Wait for the lock, take it, and return the file to close in order to release it."""
     path = run_dir / _NAME
     path.touch(0o600)
-    file = path.open("wb")
-    fcntl.flock(file, fcntl.LOCK_EX)
+    with ExitStack() as stack, waiting_for(f"the lock {path}", lambda: "another process holds it"):
+        file = stack.enter_context(path.open("wb"))
+        while not _try_lock(file, fcntl.LOCK_EX):  # noqa: ASYNC110 - a blocking flock could not be cancelled
+            await asyncio.sleep(_POLL_S)
+        stack.pop_all()
     return file
 
 
 async def wait_for_start_lock(run_dir: Path) -> None:
     """Wait until no supervisor holds the lock."""
-    while _is_locked(run_dir / _NAME):  # noqa: ASYNC110 - a blocking flock could not be cancelled
+    while explain_start_lock(run_dir):  # noqa: ASYNC110 - a blocking flock could not be cancelled
         await asyncio.sleep(_POLL_S)
 
 
-def _is_locked(path: Path) -> bool:
+def explain_start_lock(run_dir: Path) -> str:
+    """Return a text that says that the lock is held, or "" if it is free."""
+    path = run_dir / _NAME
+    with suppress(OSError), path.open("rb") as file:
+        if not _try_lock(file, fcntl.LOCK_SH):
+            return f"another process holds the lock {path}"
+    return ""
+
+
+def _try_lock(file: BinaryIO, mode: int) -> bool:
     try:
-        with path.open("rb") as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
-    return False
+        fcntl.flock(file, mode | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True

@@ -2,25 +2,31 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable
 from pathlib import Path
 
 import msgspec
 
+from ordinal.api.tasks import log_failure, spawn, start_awaited, wait_for_first
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART
+from ordinal.exchange.operating_system import read_activity
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus, ServiceFailure
 from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.supervisor.child_process import ChildProcess, describe_exit
 from ordinal.supervisor.restarts import RestartPolicy
+from ordinal.supervisor.slow_start import explain_unready
 from ordinal.supervisor.watchdog import wait_until_hung
 
 _READY_POLL_S = 0.02
 
 
+class _CommonServiceStatus(ProcessStatus):
+    reason: str = ""
+
+
 class _CommonStatus(ProcessStatus):
-    services: dict[str, ProcessStatus] = {}
+    services: dict[str, _CommonServiceStatus] = {}
     failures: dict[str, ServiceFailure] = {}
 
 
@@ -56,6 +62,8 @@ class SupervisedProcess:
         self._policy = policy
         self._hang_timeout_s = hang_timeout_s
         self._child: ChildProcess | None = None
+        self._answer: _CommonStatus | None = None
+        """The process's answer to the latest poll during its start, if it gave one."""
         self._stop = asyncio.Event()
         self._log = logger(child=name)
 
@@ -80,6 +88,18 @@ class SupervisedProcess:
             await asyncio.sleep(_READY_POLL_S / 4)
         return self._outcomes[service]
 
+    def explain_wait(self, service: str) -> str:
+        """Return why a service has not been ready yet."""
+        if self._child is None:
+            return f"the process has ended ({self.last_death}) and will be restarted: {self.reason or 'see the log'}"
+        if read_activity(self._child.pid).is_suspended:
+            return f"the process, pid {self._child.pid}, is suspended"
+        if self._answer is None:
+            return f"the process, pid {self._child.pid}, does not answer on {self._status_path}"
+        if failure := self._answer.failures.get(service):
+            return f"it has failed and will be restarted: {failure.reason}"
+        return explain_unready(self._answer.services.get(service))
+
     async def keep_running(self) -> None:
         """Start the process and restart it whenever it exits, until it is stopped or has failed."""
         while not self._stop.is_set():
@@ -98,7 +118,7 @@ class SupervisedProcess:
                 return
             self.state = ProcessState.RESTARTING
             self._log.warning("process died", how=self.last_death, restart_in_s=delay)
-            await _wait_for_first(self._stop.wait(), asyncio.sleep(delay))
+            await wait_for_first(self._stop.wait(), asyncio.sleep(delay))
         self.state = ProcessState.STOPPED
 
     async def stop(self, grace_s: float, force: asyncio.Event) -> None:
@@ -109,8 +129,8 @@ class SupervisedProcess:
             return
         self.state = ProcessState.STOPPING
         child.terminate()
-        exiting = asyncio.ensure_future(child.exited())
-        await _wait_for_first(asyncio.shield(exiting), force.wait(), asyncio.sleep(grace_s))
+        exiting = start_awaited(child.exited())
+        await wait_for_first(asyncio.shield(exiting), force.wait(), asyncio.sleep(grace_s))
         if not exiting.done():
             self._log.warning("process killed", reason="it did not stop in time")
             child.kill()
@@ -121,7 +141,10 @@ class SupervisedProcess:
         self._stop.set()
         if self._child is not None:
             self._child.stop_gateway()
-            await _wait_for_first(self._wait_until_gateway_ends(), force.wait(), asyncio.sleep(grace_s))
+            try:
+                await wait_for_first(self._wait_until_gateway_ends(), force.wait(), asyncio.sleep(grace_s))
+            except Exception as error:  # the processes must still be stopped
+                log_failure(error)
 
     async def _wait_until_gateway_ends(self) -> None:
         while (status := await _fetch_common_status(self._status_path)) and "gateway" in status.services:  # noqa: ASYNC110
@@ -135,17 +158,15 @@ class SupervisedProcess:
         except OSError as error:
             self._log.error("process not started", reason=reason_of(error))
             return 1
-        self._child = child
+        self._child, self._answer = child, None
         self._log.info("process started", pid=child.pid)
-        watching = asyncio.ensure_future(self._watch(child))
+        watchers = spawn(self._announce_ready(child)), spawn(self._kill_when_hung(child))
         try:
             return await child.exited()
         finally:
-            watching.cancel()
+            for watcher in watchers:
+                watcher.cancel()
             self._child = None
-
-    async def _watch(self, child: ChildProcess) -> None:
-        await asyncio.gather(self._announce_ready(child), self._kill_when_hung(child))
 
     async def _kill_when_hung(self, child: ChildProcess) -> None:
         await wait_until_hung(
@@ -158,6 +179,7 @@ class SupervisedProcess:
     async def _announce_ready(self, child: ChildProcess) -> None:
         while True:
             status = await _fetch_common_status(self._status_path)
+            self._answer = status
             if status is not None and status.pid == child.pid:
                 self._outcomes |= {name: "" for name, service in status.services.items() if service.ready}
                 self._outcomes |= {
@@ -194,13 +216,3 @@ async def _fetch_common_status(status_path: Path) -> _CommonStatus | None:
         return msgspec.json.decode(await read_status(status_path), type=_CommonStatus)
     except (OSError, ValueError):
         return None
-
-
-async def _wait_for_first(*awaitables: Awaitable[object]) -> None:
-    """Wait until one is done and cancel the others."""
-    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in tasks:
-            task.cancel()

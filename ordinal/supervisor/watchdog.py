@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
+from ordinal.api.tasks import start_awaited
 from ordinal.exchange.operating_system import read_activity
 from ordinal.exchange.telemetry.status_socket import read_progress_mark, read_status
 
@@ -19,11 +20,11 @@ async def wait_until_hung(pid: int, status_path: Path, timeout_s: float, is_star
     """
     failed_checks, previous_cpu_s = 0, 0.0
     previous_mark = read_progress_mark(status_path)
-    request = asyncio.ensure_future(_request_fails(status_path))
+    request = start_awaited(_request_fails(status_path))
     try:
         while failed_checks < _CHECKS:
             if request.done():
-                request = asyncio.ensure_future(_request_fails(status_path))
+                request = start_awaited(_request_fails(status_path))
             await asyncio.sleep(timeout_s / _CHECKS)
             unanswered = not request.done() or request.result()
             suspended, cpu_s, _ = read_activity(pid)

@@ -44,6 +44,8 @@ BOOK = ("buy 1 BTC/USD 59990", "buy 2 BTC/USD 59980", "sell 1 BTC/USD 60010", "s
 _ORDINAL = (sys.executable, "-P", "-m", "ordinal.cli.console_script")
 _CONFIG = "sandbox.toml"
 _DEADLINE_S = 120
+_REPORT_S = 10
+"""The interval between reports of a slow start. By the first, the sandbox has logged what it waits for."""
 _POLL_S = 0.01
 _REJECTS = ("3", "j")
 _LISTED_MESSAGES = 20
@@ -322,13 +324,17 @@ def _run_sandbox(directory: Path, options: Sequence[str]) -> Iterator[str]:
             command, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
         )
     try:
-        deadline = time.monotonic() + _DEADLINE_S
+        started, reported_s = time.monotonic(), 0.0
         while True:
-            text = log.read_text(errors="replace")
+            text, waited_s = log.read_text(errors="replace"), time.monotonic() - started
             if found := re.search(r"(http://\S+)/health/ready\n", text):
                 break
-            if process.poll() is not None or time.monotonic() > deadline:
+            if process.poll() is not None or waited_s > _DEADLINE_S:
                 raise CheckFailedError(f"the sandbox did not start; its log ends with:\n{text[-2000:]}")
+            if waited_s > reported_s + _REPORT_S:
+                reported_s, last_line = waited_s, text.rstrip().rpartition("\n")[2] or "(nothing)"
+                waiting = f"the sandbox, pid {process.pid}, is still starting after {waited_s:.0f} s"
+                print(f"ordinal: {waiting}; {log} ends with: {last_line}", file=sys.stderr, flush=True)
             time.sleep(_POLL_S)
         yield found[1]
     finally:

@@ -16,6 +16,7 @@ from ordinal.admin.operator_peer import repeat_until_timeout
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.client.member_messages import JOIN_PATH, Join, Joined
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.records.tables import InvalidKeysError
@@ -129,7 +130,7 @@ class JoinApi:
             raise ApiError("overloaded", _BUSY)
         self._waiting[applicant.token_hash] = _Waiting(applicant, asyncio.get_running_loop().create_future())
         if self._admitting is None or self._admitting.done():
-            self._admitting = asyncio.create_task(self._admit_all())
+            self._admitting = spawn(self._admit_all(), log_failure)
 
     async def _admit_all(self) -> None:
         while batch := list(islice(self._waiting.values(), _JOINS_PER_PLAN)):

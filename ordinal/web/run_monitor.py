@@ -11,6 +11,7 @@ from typing import Protocol
 from aiohttp import web
 
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
+from ordinal.api.tasks import start_awaited
 from ordinal.config.deployment import admin_socket, deployment_path, load_deployment
 from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.process_config import ProcessConfig
@@ -49,7 +50,7 @@ class Extension(Protocol):
 
     def serve(
         self, application: web.Application, monitor: Monitor, operator: OperatorService, limits: ListenerLimits
-    ) -> AbstractAsyncContextManager[Iterable[asyncio.Task[None]]]:
+    ) -> AbstractAsyncContextManager[Iterable[asyncio.Future[None]]]:
         """Add the routes to the application, and serve it. Yield the tasks whose failure must end the monitor."""
 
 
@@ -142,7 +143,7 @@ async def _serve_http(
         work.append(operator.pay_results(monitor))
         if deployment.venue.nodes:
             work.append(operator.follow_requests())
-        tasks: list[asyncio.Future[None]] = [*map(asyncio.create_task, work)]
+        tasks = [start_awaited(each) for each in work]
         stack.push_async_callback(asyncio.wait, tasks)
         for task in tasks:
             stack.callback(task.cancel)

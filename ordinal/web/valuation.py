@@ -10,6 +10,7 @@ from typing import NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import start_awaited
 from ordinal.client.admin_messages import Position, Standing, Valuation
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
@@ -314,7 +315,7 @@ class Valuer:
         self._prices_expire: MonotonicSeconds = 0.0
         self._results: dict[str, str] = {}
         """The final prices that `_prices` includes."""
-        self._ranking: asyncio.Task[Standings | ApiError] | None = None
+        self._ranking: asyncio.Future[Standings | ApiError] | None = None
         self._ranking_expires: MonotonicSeconds = 0.0
         self._leaderboard: _Leaderboard | None = None
         source.on_interrupted.append(self._forget_prices)
@@ -350,7 +351,7 @@ class Valuer:
     async def rank_members(self) -> Standings:
         """Return the ranking of all participants. Requests share one result, or one failure, for a short time."""
         if self._ranking is None or (self._ranking.done() and time.monotonic() >= self._ranking_expires):
-            self._ranking = asyncio.create_task(self._compute_ranking())
+            self._ranking = start_awaited(self._compute_ranking())
         result = await asyncio.shield(self._ranking)
         if isinstance(result, ApiError):
             raise ApiError(result.code, result.message)

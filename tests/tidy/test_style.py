@@ -71,6 +71,21 @@ def _text_of(node: ast.AST) -> str:
     return ""
 
 
+def test_only_the_tasks_module_and_task_groups_create_tasks() -> None:
+    """A bare task can fail unnoticed (architecture, "Background work")."""
+    task_groups = ("group", "tasks", "self._tasks")
+    violations = [
+        f"{name}:{node.lineno}: use spawn or start_awaited"
+        for name, path in modules().items()
+        if name != "ordinal.api.tasks"
+        for node in ast.walk(tree(path))
+        if isinstance(node, ast.Attribute | ast.alias)
+        and (node.attr if isinstance(node, ast.Attribute) else node.name) in ("create_task", "ensure_future")
+        and not (isinstance(node, ast.Attribute) and ast.unparse(node.value) in task_groups)
+    ]
+    assert violations == []
+
+
 def test_no_line_hides_an_if_statement() -> None:
     """Each of these forms saves a line or two, and costs a second reading."""
     violations = [

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ordinal import exchange
+from ordinal.api.tasks import spawn, start_awaited
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError
 from ordinal.exchange.decoding.checkpoints.restore import SnapshotReader, read_recent_checkpoints
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
@@ -190,16 +191,10 @@ class Checkpointer:
         if self._task is not None:
             return
         is_full = self._checkpoints.next % self._full_snapshot_every == 0
-        encoding = asyncio.ensure_future(self._encode(decoder.snapshot(), {} if is_full else self._stored))
-        self._task = asyncio.get_running_loop().create_task(self._publish(cut, decoder.version, encoding, is_full))
-        self._task.add_done_callback(self._on_task_done)
+        encoding = start_awaited(self._encode(decoder.snapshot(), {} if is_full else self._stored))
+        # An unexpected error fails the replica: without new checkpoints, restarts would keep getting slower.
+        self._task = spawn(self._publish(cut, decoder.version, encoding, is_full), self._on_failure)
         self._task.add_done_callback(lambda _: encoding.cancel())  # the task may be cancelled before it starts
-
-    def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        """Fail the replica on an unexpected error: without new checkpoints, restarts would keep getting slower."""
-        error = None if task.cancelled() else task.exception()
-        if isinstance(error, Exception):
-            self._on_failure(error)
 
     async def finish(self, cut: Cut, decoder: Decoder) -> None:
         """Take a final checkpoint at `cut`, after any in progress. Return once it is published or has failed.

@@ -18,7 +18,9 @@ from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.api import is_unexpected
 from ordinal.exchange.streams.jetstream.servers import (
     CLOSE_TIMEOUT_S,
     PING_INTERVAL_S,
@@ -171,15 +173,15 @@ class Connection:
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run a task until the connection is closed. Its exception fails the connection."""
-        task = asyncio.get_running_loop().create_task(work)
+        task = spawn(work, self._on_task_failure)
         self._tasks.add(task)
-        task.add_done_callback(self._on_task_done)
+        task.add_done_callback(self._tasks.discard)
         return task
 
-    def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self.fail(error)
+    def _on_task_failure(self, error: Exception) -> None:
+        if is_unexpected(error):
+            log_failure(error)  # not every user of a connection waits for `failed`
+        self.fail(error)
 
     # --- messages
 

@@ -205,16 +205,20 @@ class _Worker:
         self.loop = asyncio.SelectorEventLoop()
         self._stopping = asyncio.Event()
         self._logs: dict[str, NatsLogReader] = {}
-        started = threading.Event()
+        started: Future[None] = Future()
         self._thread = threading.Thread(target=self._run, args=(address, process, started), name="history", daemon=True)
         self._thread.start()
-        started.wait()
+        started.result()
 
-    def _run(self, address: JetStreamAddress, process: str, started: threading.Event) -> None:
+    def _run(self, address: JetStreamAddress, process: str, started: Future[None]) -> None:
         async def stay_connected() -> None:
-            self._connection = Connection(address, process)
-            self._connection.start()
-            started.set()
+            try:
+                self._connection = Connection(address, process)
+                self._connection.start()
+            except Exception as error:
+                started.set_exception(error)
+                return
+            started.set_result(None)
             await self._stopping.wait()
             await self._connection.close()
             if self._connection.failed.done():

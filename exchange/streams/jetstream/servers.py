@@ -19,6 +19,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import NoServersError
 
+from ordinal.api.tasks import start_awaited
 from ordinal.exchange.streams.address import OLDEST_SERVER, JetStreamAddress
 from ordinal.exchange.streams.api import StreamClientError
 from ordinal.exchange.streams.jetstream.log_info import INFO_API, LogInfo
@@ -246,12 +247,12 @@ async def _find_first(
 ) -> ServerLink | None:
     """Return the first link to pass a test. Each test starts when the one before has failed or used its head start."""
     untested = list(links)
-    tests: dict[asyncio.Task[bool], ServerLink] = {}
+    tests: dict[asyncio.Future[bool], ServerLink] = {}
     try:
         while untested or tests:
             if untested:
                 link = untested.pop(0)
-                tests[asyncio.ensure_future(passes(link))] = link
+                tests[start_awaited(passes(link))] = link
             await asyncio.wait(tests, timeout=_HEAD_START_S if untested else None, return_when=asyncio.FIRST_COMPLETED)
             for test in [test for test in tests if test.done()]:
                 link = tests.pop(test)
@@ -262,7 +263,7 @@ async def _find_first(
         await _cancel_all(tests)
 
 
-async def _cancel_all(tasks: Iterable["asyncio.Task[object]"]) -> None:
+async def _cancel_all(tasks: Iterable[asyncio.Future[bool]]) -> None:
     """Cancel tasks until they end, and ignore their errors. nats-py swallows a cancellation in several places."""
     tasks = list(tasks)
     while running := [task for task in tasks if not task.done()]:

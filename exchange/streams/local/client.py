@@ -17,6 +17,7 @@ from typing import TypeVar, cast
 
 from msgspec.msgpack import Decoder, decode
 
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.records.positions import Epoch, Position, StreamPosition
 from ordinal.exchange.streams.address import SequencerAddress
@@ -176,7 +177,11 @@ class LocalClient(asyncio.Protocol):
 
     def start(self) -> None:
         """Connect, and reconnect whenever the connection is lost."""
-        self._task = self._loop.create_task(self._stay_connected())
+        self._task = spawn(self._stay_connected(), self._on_task_failure)
+
+    def _on_task_failure(self, error: Exception) -> None:
+        log_failure(error)  # not every user of a client waits for `failed`
+        self.fail(error)
 
     async def close(self) -> None:
         """Send staged records, then disconnect permanently."""

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.telemetry.log import logger
@@ -125,7 +126,7 @@ class SessionRegistry:
         session.last_journal_end = owned.store.writer.next
         self._rejections.update(owned.fix.rejections)
         releasing = self._acquirer.release(owned, self._resets_of(session.entry))
-        session.releasing = asyncio.get_running_loop().create_task(releasing)
+        session.releasing = spawn(releasing, log_failure)
 
     async def wait_released(self) -> None:
         """Wait for all releases in progress to finish."""

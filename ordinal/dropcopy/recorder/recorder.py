@@ -5,11 +5,12 @@ import logging
 import time
 from collections.abc import Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import fields
 
 from sqlalchemy import insert, select, update
 
+from ordinal.api.tasks import report_long_wait, start_awaited
 from ordinal.dropcopy.config import DropCopyConfig, encode_values
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import read_open_holes, resolve_hole
@@ -21,7 +22,7 @@ from ordinal.dropcopy.recorder.logon import LogonBuilder, LogonHookError
 from ordinal.dropcopy.recorder.recording import Recording
 from ordinal.dropcopy.recorder.requests import PROBES_PER_LIMIT
 from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
-from ordinal.gateway.fix.session.events import Event
+from ordinal.gateway.fix.session.events import Event, LoggedOn
 from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
@@ -80,16 +81,25 @@ class _Recorder:
         self._tls = config.source.tls.create_context() if config.source.tls else None
         self._initiator = Initiator(self._settings, self._on_events)
         self._committing = asyncio.Lock()
+        self._starting = ExitStack()
+        """Reports the wait for the first Logon."""
+        self._disconnect_reason = "no answer yet"
 
     async def run(self) -> None:
         await self._commit()
-        tasks = asyncio.create_task(self._reconnect()), asyncio.create_task(self._refresh())
+        tasks = start_awaited(self._reconnect()), start_awaited(self._refresh())
+        self._starting.enter_context(report_long_wait(self._report_wait))
         try:
             await asyncio.gather(*tasks)
         finally:
+            self._starting.close()
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _report_wait(self, waited_s: int) -> None:
+        venue, reason = self._config.source.connect, self._disconnect_reason
+        _log.warning("recorder: still starting after %d s; waits for a Logon from %s: %s", waited_s, venue, reason)
 
     async def _refresh(self) -> None:
         """At least every second, show that the recorder is running and renew the evidence. Log out when it stops."""
@@ -111,7 +121,7 @@ class _Recorder:
             self._stop, max(delay_s, self._recording.time_to_reset_ns(time.time_ns()) / SECOND_NS)
         ):
             began = time.monotonic()
-            reason = self._recording.on_disconnected(await self._run_connection())
+            reason = self._disconnect_reason = self._recording.on_disconnected(await self._run_connection())
             await self._commit()
             if self._recording.is_logon_rejected:
                 delay_s = min(max(1, 2 * delay_s), _MAX_REJECTED_BACKOFF_S)
@@ -137,6 +147,8 @@ class _Recorder:
             return str(error)
 
     async def _on_events(self, events: Sequence[Event], numbers: SequenceState) -> None:
+        if any(isinstance(event, LoggedOn) for event in events):
+            self._starting.close()
         self._recording.on_events(events, numbers, time.time_ns())
         await self._commit()
         if self._stop.is_set() or self._recording.must_reconnect:

@@ -12,6 +12,7 @@ from random import Random
 import msgspec
 import uvloop
 
+from ordinal.api.tasks import start_awaited, watch_process
 from ordinal.config.checks import check_bot_names
 from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import BOTS
@@ -158,17 +159,20 @@ def _save_fair_values(file: Path, markets: list[MarketModel]) -> None:
         temporary.replace(file)
 
 
-async def _run_until_signal(plan: BotPlan) -> None:
+async def _run_until_signal(plan: BotPlan) -> int:
     server = await serve_status(plan.status_path, BOTS, lambda: ProcessStatus(ready=True))
-    running = asyncio.create_task(run_bots(plan))
+    running = start_awaited(run_bots(plan))
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, running.cancel)
+    failure = watch_process()
+    failure.add_done_callback(lambda _: running.cancel())
     with suppress(asyncio.CancelledError):
         await running
     server.close()
+    return 1 if failure.done() else 0
 
 
 if __name__ == "__main__":
     exit_with_supervisor()
     set_up_logging(BOTS)
-    uvloop.run(_run_until_signal(msgspec.json.decode(Path(sys.argv[1]).read_bytes(), type=BotPlan)))
+    sys.exit(uvloop.run(_run_until_signal(msgspec.json.decode(Path(sys.argv[1]).read_bytes(), type=BotPlan))))

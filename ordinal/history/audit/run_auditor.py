@@ -4,6 +4,7 @@ import asyncio
 import os
 import time
 
+from ordinal.api.tasks import start_awaited
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.process_config import AUDITOR, ProcessConfig, Role
 from ordinal.exchange.hosting.service import EXIT_RESTART, Service
@@ -44,7 +45,7 @@ class Auditor:
 
         A new decoder decision restarts the process, because it may come with a newly installed version.
         """
-        comparing: asyncio.Task[None] | None = None
+        comparing: asyncio.Future[None] | None = None
         decision_count = 0
         while not self._service.stop_requested.done():
             await self._poll_ends()
@@ -55,7 +56,7 @@ class Auditor:
                     return EXIT_RESTART
                 decision_count = self._audit.decision_count
             if comparing is None and self._settled.ends:
-                comparing = asyncio.create_task(self._advance(self._settled))
+                comparing = start_awaited(self._advance(self._settled))
             await asyncio.wait((self._service.stop_requested,), timeout=INTERVAL_S)
         if comparing is not None:
             await comparing

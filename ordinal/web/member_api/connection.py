@@ -14,6 +14,7 @@ import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
+from ordinal.api.tasks import start_awaited
 from ordinal.client import member_messages as messages
 from ordinal.client.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
 from ordinal.exchange.fair_queue import PacedQueue
@@ -86,7 +87,7 @@ class MemberConnection:
             timeout=_CLOSE_S, compress=False, max_msg_size=MEMBER_MESSAGE_BYTES + 1, writer_limit=_BUFFER_BYTES,
             autoping=False,
         )  # fmt: skip
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Future[None]] = set()
         self._slots = asyncio.Semaphore(MEMBER_SOCKET_REQUESTS)
         self._silent_s = 0
         self._unanswered_pings = 0
@@ -136,11 +137,11 @@ class MemberConnection:
             self._ended.set_result(error)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(self._share.meter(work))
+        task = start_awaited(self._share.meter(work))  # `_on_task_done` reads it
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
 
-    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Future[None]) -> None:
         self._tasks.discard(task)
         try:
             task.result()

@@ -3,14 +3,16 @@
 import asyncio
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import log_failure, spawn, watch
 from ordinal.client.member_messages import MemberIdentity
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.trading.entities import Token, name_token_session
-from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.api import StreamClient, is_unexpected
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.gateway.http.tokens import hash_token
@@ -117,7 +119,7 @@ class Members:
         partition = self._monitor.entities.participants[participant].participant.user_partition
         if partition not in self._readers:
             reader = self._readers[partition] = UserPartitionReader(partition, self._connect()[partition])
-            reader.client.failed.add_done_callback(lambda _: self._on_failure(reader))
+            watch(reader.client.failed, partial(self._on_failure, reader))
             reader.client.start()
         members = self._readers[partition].members
         if participant not in members:
@@ -127,11 +129,10 @@ class Members:
     def _create_reports(self, participant: str, reader: UserPartitionReader) -> MemberReports:
         return MemberReports(participant, self._venue.symbol_partitions, reader)
 
-    def _on_failure(self, reader: UserPartitionReader) -> None:
-        failed = reader.client.failed
-        if not failed.cancelled() and isinstance(error := failed.exception(), Exception):
-            log.error("cannot follow a user partition", partition=reader.partition, reason=kind_and_reason(error))
-            self._close(lambda _, access: access.reports.reader is reader, _STOPPED)
+    def _on_failure(self, reader: UserPartitionReader, error: Exception) -> None:
+        reason, traceback = kind_and_reason(error), is_unexpected(error) and error
+        log.error("cannot follow a user partition", partition=reader.partition, reason=reason, exc_info=traceback)
+        self._close(lambda _, access: access.reports.reader is reader, _STOPPED)
 
     def _close_revoked(self) -> None:
         tokens = self._monitor.tokens or {}
@@ -150,7 +151,7 @@ class Members:
         for partition, reader in list(self._readers.items()):
             reader.members = {name: reports for name, reports in reader.members.items() if name in needed}
             if not reader.members:
-                ending.append(asyncio.create_task(self._readers.pop(partition).client.close()))
+                ending.append(spawn(self._readers.pop(partition).client.close(), log_failure))
         for task in filter(None, ending):
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)

@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from typing import NamedTuple, cast
 
 from ordinal.api.errors import ApiError
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -114,7 +115,7 @@ class TokenSession:
             if self._is_disabled():
                 raise ApiError("forbidden", f"the operator has disabled the session {self._comp_id}")
             if self._connection is None:
-                self._connection = asyncio.create_task(self._connect())
+                self._connection = spawn(self._connect(), log_failure)
             await self._changed.wait()
 
     def send(self, message: Message) -> asyncio.Future[Responses]:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol, cast
 
+from ordinal.api.tasks import spawn
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import LogError
@@ -75,7 +76,7 @@ class CommitterLink(asyncio.Protocol):
 
     def start(self) -> None:
         """Connect, and stay connected."""
-        self._task = self._loop.create_task(self._stay_connected())
+        self._task = spawn(self._stay_connected())
 
     async def close(self) -> None:
         """Send buffered data, then disconnect permanently."""

@@ -1,0 +1,140 @@
+"""Starts tasks so that none can fail unnoticed (architecture, "Background work").
+
+asyncio reports a task's exception only when the task is freed, which is never while its owner refers to it. Only this
+module and a TaskGroup therefore create tasks. It is in this package because the member's client needs it too.
+"""
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from traceback import walk_tb
+from typing import Any, TypeVar
+
+from ordinal.api.errors import reason_of
+
+FIRST_WAIT_REPORT_S = 5
+LONGEST_WAIT_REPORT_GAP_S = 60
+
+_IS_FATAL = "is_fatal"
+"""The key with which `fail_process` marks the context that it passes to the loop's exception handler."""
+_LOOP_PACKAGES = ("asyncio", "uvloop", "")
+"""The frames of compiled code have no package."""
+_PROTOCOL_METHODS = frozenset((*dir(asyncio.Protocol), *dir(asyncio.BufferedProtocol))) - frozenset(dir(object))
+_Result = TypeVar("_Result")
+
+OnFailure = Callable[[Exception], object]
+"""Receives a task's exception. It must report it, or pass it to someone who does."""
+
+
+def log_failure(error: Exception) -> None:
+    """Log an unexpected exception with its traceback. The process continues."""
+    asyncio.get_running_loop().call_exception_handler({"message": "Exception in a task", "exception": error})
+
+
+def fail_process(error: Exception) -> None:
+    """Log an unexpected exception with its traceback, and complete the future of `watch_process`."""
+    context = {"message": "Exception in a task", "exception": error, _IS_FATAL: True}
+    asyncio.get_running_loop().call_exception_handler(context)
+
+
+def spawn(work: Coroutine[Any, Any, _Result], on_failure: OnFailure = fail_process) -> asyncio.Task[_Result]:
+    """Start a task whose result nobody waits for. Keep a reference to it, because the loop does not."""
+    task = asyncio.create_task(work)
+    watch(task, on_failure)
+    return task
+
+
+def start_awaited(work: Awaitable[_Result]) -> asyncio.Future[_Result]:
+    """Start a task whose result the caller reads as soon as it ends, unless it cancels it. Otherwise, use `spawn`."""
+    return asyncio.ensure_future(work)
+
+
+def watch(future: asyncio.Future[Any], on_failure: OnFailure) -> None:
+    """Call `on_failure` if a future ends with an exception."""
+    future.add_done_callback(partial(_check_outcome, on_failure))
+
+
+def _check_outcome(on_failure: OnFailure, future: asyncio.Future[Any]) -> None:
+    try:
+        error = future.exception()
+    except asyncio.CancelledError:
+        # Raising it makes the task drop its traceback. Since Python 3.14, the frames of `asyncio.wait` in it refer
+        # back to the task, and many processes have no garbage collector to free that cycle.
+        return
+    if isinstance(error, Exception):
+        on_failure(error)
+
+
+async def wait_for_first(*awaitables: Awaitable[object]) -> None:
+    """Wait until one is done, cancel the others, and raise its exception if it has one."""
+    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            if task.cancel():
+                watch(task, log_failure)
+    for task in tasks:
+        if task in done:
+            task.result()
+
+
+def watch_process() -> asyncio.Future[str]:
+    """Return a future that completes with the reason once the process must exit. Call this once, in its main task.
+
+    That is after `fail_process`, or an exception in a thread or in one of Ordinal's own callbacks, such as a timer.
+    The exception has been logged by then.
+    """
+    loop = asyncio.get_running_loop()
+    failure: asyncio.Future[str] = loop.create_future()
+
+    def fail(error: BaseException) -> None:
+        if not failure.done():
+            failure.set_result(f"unexpected {type(error).__name__}: {reason_of(error)}; see its traceback in the log")
+
+    def on_loop_error(_: object, context: dict[str, Any]) -> None:
+        loop.default_exception_handler(context)
+        error = context.get("exception")
+        if error is not None and (_IS_FATAL in context or ("handle" in context and _has_ended_own_callback(error))):
+            fail(error)
+
+    def on_thread_error(thread: threading.ExceptHookArgs) -> None:
+        if (error := thread.exc_value) is not None:
+            # Logged here, because the loop may be waiting for the thread.
+            loop.default_exception_handler({"message": "Exception in a thread", "exception": error})
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(fail, error)
+
+    loop.set_exception_handler(on_loop_error)
+    threading.excepthook = on_thread_error
+    return failure
+
+
+def _has_ended_own_callback(error: BaseException) -> bool:
+    """Return whether the failed callback is Ordinal's, and not that of one connection. No peer may end a process."""
+    for frame, _ in walk_tb(error.__traceback__):
+        package = (frame.f_globals.get("__package__") or "").partition(".")[0]
+        if package not in _LOOP_PACKAGES:
+            return package == __name__.partition(".")[0] and frame.f_code.co_name not in _PROTOCOL_METHODS
+    return False
+
+
+@contextmanager
+def report_long_wait(report: Callable[[int], object]) -> Iterator[None]:
+    """Call `report` with the seconds that the context has lasted, after a few seconds and then at longer intervals."""
+
+    async def repeat() -> None:
+        waited_s, gap_s = 0, FIRST_WAIT_REPORT_S
+        while True:
+            await asyncio.sleep(gap_s)
+            waited_s += gap_s
+            report(waited_s)
+            gap_s = min(2 * gap_s, LONGEST_WAIT_REPORT_GAP_S)
+
+    reporting = spawn(repeat(), log_failure)
+    try:
+        yield
+    finally:
+        reporting.cancel()

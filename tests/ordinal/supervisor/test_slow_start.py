@@ -1,0 +1,87 @@
+"""A start that makes no progress says what it waits for, or fails."""
+
+import asyncio
+import threading
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from ordinal.api import tasks
+from ordinal.errors import CheckFailedError
+from ordinal.exchange.telemetry.status import DecoderHostStatus, LinkStatus
+from ordinal.supervisor import slow_start, supervision
+from ordinal.supervisor.node import run_venue
+from ordinal.supervisor.slow_start import explain_unready
+from ordinal.supervisor.start_lock import take_start_lock
+from tests.kit.configs import demo_venue
+from tests.kit.waiting import until
+
+
+class IdleChild:
+    """Takes the place of a process, which never opens its status socket."""
+
+    pid = 2**22 + 1  # no process has it
+
+    def __init__(self, _: list[str]) -> None:
+        self._ended = asyncio.Event()
+        self.terminate = self.kill = self._ended.set
+
+    async def exited(self) -> int:
+        await self._ended.wait()
+        return 0
+
+
+@pytest.fixture(autouse=True)
+def without_processes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tasks, "FIRST_WAIT_REPORT_S", 0.01)
+    monkeypatch.setattr(supervision, "ChildProcess", IdleChild)
+    monkeypatch.setattr("ordinal.supervisor.node.check_ports_free", lambda *_, **__: None)
+    monkeypatch.setattr("ordinal.supervisor.node.hide_routine_events", lambda _: None)
+    monkeypatch.setattr(slow_start, "log", slow_start.logger())  # one that has not cached an earlier configuration
+    monkeypatch.setattr(threading, "excepthook", threading.excepthook)
+
+
+async def read_first_report(data_dir: Path) -> Mapping[str, Any]:
+    with capture_logs() as events:
+        starting = asyncio.create_task(run_venue(demo_venue(layout="single"), data_dir, print))
+        await until(lambda: any(event["event"] == "still starting" for event in events))
+        starting.cancel()
+        await asyncio.wait([starting])
+    return next(event for event in events if event["event"] == "still starting")
+
+
+async def test_a_start_names_the_process_that_does_not_answer(tmp_path: Path) -> None:
+    report = await read_first_report(tmp_path)
+    assert report["waits_for"] == "the service sequencer of venue"
+    assert report["reason"] == f"the process, pid 4194305, does not answer on {tmp_path}/run/venue.sock"
+
+
+async def test_a_start_names_the_lock_that_another_process_holds(tmp_path: Path) -> None:
+    (tmp_path / "run").mkdir()
+    with await take_start_lock(tmp_path / "run"):
+        report = await read_first_report(tmp_path)
+    assert (report["waits_for"], report["reason"]) == (
+        f"the lock {tmp_path}/run/start.lock",
+        "another process holds it",
+    )
+
+
+async def test_a_start_fails_if_the_readiness_poll_does(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def read_status(_: Path) -> bytes:
+        raise AttributeError("fault")
+
+    monkeypatch.setattr(supervision, "read_status", read_status)
+    with pytest.raises(
+        CheckFailedError, match="the supervisor has stopped the venue: unexpected AttributeError: fault"
+    ):
+        await asyncio.wait_for(run_venue(demo_venue(layout="single"), tmp_path, print), 10)
+
+
+def test_a_lost_connection_explains_a_wait_before_the_step_of_the_service_does() -> None:
+    status = DecoderHostStatus(ready=False, decoders=[], reason="it is loading the checkpoints")
+    assert explain_unready(status) == "it is loading the checkpoints"
+    status.sequencers = {"sequencer": LinkStatus(False, "Connection refused")}
+    assert explain_unready(status) == "it is not connected to sequencer: Connection refused"
