@@ -145,6 +145,15 @@ def write_process_config(config: ProcessConfig) -> Path:
     return config.path
 
 
+def _start_error(process: SupervisedProcess, why: str) -> CheckFailedError:
+    return CheckFailedError(f"{process.name}: failed before the venue was open: {why}")
+
+
+async def _raise_on_failure(process: SupervisedProcess) -> None:
+    await process.gave_up.wait()
+    raise _start_error(process, process.reason or str(process.last_death))
+
+
 class _Node:
     """Starts and stops the venue's processes in dependency order."""
 
@@ -189,8 +198,11 @@ class _Node:
         server = await serve_status(path, NODE, lambda: self._status)
         failure = watch_process()
         failure.add_done_callback(lambda _: self._stop_requested.set())
+        # The later services would wait for ever for a log whose process has failed since it was ready.
+        keepers = [name for name, config in self._configs.items() if {"sequencer", INDEXER} & set(config.services)]
         try:
-            await wait_for_first(self._open(announce), self._stop_requested.wait())
+            failures = (_raise_on_failure(self._processes[name]) for name in keepers)
+            await wait_for_first(self._open(announce), self._stop_requested.wait(), *failures)
             await self._stop_requested.wait()
         finally:
             await self._stop()
@@ -285,7 +297,7 @@ class _Node:
         if why and serves_only_market_data(config, service):
             self._log.error("continuing without market data", child=process.name, reason=why)
         elif why:
-            raise CheckFailedError(f"{process.name}: failed before the venue was open: {why}")
+            raise _start_error(process, why)
 
     def _explain_wait(self, process: SupervisedProcess, service: str) -> str:
         is_released = self._start_lock is None

@@ -80,6 +80,29 @@ async def test_a_start_fails_if_the_readiness_poll_does(tmp_path: Path, monkeypa
         await asyncio.wait_for(run_venue(demo_venue(layout="single"), tmp_path, print), 10)
 
 
+async def test_a_start_fails_if_the_sequencer_fails_after_it_was_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    published = asyncio.Event()
+
+    async def publish_forever(*_: object) -> None:
+        published.set()
+        await asyncio.Future()
+
+    async def read_status(_: Path) -> bytes:
+        return b'{"ready": true, "pid": %d, "services": {"sequencer": {"ready": true}}}' % IdleChild.pid
+
+    async def exited(_: IdleChild) -> int:
+        await published.wait()
+        return 78
+
+    monkeypatch.setattr("ordinal.supervisor.node.publish_reference_data", publish_forever)
+    monkeypatch.setattr(supervision, "read_status", read_status)
+    monkeypatch.setattr(IdleChild, "exited", exited)
+    with pytest.raises(CheckFailedError, match="venue: failed before the venue was open: exit code 78"):
+        await asyncio.wait_for(run_venue(demo_venue(layout="single"), tmp_path, print), 10)
+
+
 def test_a_lost_connection_explains_a_wait_before_the_step_of_the_service_does() -> None:
     status = DecoderHostStatus(ready=False, decoders=[], reason="it is loading the checkpoints")
     assert explain_unready(status) == "it is loading the checkpoints"
