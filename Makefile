@@ -52,28 +52,34 @@ run-cluster: CONFIG = config/cluster.toml
 run-cluster: $(INSTALLED_CLUSTER) bytecode
 	@exec $(BIN)/ordinal run-cluster $(CONFIG) $(BOTS)
 
-check: $(INSTALLED_TEST)
+check: lint
+	@$(MAKE) --no-print-directory --jobs 2 mypy-linux mypy-darwin
+
+# The static checks, the tests in memory, and each path of the README. It installs nothing outside this directory.
+# mypy has a low priority, and uses the CPU time that the tests leave.
+test: lint bytecode
+	@$(MAKE) --no-print-directory --jobs 3 mypy-linux mypy-darwin short-tests
+
+.PHONY: lint mypy-linux mypy-darwin short-tests
+lint: $(INSTALLED_TEST)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	@$(MAKE) --no-print-directory --jobs 2 mypy-linux mypy-darwin
 	$(BIN)/lint-imports --no-cache --no-logo
 	$(DENO) lint --quiet
 	$(DENO) check --quiet ordinal
 	$(DENO) check --quiet tests
 
 # The run for darwin finds the names that macOS lacks (decision 86).
-.PHONY: mypy-linux mypy-darwin
 mypy-linux mypy-darwin: mypy-%:
-	$(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
+	nice $(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
 
-# The static checks, the tests in memory, and each path of the README. It installs nothing outside this directory.
 # Three workers keep two cores busy, because many tests wait for a timer or a disk.
-test: check bytecode
+short-tests:
 	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 3
 
 # The cluster tests run alone: three nodes need both cores to keep their timeouts.
 test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX) bytecode
-	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 2 --ignore tests/cluster
+	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 --ignore tests/cluster
 	$(BIN)/pytest -m "long and not soak" tests/cluster
 
 # A short subset on the newest supported Python, in a venv of its own. The interpreter comes from PATH or conda-forge.

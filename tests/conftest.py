@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import re
 import shutil
 import signal
 import tempfile
@@ -19,14 +20,17 @@ from tests.kit.quickfix_binding import skip_users_of_absent_binding
 from tests.kit.servers import note_test
 from tests.tidy.sources import imports, within
 
-_LOADS = (
-    "bench",
-    "tests.kit.load",
-    "tests.kit.cluster",
-    "tests.kit.configs.CLUSTER",
-    "tests.kit.configs.write_cluster",
-)
-"""A file that imports one of these may keep a venue busy, or start three nodes."""
+_GROUPS = {
+    "load": ("bench", "tests.kit.load"),
+    "cluster": ("tests.kit.cluster", "tests.kit.configs.CLUSTER", "tests.kit.configs.write_cluster"),
+    "sources": ("tests.tidy.sources.tree", "tests.tidy.sources.imports"),
+}
+"""The files that import one of a group's names run on the same worker, one after the other.
+
+Two loads at once could stall each other's venue, and two clusters could miss their timeouts. The last group shares the
+parsed sources.
+"""
+_LONG_FILE = re.compile(r"^pytestmark = \[?pytest\.mark\.long\b", re.MULTILINE)
 
 pytest.register_assert_rewrite("tests.tutorials.readme_paths")
 skip_users_of_absent_binding()  # before any other conftest.py imports it
@@ -43,16 +47,22 @@ def pytest_collection() -> Iterator[None]:
         gc.enable()
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Keep each file's tests on one worker, because they may share a venue, and put all load tests in one group.
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """In `make test`, skip the files whose tests are all `long`. Each worker would spend seconds on importing them."""
+    is_short_run = config.option.markexpr == "not long and not soak"
+    if is_short_run and collection_path.match("test_*.py") and _LONG_FILE.search(collection_path.read_text()):
+        return True
+    return None
 
-    Two load tests at once could stall each other's venue. They take longest and run first, so that no worker is left
-    idle at the end.
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Keep each file's tests on one worker, because they may share a venue.
+
+    The groups of several files take longest and run first, so that no worker is left idle at the end.
     """
-    items.sort(key=lambda item: not _is_load_test(item.path))
+    items.sort(key=lambda item: _find_group(item.path) not in _GROUPS)
     for item in items:
-        group = "load" if _is_load_test(item.path) else str(item.path)
-        item.add_marker(pytest.mark.xdist_group(group))
+        item.add_marker(pytest.mark.xdist_group(_find_group(item.path)))
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -69,8 +79,9 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], a
 
 
 @cache
-def _is_load_test(file: Path) -> bool:
-    return any(within(name, *_LOADS) for name in imports(file))
+def _find_group(file: Path) -> str:
+    groups = (group for group, names in _GROUPS.items() if any(within(it, *names) for it in imports(file)))
+    return next(groups, str(file))
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -58,6 +58,7 @@ def use_small_pages() -> Iterator[None]:
         yield
 
 
+@pytest.mark.long
 def test_programs_cover_every_tape_record_kind() -> None:
     """The laws would pass vacuously on inputs that produce no output."""
     records = [record for seed in range(3) for record in program(seed, 600)]
@@ -138,6 +139,7 @@ def test_a_lasting_part_has_the_same_bytes_in_every_snapshot(case: Case) -> None
     assert len(published) > 50 or case.name != "matcher"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("programs", soak_after(1, (1, 3)))
 def test_output_is_independent_of_the_hash_seed(programs: int) -> None:
     """Output and state are independent of the process's hash seed and time zone."""
@@ -201,6 +203,7 @@ Hostile = list[tuple[str, bytes]]
 given_hostile_records = given(st.lists(st.tuples(streams, hostile_payloads), min_size=1, max_size=12))
 
 
+@pytest.mark.long
 @given_hostile_records
 @settings(max_examples=count_examples(300), deadline=None)
 def test_apply_never_raises_and_keeps_state_consistent(hostile: Hostile) -> None:

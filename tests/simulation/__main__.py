@@ -55,7 +55,7 @@ def _outcomes(run: Callable[[int], SeedResult], seeds: range) -> Iterable[SeedRe
     if len(seeds) == 1:
         return [run(seeds[0])]
     workers = ProcessPoolExecutor(os.cpu_count(), get_context("spawn"))
-    return workers.map(run, seeds, chunksize=10)
+    return workers.map(run, seeds, chunksize=2)
 
 
 def _print_failure(outcome: SeedResult, mutation: str | None, with_log: bool) -> None:

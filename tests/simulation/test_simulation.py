@@ -21,7 +21,7 @@ from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 from tests.soak import soak_except
 
-SEEDS = 8
+SEEDS = len(ALL_LAYOUTS)
 LONG_SEEDS = 242
 SOAK_SEEDS, PART_SEEDS = 2_000, 250
 CI_MUTATIONS = (
@@ -113,6 +113,7 @@ def test_invariants_hold_in_each_layout(layout: str, start: int, summaries: dict
         assert_reached("".join(parts), RARE_EVENTS)
 
 
+@pytest.mark.long
 def test_run_is_independent_of_hash_seed() -> None:
     """Failures must be reproducible from the seed alone."""
     first, second = (run_simulator("--seeds", "2", "--start", "7", hash_seed=seed) for seed in ("1", "2"))

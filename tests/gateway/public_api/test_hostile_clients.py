@@ -16,12 +16,10 @@ from tests.kit.macos import needs_linux
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 
-pytestmark = pytest.mark.long
-
 LIMITS = "\n[limits]\nhttp_connections = 64\nwebsocket_connections = 4\nhttp_client_timeout_ms = 2_000\n"
 PAGE = {"Origin": "https://app.test"}
 LIVE = b"GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n"
-pytestmark = needs_linux
+pytestmark = [pytest.mark.long, needs_linux]
 
 
 @pytest.fixture(scope="module")

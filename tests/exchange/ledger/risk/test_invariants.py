@@ -128,6 +128,7 @@ def run_trial(seed: int) -> Counter[str]:
     return trial.coverage
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [15, pytest.param(500, marks=pytest.mark.soak)])
 def test_funds_are_never_overcommitted(seeds: int) -> None:
     coverage = sum(map(run_trial, range(seeds)), Counter())
