@@ -93,7 +93,7 @@ test-newest:
 		else echo 'SKIPPED: the tests on $(NEWEST), which need it with its venv module, or micromamba or conda'; fi
 
 # What depends most on the version of Python: sockets, tasks, subprocesses, forks and the freeing of memory.
-test-subset: $(INSTALLED_TEST) bytecode
+test-subset: $(INSTALLED_TEST) postgresql bytecode
 	$(BIN)/pytest -m "not soak" $(PARALLEL) 2 \
 		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
 		tests/gateway/ledger_api/test_connections.py tests/ordinal/web/console/test_operator_routes.py \

@@ -61,8 +61,8 @@ def warn_if_beside_target(config: Path, place: Placement) -> None:
     """Warn on stderr about data that would be left behind if the link `config` got another target."""
     own, used = place(config), locate(config, place)
     if used != own:
-        problem = f"is a link, and {used} is beside its target, where it is not found if the target changes"
-        remedy = f"make {own} a link to it, or move it there while nothing runs"
+        problem = f"{used} is beside the target of this link, and will not be found if the link changes"
+        remedy = f"at the next stop, move it to {own}" + (", with its -wal file" if used.suffix == ".db" else "")
         print(f"warning: {config}: {problem}; {remedy}", file=sys.stderr)
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from aiohttp import web
 
-from ordinal.api.tasks import spawn
+from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.operating_system import set_send_timeout, unix_address
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.connections import IS_INVITED, ConnectionTable, HttpConnection, get_share, renew_connection
@@ -106,6 +106,9 @@ class HttpListener:
                 pass
             except OSError as error:
                 self._table.make_room(reason_of(error))
+                await asyncio.sleep(_RETRY_S)
+            except Exception as error:  # admitting reads a peer's first bytes, which must not end the process
+                log_failure(error)
                 await asyncio.sleep(_RETRY_S)
             await asyncio.sleep(0)
 

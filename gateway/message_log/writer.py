@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
 from ordinal.gateway.clock import instant, wall_time
 from ordinal.gateway.message_log.files import (
     HEADER,
@@ -107,7 +107,7 @@ class MessageLog:
             chunks = self._queue[target] = []
             self._waiting_from[target] = self.queued_bytes
             if self._writing is None:
-                self._writing = spawn(self._write_queue(), log_failure)  # trading needs no message log
+                self._writing = spawn(self._write_queue(), log_failure)
         chunks += header, data
         self.queued_bytes += size
 
@@ -125,7 +125,11 @@ class MessageLog:
             await asyncio.sleep(_WRITE_INTERVAL_S)
             batch = self._take_batch()
             end = next(iter(self._waiting_from.values()), self.queued_bytes)
-            failures = await asyncio.get_running_loop().run_in_executor(self._thread, self._write, batch)
+            try:
+                failures = await asyncio.get_running_loop().run_in_executor(self._thread, self._write, batch)
+            except Exception as error:  # such as a limit on threads; trading needs no message log
+                log_failure(error)
+                failures = [(sum(map(len, chunks)), kind_and_reason(error)) for chunks in batch.values()]
             self.processed_bytes = end
             for size, reason in failures:
                 self._count_dropped(size, reason)

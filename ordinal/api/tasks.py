@@ -9,7 +9,6 @@ import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from traceback import walk_tb
 from typing import Any, TypeVar
 
 from ordinal.api.errors import reason_of
@@ -19,9 +18,6 @@ LONGEST_WAIT_REPORT_GAP_S = 60
 
 _IS_FATAL = "is_fatal"
 """The key with which `fail_process` marks the context that it passes to the loop's exception handler."""
-_LOOP_PACKAGES = ("asyncio", "uvloop", "")
-"""The frames of compiled code have no package."""
-_PROTOCOL_METHODS = frozenset((*dir(asyncio.Protocol), *dir(asyncio.BufferedProtocol))) - frozenset(dir(object))
 _Result = TypeVar("_Result")
 
 OnFailure = Callable[[Exception], object]
@@ -84,8 +80,8 @@ async def wait_for_first(*awaitables: Awaitable[object]) -> None:
 def watch_process() -> asyncio.Future[str]:
     """Return a future that completes with the reason once the process must exit. Call this once, in its main task.
 
-    That is after `fail_process`, or an exception in a thread or in one of Ordinal's own callbacks, such as a timer.
-    The exception has been logged by then.
+    That is after `fail_process`, or an exception in a thread. The exception has been logged by then. An exception in
+    a timer or another callback is only logged, because many of those handle the input of a single peer.
     """
     loop = asyncio.get_running_loop()
     failure: asyncio.Future[str] = loop.create_future()
@@ -96,9 +92,8 @@ def watch_process() -> asyncio.Future[str]:
 
     def on_loop_error(_: object, context: dict[str, Any]) -> None:
         loop.default_exception_handler(context)
-        error = context.get("exception")
-        if error is not None and (_IS_FATAL in context or ("handle" in context and _has_ended_own_callback(error))):
-            fail(error)
+        if _IS_FATAL in context:
+            fail(context["exception"])
 
     def on_thread_error(thread: threading.ExceptHookArgs) -> None:
         if (error := thread.exc_value) is not None:
@@ -110,15 +105,6 @@ def watch_process() -> asyncio.Future[str]:
     loop.set_exception_handler(on_loop_error)
     threading.excepthook = on_thread_error
     return failure
-
-
-def _has_ended_own_callback(error: BaseException) -> bool:
-    """Return whether the failed callback is Ordinal's, and not that of one connection. No peer may end a process."""
-    for frame, _ in walk_tb(error.__traceback__):
-        package = (frame.f_globals.get("__package__") or "").partition(".")[0]
-        if package not in _LOOP_PACKAGES:
-            return package == __name__.partition(".")[0] and frame.f_code.co_name not in _PROTOCOL_METHODS
-    return False
 
 
 @contextmanager

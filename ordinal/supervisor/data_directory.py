@@ -31,7 +31,8 @@ BACKUP_MARKER = "ordinal-backup"
 """An empty file in each backup, even an incomplete one."""
 RESTORE_MARKER = "restoring"
 """An empty file in a data directory from the beginning of a restore to its end."""
-_NOT_WRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
+_TEMPORARY_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ENFILE, errno.EMFILE, errno.ENOMEM, errno.ENOBUFS)
+"""These say nothing about what a file system can do. A UsageError for one would keep systemd from starting again."""
 _USE_LOCAL_DISK = "choose a directory on a local disk, not a shared folder or network drive (in WSL, not under /mnt)"
 
 
@@ -95,11 +96,21 @@ def make_run_dir(data_dir: Path) -> Path:
     try:
         data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.mkdir(mode=0o700, exist_ok=True)
-        _check_file_system(data_dir)
+        with _ignore_temporary_errors():
+            _check_file_system(data_dir)
         make_directory(data_dir)
     except OSError as error:
         raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
     return directory
+
+
+@contextmanager
+def _ignore_temporary_errors() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _TEMPORARY_ERRORS:
+            raise
 
 
 def _check_file_system(data_dir: Path) -> None:
@@ -108,7 +119,7 @@ def _check_file_system(data_dir: Path) -> None:
         try:
             yield
         except OSError as error:
-            if error.errno in _NOT_WRITABLE:
+            if error.errno in _TEMPORARY_ERRORS:
                 raise
             problem = f"its file system cannot {ability} ({system_reason_of(error)})"
             raise UsageError(f"--data {data_dir}: {problem}; {_USE_LOCAL_DISK}") from error

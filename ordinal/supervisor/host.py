@@ -12,7 +12,6 @@ from pathlib import Path
 import uvloop
 
 from ordinal.api.tasks import spawn, watch_process
-from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.process_config import (
     AUDITOR,
     DECODER_SERVICE,
@@ -188,9 +187,7 @@ class Host:
         return self.status()
 
     def is_ready(self, name: str) -> bool:
-        """Return whether one service is ready. Raises CheckFailedError if any service has failed."""
-        if self._failures:
-            raise CheckFailedError(f"the service {next(iter(self._failures))} has failed: {last_error()}")
+        """Return whether one service is ready."""
         status = self._services[name].status
         return status is not None and status().ready
 

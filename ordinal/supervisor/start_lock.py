@@ -29,17 +29,19 @@ async def take_start_lock(run_dir: Path) -> BinaryIO:
 
 async def wait_for_start_lock(run_dir: Path) -> None:
     """Wait until no supervisor holds the lock."""
-    while explain_start_lock(run_dir):  # noqa: ASYNC110 - a blocking flock could not be cancelled
+    while _is_locked(run_dir):  # noqa: ASYNC110 - a blocking flock could not be cancelled
         await asyncio.sleep(_POLL_S)
 
 
 def explain_start_lock(run_dir: Path) -> str:
     """Return a text that says that the lock is held, or "" if it is free."""
-    path = run_dir / _NAME
-    with suppress(OSError), path.open("rb") as file:
-        if not _try_lock(file, fcntl.LOCK_SH):
-            return f"another process holds the lock {path}"
-    return ""
+    return f"another process holds the lock {run_dir / _NAME}" if _is_locked(run_dir) else ""
+
+
+def _is_locked(run_dir: Path) -> bool:
+    with suppress(OSError), (run_dir / _NAME).open("rb") as file:
+        return not _try_lock(file, fcntl.LOCK_SH)
+    return False
 
 
 def _try_lock(file: BinaryIO, mode: int) -> bool:

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -111,7 +112,7 @@ class SupervisedProcess:
                 continue
             self.deaths += 1
             self.last_death = describe_exit(code)
-            self.reason = self._reason_path.read_text() if self._reason_path.exists() else ""
+            self.reason = self._read_reason()
             delay = self._policy.delay_after_crash(started, time.monotonic())
             if delay is None or code == EXIT_NO_RESTART:
                 self._fail()
@@ -120,6 +121,12 @@ class SupervisedProcess:
             self._log.warning("process died", how=self.last_death, restart_in_s=delay)
             await wait_for_first(self._stop.wait(), asyncio.sleep(delay))
         self.state = ProcessState.STOPPED
+
+    def _read_reason(self) -> str:
+        """Return the error that the process has left, or "". A file that cannot be read must not stop the venue."""
+        with suppress(OSError):
+            return self._reason_path.read_text(errors="replace")
+        return ""
 
     async def stop(self, grace_s: float, force: asyncio.Event) -> None:
         """Send SIGTERM and wait for the exit. Kill the process after `grace_s`, or as soon as `force` is set."""
@@ -152,7 +159,8 @@ class SupervisedProcess:
 
     async def _run_once(self) -> int:
         self.state = ProcessState.STARTING
-        self._reason_path.unlink(missing_ok=True)
+        with suppress(OSError):
+            self._reason_path.unlink()
         try:
             child = ChildProcess(self._command)
         except OSError as error:

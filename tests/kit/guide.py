@@ -51,6 +51,7 @@ class Terminal:
         self.directory = directory
         self.port_base = free_port_base(PORT_OFFSETS)
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
+        self.environment["PIP_COMPILE"] = "0"  # half the time of an installation, mostly for modules that stay unused
         self.environment["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
 
     def move_ports(self, text: str) -> str:

@@ -96,8 +96,8 @@ def test_start_warns_of_data_beside_the_target_until_it_is_linked(capsys: pytest
     create(f"{FORMER}/has-run", "data/")
     assert prepare_data_dir(load_venue(LINK), None) == former
     assert capsys.readouterr().err == (
-        f"warning: link.toml: is a link, and {former} is beside its target, where it is not found if the target "
-        f"changes; make {own} a link to it, or move it there while nothing runs\n"
+        f"warning: link.toml: {former} is beside the target of this link, and will not be found if the link changes; "
+        f"at the next stop, move it to {own}\n"
     )
     own.symlink_to(former)
     assert (prepare_data_dir(load_venue(LINK), None), capsys.readouterr().err) == (own, "")

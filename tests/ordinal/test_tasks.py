@@ -8,21 +8,13 @@ from typing import Any, cast
 import pytest
 import uvloop
 
-from ordinal.api.errors import ApiError, reason_of
+from ordinal.api.errors import ApiError
 from ordinal.api.tasks import log_failure, report_long_wait, spawn, wait_for_first, watch_process
 from ordinal.client.local_book import BookFeed
 from ordinal.exchange.hosting.clock_driver import ClockDriver
-from ordinal.exchange.telemetry.status_socket import StatusProtocol
 from tests.kit.waiting import until
 
 REASON = "unexpected AttributeError: fault; see its traceback in the log"
-
-
-class Unprintable(Exception):  # noqa: N818
-    """Makes `reason_of`, a function of the product, raise."""
-
-    def __str__(self) -> str:
-        raise AttributeError("fault")
 
 
 def raise_fault(*_: object) -> Any:
@@ -43,20 +35,14 @@ def call_later(callback: Callable[..., object], *arguments: object) -> None:
     asyncio.get_running_loop().call_later(0.001, callback, *arguments)
 
 
-class Transport:
-    write = staticmethod(raise_fault)
-
-
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 @pytest.mark.parametrize(
     ("start", "reason"),
     [
         pytest.param(lambda: spawn(fail()), REASON, id="needed task"),
-        pytest.param(lambda: call_later(reason_of, Unprintable()), REASON, id="own timer"),
         pytest.param(run_thread, REASON, id="thread"),
         pytest.param(lambda: spawn(fail(), log_failure), None, id="optional task"),
-        pytest.param(lambda: call_later(raise_fault), None, id="timer of a library"),
-        pytest.param(lambda: call_later(StatusProtocol(raise_fault).connection_made, Transport), None, id="connection"),
+        pytest.param(lambda: call_later(raise_fault), None, id="timer"),
     ],
 )
 def test_a_failure_is_logged_at_once_and_ends_a_process_that_needs_the_work(

@@ -130,7 +130,8 @@ class Members:
         return MemberReports(participant, self._venue.symbol_partitions, reader)
 
     def _on_failure(self, reader: UserPartitionReader, error: Exception) -> None:
-        reason, traceback = kind_and_reason(error), is_unexpected(error) and error
+        reason = kind_and_reason(error)
+        traceback = error if is_unexpected(error) else None
         log.error("cannot follow a user partition", partition=reader.partition, reason=reason, exc_info=traceback)
         self._close(lambda _, access: access.reports.reader is reader, _STOPPED)
 

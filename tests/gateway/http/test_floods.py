@@ -15,6 +15,7 @@ import trustme
 from aiohttp import web
 
 from ordinal.exchange.records.trading.entities import Token
+from ordinal.gateway.http.connections import HttpConnection
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
@@ -182,3 +183,16 @@ async def test_failed_handshake_is_counted() -> None:
         writer.write(request("/"))
         assert b"HTTP" not in await reader.read()
         assert server.disconnects.counts["tls_failed"] == 1
+
+
+async def test_port_stays_open_after_an_exception_in_one_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(connection: HttpConnection) -> None:
+        monkeypatch.undo()
+        connection.abort()
+        raise AttributeError("fault")
+
+    async with serve() as server:
+        monkeypatch.setattr(HttpConnection, "open", fail)
+        reader, _ = await server.connect()
+        assert await reader.read() == b""
+        assert await server.probe() == 0

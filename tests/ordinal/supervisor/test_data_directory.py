@@ -166,7 +166,7 @@ def test_directory_without_locks_syncs_or_modes_is_rejected(
     assert list(Path("data/run").iterdir()) == []
 
 
-def test_full_disk_is_not_blamed_on_its_file_system(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(socket.socket, "bind", fail_with(errno.ENOSPC))
-    with pytest.raises(UsageError, match=r"^--data data: Reason; choose a writable directory$"):
-        make_run_dir(Path("data"))
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EIO, errno.ENFILE])
+def test_temporary_error_is_not_blamed_on_the_file_system(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket.socket, "bind", fail_with(number))
+    assert make_run_dir(Path("data")).is_dir()

@@ -162,3 +162,10 @@ async def test_a_pause_of_both_supervisor_and_process_is_not_a_hang(tmp_path: Pa
     await process.stop(30, asyncio.Event())
     await task
     assert process.deaths == 0
+
+
+async def test_unreadable_reason_does_not_end_the_supervision(tmp_path: Path) -> None:
+    (tmp_path / "p.reason").mkdir()
+    process = supervised(tmp_path / "p.sock", "raise SystemExit(1)", crashes_per_minute=2)
+    await process.keep_running()
+    assert (process.deaths, process.reason) == (2, "")

@@ -67,7 +67,7 @@ def test_a_linked_config_keeps_what_exists_beside_its_target(setting, own, forme
     assert (locate(), capsys.readouterr().err) == ([own, "copy", "ca.pem"], "")
     create(former, "real/copy/1.parquet", "real/ca.pem")
     assert locate() == [former, "real/copy", "real/ca.pem"]
-    assert capsys.readouterr().err.count("is beside its target") == 2
+    assert capsys.readouterr().err.count("is beside the target of this link") == 2
     create(own)
     with pytest.raises(InvalidInputError, match=r"link.toml: database: both .* or choose one with --db"):
         locate()
