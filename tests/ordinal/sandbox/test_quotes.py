@@ -16,9 +16,13 @@ PAIR = "EUR/USD"
 
 async def fill_market_order(client: Trader, side: int, quantity: int = 5_000_000, more: str = "") -> str:
     """Return the quantity and the price of a market order's first fill."""
-    body = f"11=M{client.fix.number}|55={client.symbol}|54={side}|60={utc_now()}|38={quantity}|40=1|{more}"
+    cl_ord_id = f"M{client.fix.number}"
+    body = f"11={cl_ord_id}|55={client.symbol}|54={side}|60={utc_now()}|38={quantity}|40=1|{more}"
     await client.fix.send(client.fix.frame("D", body))
-    return (await client.read(2, 32, 31))[1]
+    frames = await client.fix.frames(2)
+    assert rows(frames, 35, 11) == [f"8 {cl_ord_id}"] * 2, frames
+    assert rows(frames, 150).count("0") == 1, frames
+    return rows(frames, 32, 31)[1]
 
 
 async def read_entries(client: FixClient) -> list[tuple[str, ...]]:
