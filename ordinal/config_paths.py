@@ -1,13 +1,15 @@
 """Locates the files and directories that belong to a config, which may be a symbolic link (decision 100).
 
 A link counts as a plain file at its own path. Release 1.1 looked beside the link's target, so what is only there
-stays in use. Every layer may import this module.
+stays in use. Every layer above `ordinal.files` may import this module.
 """
 
 import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
+
+from ordinal.files import make_directory, sync_directory
 
 Placement = Callable[[Path], Path]
 """Returns a path that belongs to the plain config file at the given path."""
@@ -38,32 +40,60 @@ def place_relative(name: str | Path) -> Placement:
 
 
 def locate(config: Path, place: Placement) -> Path:
-    """Return the path beside the config, unless the config is a link and the path exists only beside its target.
+    """Return the path beside the config, unless the config is a link and the path exists only beside a target.
 
-    Raises AmbiguousPathError if both places have different files, or directories that are not empty.
+    Raises AmbiguousPathError if two places have different files, or directories that are in use.
     """
     own = place(config)
-    if not os.path.islink(config):  # noqa: PTH114 - Path.is_symlink raises for an unreadable directory
-        return own
-    former = place(_resolve(config))
-    if _resolve(own) == _resolve(former) or not _may_exist(former):
-        return own
-    if not _may_exist(own) or _is_empty_directory(own):
-        return former
-    if _is_empty_directory(former):
-        return own
-    raise AmbiguousPathError(
-        f"both {own} (beside the link) and {former} (beside its target) exist; move away the one that is not in use"
-    )
+    places: dict[Path, Path] = {}
+    for path in (own, *map(place, _list_targets(config))):
+        places.setdefault(_resolve(path), path)
+    existing = [path for path in places.values() if _may_exist(path)]
+    used = [path for path in existing if not _is_unused_directory(path)]
+    if len(used) > 1:
+        first = f"{used[0]} (beside {'the link' if used[0] == own else 'a further link'})"
+        raise AmbiguousPathError(
+            f"both {first} and {used[1]} (beside its target) exist; move away the one that is not in use"
+        )
+    return (used or existing or [own])[0]
 
 
-def warn_if_beside_target(config: Path, place: Placement) -> None:
+def warn_if_beside_target(config: Path, place: Placement, remedy: str) -> None:
     """Warn on stderr about data that would be left behind if the link `config` got another target."""
-    own, used = place(config), locate(config, place)
-    if used != own:
+    if (used := locate(config, place)) != place(config):
         problem = f"{used} is beside the target of this link, and will not be found if the link changes"
-        remedy = f"at the next stop, move it to {own}" + (", with its -wal file" if used.suffix == ".db" else "")
         print(f"warning: {config}: {problem}; {remedy}", file=sys.stderr)
+
+
+def link_data_dir(config: Path) -> None:
+    """If a config's data directory is beside its target, link to it from its own place, or else warn on stderr.
+
+    The data is then still found when the config gets another target. If it is deleted with the old target, the dangling
+    link keeps an empty venue from starting in its place.
+    """
+    own, used = place_data_dir(config), locate(config, place_data_dir)
+    if used == own:
+        return
+    try:
+        make_directory(own.parent)
+        own.symlink_to(used)
+        sync_directory(own.parent)
+    except OSError:
+        warn_if_beside_target(config, place_data_dir, f"give every command --data {used}")
+    else:
+        problem = f"the data is in {used}, beside the target of this link, and {own} now leads there"
+        print(f"warning: {config}: {problem}; do not delete the data together with the target", file=sys.stderr)
+
+
+def _list_targets(config: Path) -> list[Path]:
+    """Return each file that a chain of links leads through. A venue may have been started by any of these names."""
+    targets: list[Path] = []
+    # Not Path.is_symlink, which raises for an unreadable directory.
+    while os.path.islink(config) and config not in targets[:-1]:  # noqa: PTH114
+        target = config.parent / config.readlink()
+        config = _resolve(target.parent) / target.name
+        targets.append(config)
+    return targets
 
 
 def _resolve(path: Path) -> Path:
@@ -81,8 +111,9 @@ def _may_exist(path: Path) -> bool:
     return True
 
 
-def _is_empty_directory(path: Path) -> bool:
+def _is_unused_directory(path: Path) -> bool:
+    """Return whether a directory is empty, or has only the locks that a refused start leaves in `run`."""
     try:
-        return not any(path.iterdir())
+        return all(entry.name == "run" for entry in path.iterdir())
     except OSError:
         return False

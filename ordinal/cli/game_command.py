@@ -16,6 +16,7 @@ from ordinal.config.deployment import deployment_path
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.config.venue import Venue
+from ordinal.config_paths import link_data_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
@@ -47,6 +48,8 @@ def game(
 
     loaded = load_case(case)
     data_dir = data or (Path("data", case) if case in list_shipped_cases() else default_data_dir(Path(case)))
+    if data is None and case not in list_shipped_cases():
+        link_data_dir(Path(case))
     directory = _prepare_directory(data_dir, loaded, new)
     venue = load_venue(directory.config, port_base, host, plain_tcp=True)
     name = socket.gethostname().lower()

@@ -124,7 +124,7 @@ def _resolve_output(path: Path, info: ValidationInfo) -> Path:
 
 
 def _locate_data(config: Path, place: Placement) -> Path:
-    warn_if_beside_target(config, place)
+    warn_if_beside_target(config, place, "name it in the config by its absolute path")
     return locate(config, place)
 
 

@@ -392,8 +392,12 @@ class Relay:
         self._own_address = "{}:{}".format(*self._venue.getsockname())
         self._reading = self._tasks.create_task(self._read_venue())
 
+    def _close_venue(self) -> None:
+        if hasattr(self, "_venue"):  # there may have been no descriptor for it
+            self._venue.close()
+
     async def _relay(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> None:
-        self._resources.callback(lambda: self._venue.close())  # noqa: PLW0108 - a reset replaces the socket
+        self._resources.callback(self._close_venue)
         try:
             async with asyncio.TaskGroup() as tasks:
                 self._tasks = tasks

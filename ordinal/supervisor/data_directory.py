@@ -14,7 +14,7 @@ from pathlib import Path
 from ordinal.config.deployment import deployment_path, encode_deployment, resolve_deployment, sign_in_path
 from ordinal.config.process_plan import default_data_dir, run_dir
 from ordinal.config.venue import Venue
-from ordinal.config_paths import place_data_dir, warn_if_beside_target
+from ordinal.config_paths import link_data_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.local_storage import find_log_directories
 from ordinal.exchange.operating_system import unix_address
@@ -65,7 +65,7 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     """
     if data is None:
         default = prepare_data_dir(venue, default_data_dir(venue.file))
-        warn_if_beside_target(venue.file, place_data_dir)
+        link_data_dir(venue.file)
         return default if node is None else prepare_data_dir(venue, default / node)
     remedy = "a venue cannot change its engine, so choose another directory"
     if venue.jetstream is None:

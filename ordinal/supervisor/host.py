@@ -25,7 +25,7 @@ from ordinal.exchange.hosting.termination import STOP_GATEWAY, exit_with_supervi
 from ordinal.exchange.operating_system import raise_descriptor_limit
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.telemetry.log import last_error, logger, set_up_logging
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
 from ordinal.exchange.telemetry.status import HostStatus, ServiceFailure
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.supervisor.process_memory import BurstDetector, disable_collection, keep_freed_memory, release_freed_memory
@@ -72,6 +72,7 @@ class Host:
         self._process = Process(config)
         self._services = {name: Service(self._process) for name in config.services}
         self._failures: dict[str, ServiceFailure] = {}
+        self._status_errors: dict[str, str] = {}
         self._exit_code: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._released: dict[str, asyncio.Future[None]] = {name: asyncio.Future() for name in held}
         self._burst = BurstDetector()
@@ -193,8 +194,15 @@ class Host:
 
     def status(self) -> HostStatus:
         """Return the status of each service that runs, and the failure of each that does not."""
-        running = {name: service.describe() for name, service in self._services.items() if service.status is not None}
-        failures = {name: failure for name, failure in self._failures.items() if name not in running}
+        running, failures = {}, {}
+        for name, service in self._services.items():
+            if service.status is not None:
+                try:
+                    running[name] = service.describe()
+                except Exception as error:
+                    failures[name] = self._explain_status_error(name, error)
+            elif name in self._failures:
+                failures[name] = self._failures[name]
         expected = [name for name in self._services if name not in failures or not failures[name].is_final]
         links = [link for status in running.values() for link in status.sequencers.items()]
         return HostStatus(
@@ -204,6 +212,14 @@ class Host:
             failures=failures,
             known_rules=LATEST_RULES,
         )
+
+    def _explain_status_error(self, name: str, error: Exception) -> ServiceFailure:
+        """Report a service whose status raises as failed. Log each error once, because polls come every few ms."""
+        reason = f"its status cannot be read: {kind_and_reason(error)}; see the log"
+        if self._status_errors.get(name) != reason:
+            self._status_errors[name] = reason
+            log.error("status failed", service=name, exc_info=error)
+        return ServiceFailure(reason, is_final=True)
 
 
 def import_bodies(config: ProcessConfig) -> dict[str, Body]:

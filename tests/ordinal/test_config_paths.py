@@ -75,6 +75,7 @@ def test_mounted_config_has_the_data_directory_of_a_plain_file(capsys: pytest.Ca
         ([], OWN),
         ([f"{OWN}/has-run"], OWN),
         ([f"{OWN}/has-run", f"{FORMER}/"], OWN),
+        ([f"{OWN}/has-run", f"{FORMER}/run/node.lock"], OWN),
         (["real/data/other/has-run"], OWN),
         ([f"{FORMER}/has-run"], FORMER),
         ([f"{FORMER}/has-run", f"{OWN}/"], FORMER),
@@ -91,16 +92,41 @@ def test_data_on_an_unmounted_disk_is_not_replaced() -> None:
     assert default_data_dir(LINK) == Path.cwd() / FORMER
 
 
-def test_start_warns_of_data_beside_the_target_until_it_is_linked(capsys: pytest.CaptureFixture[str]) -> None:
+def test_data_beside_the_target_is_still_found_after_the_link_changes(capsys: pytest.CaptureFixture[str]) -> None:
     own, former = Path.cwd() / OWN, Path.cwd() / FORMER
-    create(f"{FORMER}/has-run", "data/")
+    create(f"{FORMER}/has-run")
+    assert prepare_data_dir(load_venue(LINK), None) == former
+    assert capsys.readouterr().err == (
+        f"warning: link.toml: the data is in {former}, beside the target of this link, and {own} now leads there; "
+        "do not delete the data together with the target\n"
+    )
+    shutil.copytree("real", "next", ignore=shutil.ignore_patterns("data"))
+    LINK.unlink()
+    LINK.symlink_to("next/venue.toml")
+    assert (prepare_data_dir(load_venue(LINK), None) / "has-run").exists()
+    shutil.rmtree("real")
+    assert run_command(["run", str(LINK)]) == 2
+
+
+def test_start_warns_if_it_cannot_link_to_the_data(capsys: pytest.CaptureFixture[str]) -> None:
+    former = Path.cwd() / FORMER
+    create(f"{FORMER}/has-run", f"{OWN}/")
     assert prepare_data_dir(load_venue(LINK), None) == former
     assert capsys.readouterr().err == (
         f"warning: link.toml: {former} is beside the target of this link, and will not be found if the link changes; "
-        f"at the next stop, move it to {own}\n"
+        f"give every command --data {former}\n"
     )
-    own.symlink_to(former)
-    assert (prepare_data_dir(load_venue(LINK), None), capsys.readouterr().err) == (own, "")
+
+
+def test_data_beside_a_link_in_the_middle_of_a_chain_is_used() -> None:
+    create(f"{OWN}/has-run", "home/")
+    Path("home/venue.toml").symlink_to("../link.toml")
+    assert default_data_dir(Path("home/venue.toml")) == Path.cwd() / OWN
+
+
+def test_loop_of_links_has_its_own_data_directory() -> None:
+    Path("loop.toml").symlink_to("loop.toml")
+    assert default_data_dir(Path("loop.toml")) == Path.cwd() / "data/loop"
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,12 @@ import pytest
 from structlog.testing import capture_logs
 
 from ordinal.api import tasks
+from ordinal.config.process_plan import plan_processes
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.telemetry.status import DecoderHostStatus, LinkStatus
-from ordinal.supervisor import slow_start, supervision
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.service import Service
+from ordinal.exchange.telemetry.status import DecoderHostStatus, LinkStatus, ServiceFailure
+from ordinal.supervisor import host, slow_start, supervision
 from ordinal.supervisor.node import run_venue
 from ordinal.supervisor.slow_start import explain_unready
 from ordinal.supervisor.start_lock import take_start_lock
@@ -108,3 +111,29 @@ def test_a_lost_connection_explains_a_wait_before_the_step_of_the_service_does()
     assert explain_unready(status) == "it is loading the checkpoints"
     status.sequencers = {"sequencer": LinkStatus(False, "Connection refused")}
     assert explain_unready(status) == "it is not connected to sequencer: Connection refused"
+
+
+async def test_a_service_whose_status_raises_counts_as_failed_and_is_logged_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read_status() -> DecoderHostStatus:
+        raise AttributeError("fault")
+
+    async def run_service(_: ProcessConfig, service: Service) -> int:
+        service.report(read_status)
+        await service.stop_requested
+        return 0
+
+    monkeypatch.setattr(host, "log", host.logger())
+    config = plan_processes(demo_venue(), tmp_path)["matcher-a"]
+    config.status_path.parent.mkdir()
+    process = host.Host(config, {"decoders": run_service})
+    with capture_logs() as events:
+        running = asyncio.create_task(process.run())
+        await until(config.status_path.exists)
+        failures = [process.status().failures for _ in range(2)]
+        process.stop()
+        await running
+    reason = "its status cannot be read: AttributeError: fault; see the log"
+    assert failures == [{"decoders": ServiceFailure(reason, is_final=True)}] * 2
+    assert [event["event"] for event in events] == ["status failed"]
