@@ -41,5 +41,5 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     finally:
         scrubbing.cancel()
         server.close()
-    follower.close()
+        follower.close()  # also if cancelled, as it is after the sequencer in a process that has both
     return 0
