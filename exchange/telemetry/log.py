@@ -128,7 +128,9 @@ class _AsyncioEvents(logging.Handler):
     """Writes what asyncio reports, such as the exception of a task or a timer, to this log."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        source = record.getMessage().partition("\n")[0]
+        message = record.getMessage()
+        # The further lines name the task or the callback, which only a traceback makes unnecessary.
+        source = message.partition("\n")[0] if record.exc_info else message
         if record.levelno >= logging.ERROR:
             logger().error("unexpected error", source=source, exc_info=record.exc_info)
         else:
