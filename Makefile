@@ -73,9 +73,9 @@ lint: $(INSTALLED_TEST)
 mypy-linux mypy-darwin: mypy-%:
 	nice $(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
 
-# Three workers keep two cores busy, because many tests wait for a timer or a disk.
+# Four workers keep two cores busy, because many tests wait for a timer or a disk.
 short-tests:
-	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 3
+	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 4
 
 # The cluster tests run alone: three nodes need both cores to keep their timeouts.
 test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX) bytecode

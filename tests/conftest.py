@@ -23,12 +23,13 @@ from tests.tidy.sources import imports, within
 _GROUPS = {
     "load": ("bench", "tests.kit.load"),
     "cluster": ("tests.kit.cluster", "tests.kit.configs.CLUSTER", "tests.kit.configs.write_cluster"),
+    "guides": ("tests.kit.guide",),
     "sources": ("tests.tidy.sources.tree", "tests.tidy.sources.imports"),
 }
 """The files that import one of a group's names run on the same worker, one after the other.
 
-Two loads at once could stall each other's venue, and two clusters could miss their timeouts. The last group shares the
-parsed sources.
+Two loads at once could stall each other's venue, and two clusters could miss their timeouts. The guides start every
+process without a fork, which takes both cores. The last group shares the parsed sources.
 """
 _LONG_FILE = re.compile(r"^pytestmark = \[?pytest\.mark\.long\b", re.MULTILINE)
 
