@@ -36,7 +36,7 @@ def fail_process(error: Exception) -> None:
 
 
 def spawn(work: Coroutine[Any, Any, _Result], on_failure: OnFailure = fail_process) -> asyncio.Task[_Result]:
-    """Start a task whose result nobody waits for. Keep a reference to it, because the loop does not."""
+    """Start a task whose result is not awaited. Keep a reference to it, because the loop does not."""
     task = asyncio.create_task(work)
     watch(task, on_failure)
     return task

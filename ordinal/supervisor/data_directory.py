@@ -129,7 +129,7 @@ def _check_file_system(data_dir: Path) -> None:
         with require("hold a Unix socket"), socket.socket(socket.AF_UNIX) as probe, unix_address(path) as address:
             probe.bind(address)
         try:
-            # The directory will have passwords, and whoever can open its sockets is the operator.
+            # The directory will have passwords, and access to its sockets gives the operator's rights.
             with require("keep files private"):
                 path.chmod(0o600)
                 if (mode := stat.S_IMODE(path.stat().st_mode)) & (stat.S_IRWXG | stat.S_IRWXO):
