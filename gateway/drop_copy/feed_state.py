@@ -25,6 +25,7 @@ from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeH
 from ordinal.gateway.drop_copy.application_replay import replayed_copy, replayed_settlement
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
 from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.messages.news import (
     FEED_HEARTBEAT_BUILDERS,
     RunningTotals,
@@ -115,6 +116,8 @@ class DropCopyFeedState:
 
         Drop copies come in batches that reference their records. A bare message is one built from several records.
         Records below `unsent` were already sent and only update the totals. Records resent after a reset count once.
+        A record below `unsent` can still complete the response to a mass request, because a new owner may read the
+        streams in another order than the previous one. That response is sent, as a possible resend.
         `reports` caches each record's order-entry report, without reply routing fields; missing entries are added.
         """
         stream = self._streams.get(name) or self.encoder_for(name)
@@ -147,9 +150,9 @@ class DropCopyFeedState:
                 message, copied = self._render(stream, position, record), record
             elif isinstance(record, MassResponse) and position >= counted:
                 response = self._on_mass_response(stream, position, record, scopes.at(record.transact_time))
-                if response is not None and position >= unsent:
+                if response is not None:
                     batch = ReportBatch([], [], [])
-                    output += (response, batch)
+                    output += (response if position >= unsent else _mark_poss_resend(response), batch)
             if self._counts and position >= counted:
                 totals.add(copied)
             if message is not None and position >= unsent:
@@ -217,6 +220,11 @@ class DropCopyFeedState:
         scope = self.scopes.latest
         totals = {name: self._totals[name] for name in sorted(self._totals) if scope.reads(name)}
         return FEED_HEARTBEAT_BUILDERS[self.dialect](totals, last_ticks, now)
+
+
+def _mark_poss_resend(message: Message) -> Message:
+    msg_type, body = message
+    return msg_type, POSS_RESEND + body
 
 
 def _remove_echo(record: Report) -> Report:

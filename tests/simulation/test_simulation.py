@@ -22,10 +22,8 @@ from tests.simulation.world import MILLISECOND, SECOND, World
 from tests.soak import soak_except
 
 SEEDS = len(ALL_LAYOUTS)
-FAILING_SEED = 82
-"""A drop copy's mass cancel reports differ from the checker's. It is not known yet which of the two is wrong."""
-BATCH_SEEDS = 39
-BATCH_STARTS = (*range(SEEDS, FAILING_SEED, BATCH_SEEDS), *range(FAILING_SEED + 1, 600, BATCH_SEEDS))
+BATCH_SEEDS = 40
+BATCH_STARTS = range(SEEDS, 600, BATCH_SEEDS)
 SOAK_SEEDS, PART_SEEDS = 2_000, 250
 CI_MUTATIONS = (
     ("fencing_tokens_lost", SEPARATE),
@@ -106,12 +104,6 @@ def test_invariants_hold_in_seeds_that_reach_every_event() -> None:
         if not list_unreached(summary, EVENTS):
             break
     assert_reached(summary, EVENTS)
-
-
-@pytest.mark.long
-@pytest.mark.xfail(strict=True, reason="an open fault; see FAILING_SEED")
-def test_invariants_hold_in_the_failing_seed() -> None:
-    run_seeds(f"--seeds 1 --start {FAILING_SEED}")
 
 
 @pytest.fixture(scope="module")

@@ -220,7 +220,7 @@ class ReportDelivery:
         """
         msg_type, body = message
         if cause < self._state.poss_resend_below_cause.get(feed.symbol_partition_name, 0):
-            body = POSS_RESEND + body
+            body = POSS_RESEND + body.removeprefix(POSS_RESEND)
         self._fix.send_stored(msg_type, body, now)
 
     def mark_consumed(self, stream: str, position: int) -> None:

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from msgspec import structs
 
 from ordinal.exchange.records.codec import encode
@@ -200,6 +201,30 @@ async def test_the_report_of_a_mass_cancel_is_copied_once(running: Venue) -> Non
     drop_copy = await running.logging_on("ACME-DC", 2)
     assert numbers(await drop_copy.frames(1)) == [7]
     assert numbers(await drop_copy.heartbeat("A")) == [8]
+
+
+@pytest.mark.parametrize(("answering", "symbol"), [("sym-1", "ALFA"), ("sym-2", "GAMA")])
+async def test_mass_cancel_that_is_half_answered_at_a_failover_is_copied(
+    running: Venue, answering: str, symbol: str
+) -> None:
+    acme, drop_copy = await running.logged_on(), await running.logged_on("ACME-DC")
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await acme.order("A2", "buy 10 GAMA 9.90")
+    await drop_copy.frames(2)
+    await running.stop_client("matcher")
+    running.start_matcher((answering,))
+    await acme.send(acme.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+    await acme.order("A3", f"buy 10 {symbol} 9.90")
+    await drop_copy.until("|11=A3|")
+    await running.fail_over()
+    await running.stop_client("matcher")
+    running.start_matcher()
+    await (await running.logging_on("ACME-1", acme.number)).until("35=r|")
+    drop_copy = await running.logging_on("ACME-DC", 2)
+    await drop_copy.frames(2)  # the Logon, and the other order's cancel
+    await until(lambda: running.is_live("ACME-DC"))
+    *copied, _ = await drop_copy.heartbeat("A")
+    assert (values(copied, 11), values(copied, 533)) == (["M1"], ["2"])
 
 
 async def test_feed_heartbeat_totals_survive_failover(running: Venue) -> None:
