@@ -80,7 +80,8 @@ class OwnedSession:
         self._replay: asyncio.Task[None] | None = None
         self._logon_seq_num = 0
         self._charged_rejects = 0
-        self._reset_unsettled = False
+        self._unsettled_resets = 0
+        """The resets and announcements of resets that are journalled, but not settled. All output waits for them."""
         self._pending_close_reason: str | None = None
 
     @property
@@ -173,8 +174,19 @@ class OwnedSession:
         return self.journal.state.sequence_index, self.journal.state.settled_inbound_seq_num
 
     def announce_resets(self, resets: Resets) -> None:
-        """Journal `resets` before the member is notified of them, so that any next owner applies them."""
+        """Journal `resets`, and hold all output until that is settled, so that any next owner applies them.
+
+        A member that is told of a reset starts again at 1. If a crash then lost the record, the next owner would
+        continue the old sequence, and resend reports that the member would take for new ones.
+        """
         self.store.writer.stage([self.journal.announce_resets(resets)])
+        self._unsettled_resets += 1
+        self.connection.run(self._release_after_announcement())
+
+    async def _release_after_announcement(self) -> None:
+        await self.store.writer.drain()
+        self._unsettled_resets -= 1
+        self.flush()
 
     def send_notice(self, message: Message, mark_sent: Callable[[], None], now: Instant) -> None:
         """Send a message, then journal what `mark_sent` changes. A failover may repeat it, but never omits it."""
@@ -314,12 +326,12 @@ class OwnedSession:
         reply.
         """
         await self.handler.wait_settled()
-        self._reset_unsettled = True
+        self._unsettled_resets += 1
         now = instant()
         self._handle_events(self.fix.accept_logon(now), now)
         self.flush()
         await self.store.writer.drain()
-        self._reset_unsettled = False
+        self._unsettled_resets -= 1
         if self.active:
             self.on_data(b"", instant())  # pipelined messages, now that their sequence index is durable
             self.connection.resume_reading(PauseReason.RESET)
@@ -377,7 +389,7 @@ class OwnedSession:
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
         # A lost journal discards new records, so their output would appear to be journalled.
-        if self._reset_unsettled or self.store.writer.lost:
+        if self._unsettled_resets or self.store.writer.lost:
             return
         self.connection.write(self.store.pop_sendable())
         if self.latency is not None and self.latency.unwritten:

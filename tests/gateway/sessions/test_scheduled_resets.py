@@ -3,12 +3,14 @@
 import pytest
 from msgspec import structs
 
+from ordinal.exchange.records.partitions import SESSION
 from ordinal.gateway import run_gateway
 from ordinal.gateway.clock import instant
 from ordinal.times import Instant
 from tests.gateway.sessions.conftest import Days
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, session_with, set_schedule, tick, venue
+from tests.kit.waiting import until
 
 RESET = "35=5|49=ORDINAL|56={}|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"
 LOGON = "35=A|49=ORDINAL|56={}|34={}|52=T|98=0|108=30|"
@@ -92,6 +94,22 @@ async def test_announced_reset_applies_once_despite_a_slow_clock_after_failover(
     days.passed = 1
     running.gateway.reset_sessions()
     await reconnect(running, acme, 2, 2)
+
+
+async def test_member_is_told_of_a_reset_only_when_a_crash_cannot_undo_it(days: Days, running: Venue) -> None:
+    await set_schedule(running)
+    acme = await running.logged_on()
+    days.passed = 1
+    journals = running.sequencer.appenders[SESSION]
+    end = journals.end
+    running.hold_disk(SESSION)
+    running.gateway.reset_sessions()
+    await until(lambda: journals.end == end + 2)  # the announcement and the Logout
+    await running.gateway_clients[0].state(SESSION, ())  # a round trip, so the gateway knows that they are appended
+    with pytest.raises(BlockingIOError):
+        acme.socket.recv(1)
+    running.disk.release()
+    assert await acme.frames(1) == [RESET.format("ACME-1", 2)]
 
 
 async def test_reset_that_predates_the_session_or_schedule_is_ignored(days: Days, running: Venue) -> None:
