@@ -17,6 +17,17 @@ def test_gap_fill_over_unknown_numbers_is_a_hole() -> None:
     assert (venue.holes, venue.state.next_in, venue.state.recovering) == ([(2, "gap_fill", 2, 3)], 5, False)
 
 
+def test_recovery_lasts_until_the_live_reports_that_overflowed_the_queue_are_resent() -> None:
+    venue = Harness().log_on().log_on(3)
+    venue.receive(b"".join(venue.frame("8", f"17=E{number}|", number) for number in range(4, 1005)))
+    venue.send("8", f"{POSS_DUP}17=E2|")
+    for number in (1003, 1004):
+        assert (venue.state.next_in, venue.state.recovering) == (number, True)
+        venue.send("8", f"{POSS_DUP}17=E{number}|")
+    assert [row.msg_seq_num for row in venue.stored.rows] == list(range(1, 1005))
+    assert (venue.holes, venue.state.recovering) == ([], False)
+
+
 def test_gap_fill_over_messages_witnessed_before_a_kill_is_no_hole() -> None:
     venue = Harness().log_on().log_on(3)
     venue.send("0", number=4)

@@ -1,4 +1,4 @@
-"""A small run of the ingestion benchmark, which raises unless each fill is booked exactly once."""
+"""The ingestion benchmark, which raises unless each fill is booked once, and health fails until the resend ends."""
 
 import pytest
 
@@ -8,7 +8,9 @@ from bench.options import Options
 
 @pytest.mark.long
 @pytest.mark.usefixtures("postgres")
-def test_resend_books_each_fill_once(tmp_path):
-    (table,) = ingestion.measure(Options(rounds=1, scale=0.08), tmp_path)
+@pytest.mark.parametrize("messages", [4800, pytest.param(570_000, marks=pytest.mark.soak)])
+def test_resend_books_each_fill_once_and_is_not_ready_until_it_ends(messages, scratch):
+    (table,) = ingestion.measure(Options(rounds=1, scale=messages / ingestion.MESSAGES), scratch)
+    print(*table.rows, sep="\n")
     assert table.columns == ["Measure", "SQLite", "PostgreSQL"]
     assert max(next(row[1:] for row in table.rows if row[0] == "Peak memory, MiB")) < 190
