@@ -3,17 +3,20 @@
 import asyncio
 import csv
 import re
+import shutil
 import tomllib
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+import pytest
+
 from ordinal import Client
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide, Terminal
 from tests.kit.ports import HOST, HTTP_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS, free_port_base
-from tests.kit.running_venue import call
+from tests.kit.running_venue import call, wait_until_healthy
 from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 
 
@@ -30,6 +33,52 @@ def _serve_beside_demo(terminal: Terminal, commands: str) -> Iterator[tuple[int,
 def _enter_order(terminal: Terminal, port_base: int, order: str, session: str, password: str) -> str:
     address = f"{HOST}:{port_base + ORDER_ENTRY_OFFSET}"
     return terminal.run(f"echo '{order}' | ordinal client {address} --session {session} --password={password}")
+
+
+def _wait_for_offer(terminal: Terminal) -> None:
+    """Wait until the bots sell GAMA. A reader is slower than they are."""
+    with Client(terminal.move_ports("http://127.0.0.1:9080")) as public:
+        wait_until(lambda: public.get_book("GAMA").asks)
+
+
+def trade_and_read_drop_copy(guide: Guide, terminal: Terminal) -> None:
+    """Each command runs twice: it must work again, without a stored sequence number."""
+    [buy], [read, _] = guide.take("Trade over FIX"), guide.take("Read a drop copy")
+    for _ in range(2):
+        _wait_for_offer(terminal)
+        fills = terminal.run(buy)
+        assert re.fullmatch(r"(fill: buy \d+ GAMA at 18\d\.\d\d, ExecID sym-2-\d+-\d+\n)+", fills)
+        with terminal.keep_running(read, ready=fills) as output:
+            assert output.startswith("logged on; Ctrl-C logs out\n")
+    refused = terminal.run(f"! {buy.strip().replace(' buy ', ' --password wrong buy ')} 2>&1")
+    assert refused == "the Logon of CRUX-1 was refused: LOGON_REJECTED: credentials do not match\n"
+
+
+def book_drop_copy(guide: Guide, terminal: Terminal) -> None:
+    """ALFA has no bots, so the trade is the only one in it."""
+
+    def read_positions() -> list[str]:
+        output = terminal.run("ordinal dropcopy positions config/dropcopy.toml || true")
+        return [" ".join(line.split()) for line in output.splitlines() if " ALFA " in line]
+
+    config = terminal.directory / "config" / "dropcopy.toml"
+    terminal.save("config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}"))
+    with terminal.keep_running(guide.take("Read a drop copy")[1], ready=""):
+        _enter_order(terminal, terminal.port_base, "sell ALFA 40 @ 10.50", "ACME-1", "demo")
+        _enter_order(terminal, terminal.port_base, "buy ALFA 40 @ 10.50", "BOLT-1", "demo")
+        wait_for(read_positions, ["ACME ALFA -40 10.5 0 0"])
+        terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
+
+
+def scrape_demo(guide: Guide, terminal: Terminal) -> None:
+    if not shutil.which("curl"):
+        pytest.skip("the README uses curl")
+    wait_until_healthy(terminal.port_base + HTTP_OFFSET)
+    status, *lines = terminal.run(*guide.take("Scrape health and metrics")).splitlines()
+    series = dict(line.split() for line in lines)
+    assert status == "HTTP/1.1 200 OK"
+    assert series['ordinal_health{status="failed"}'] == "0.0"
+    assert 'ordinal_trades_total{partition="sym-2",symbol="GAMA"}' in series
 
 
 def try_fix_client(guide: Guide, terminal: Terminal) -> None:
@@ -65,8 +114,7 @@ def run_class(guide: Guide, terminal: Terminal) -> None:
 
 
 def write_bot(guide: Guide, terminal: Terminal) -> None:
-    with Client(terminal.move_ports("http://127.0.0.1:9080")) as public:  # a reader is slower than the bots
-        wait_until(lambda: public.list_trades("GAMA") and public.get_book("GAMA").asks)
+    _wait_for_offer(terminal)
     [bot] = guide.take("Write a bot", "python")
     assert terminal.run(f"python - <<'END'\n{bot}END").startswith("filled 18")
 
@@ -79,25 +127,18 @@ def run_venue(guide: Guide, terminal: Terminal) -> None:
         assert "traded: " in _enter_order(terminal, base, "buy BTC/USD 0.1 @ 60000", "BOLT-1", passwords["BOLT-1"])
 
 
-def book_drop_copy(guide: Guide, terminal: Terminal) -> None:
-    """ALFA has no bots, so the trade is the only one in it."""
-
-    def read_positions() -> list[str]:
-        output = terminal.run("ordinal dropcopy positions config/dropcopy.toml || true")
-        return [" ".join(line.split()) for line in output.splitlines() if " ALFA " in line]
-
-    config = terminal.directory / "config" / "dropcopy.toml"
-    terminal.save("config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}"))
-    with terminal.keep_running(*guide.take("Book a drop copy"), ready=""):
-        _enter_order(terminal, terminal.port_base, "sell ALFA 40 @ 10.50", "ACME-1", "demo")
-        _enter_order(terminal, terminal.port_base, "buy ALFA 40 @ 10.50", "BOLT-1", "demo")
-        wait_for(read_positions, ["ACME ALFA -40 10.5 0 0"])
-        terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
-
-
 def audit_demo(guide: Guide, terminal: Terminal) -> None:
     assert "no difference" in terminal.run(*guide.take("Understand the design"))
 
 
-PATHS = (try_fix_client, run_class, write_bot, run_venue, book_drop_copy, audit_demo)
+PATHS = (
+    trade_and_read_drop_copy,
+    book_drop_copy,
+    scrape_demo,
+    try_fix_client,
+    run_class,
+    write_bot,
+    run_venue,
+    audit_demo,
+)
 """In the README's order. Each needs a terminal in whose directory the demo runs."""

@@ -28,7 +28,7 @@ ACTIVATE = ". .venv/bin/activate\n"
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Follow the section "Install". A copy stands in for the clone, so that uncommitted changes are tested too."""
     clone = tmp_path_factory.mktemp("reader") / "ordinal"
-    for name in (*PACKAGES, "config"):
+    for name in (*PACKAGES, "config", "examples"):
         shutil.copytree(ROOT / name, clone / name, symlinks=True)
     for name in ("Makefile", "pyproject.toml", "setup.py", "constraints.txt", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, clone)

@@ -18,7 +18,8 @@ from tests.tutorials.readme_paths import PATHS
 def terminal(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
     """A terminal beside the demo, which runs with the last command of `make run`."""
     terminal = Terminal(tmp_path_factory.mktemp("reader"))
-    shutil.copytree(ROOT / "config", terminal.directory / "config", ignore=shutil.ignore_patterns("data"))
+    for name in ("config", "examples"):
+        shutil.copytree(ROOT / name, terminal.directory / name, ignore=shutil.ignore_patterns("data"))
     with terminal.serve("ordinal run config/demo.toml --bots"):
         yield terminal
 
