@@ -36,9 +36,10 @@ from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
 from ordinal.exchange.streams.tls import TlsEntry, Validity, read_validity, server_context, trust_own_certificate
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
+from ordinal.exchange.telemetry.status import ClientEvent, GatewayCounters, GatewayStatus, SessionStatus, UnreadReports
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application import DropCopyApplication
+from ordinal.gateway.drop_copy.unread import UnreadMeter
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.application import MarketDataApplication
 from ordinal.gateway.message_log.writer import MessageLog, MessageLogLimits
@@ -58,7 +59,7 @@ from ordinal.gateway.sessions.journal_reader import read_numbers
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
 from ordinal.gateway.transport.hop import serve_hop
-from ordinal.times import SECOND_NS, Instant
+from ordinal.times import SECOND_NS, Instant, UtcNs
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 log = logger()
@@ -118,6 +119,18 @@ class Gateway:
         self._message_log = MessageLog(Path(config.data_dir), config.name, config.limits.select(MessageLogLimits))
         self.ports = {name: self._create_port(each) for name, each in applications.items() if name in entry.ports}
         """By session purpose."""
+        self.unread = self._create_unread_meter()
+
+    def _create_unread_meter(self) -> UnreadMeter:
+        port = self.ports.get("drop_copy")
+        return UnreadMeter(
+            {} if port is None else port.registry.sessions,
+            self._clients[SESSION],
+            self._drop_copy.create_reader,
+            self._scopes_of,
+            lambda session: self._references[session.home_partition].state.calendar.schedule,
+            self._read_venue_time,
+        )
 
     def _create_port(self, application: Application) -> FixPort:
         messages_per_s = self._limits.messages_per_s
@@ -260,9 +273,13 @@ class Gateway:
     def _read_schedule_time(self) -> Instant:
         """Return the current time or, after a step of the clock that the venue has not followed, venue time."""
         now = instant()
+        latest = self._read_venue_time()
+        return Instant(now.monotonic, latest) if latest < now.wall - MAX_CLOCK_STEP_NS else now
+
+    def _read_venue_time(self) -> UtcNs:
+        """Return the latest venue time that this gateway has seen or, before the first, the system time."""
         ticks = [tick for dispatcher in self._dispatchers.values() for tick in dispatcher.last_ticks.values()]
-        latest = max([0, *ticks, *(market.time for market in self._feed.markets.values())])
-        return Instant(now.monotonic, latest) if 0 < latest < now.wall - MAX_CLOCK_STEP_NS else now
+        return max([0, *ticks, *(market.time for market in self._feed.markets.values())]) or instant().wall
 
     def _list_losses(self) -> list[tuple[str, RecordsLost]]:
         return [(partition, loss) for partition, reader in self._references.items() for loss in reader.losses]
@@ -394,7 +411,9 @@ class Gateway:
             reason=self._opening_step,
             sequencers=sequencer_status(self._config, self._clients),
             sessions=[
-                _session_status(self._config.name, session, lags.get(session), self._journalled)
+                _session_status(
+                    self._config.name, session, lags.get(session), self.unread.status(session), self._journalled
+                )
                 for port in ports
                 for session in port.registry.sessions.values()
             ],
@@ -416,6 +435,7 @@ class Gateway:
             message_log_queued=self._message_log.queued_bytes,
             message_log_processed=self._message_log.processed_bytes,
             purposes=tuple(self.ports),
+            client_events={purpose: _name_events(port.registry.events) for purpose, port in self.ports.items()},
             stale_market_data=list(self.market_data.market.stale),
             order_latency=self.order_entry.order_latency if "order_entry" in self.ports else None,
         )
@@ -433,12 +453,13 @@ async def run_gateway(config: ProcessConfig, service: Service, adapt: Adapt | No
     opening = start_awaited(gateway.open())
     schedule = start_awaited(gateway.run_reset_schedule())
     stalls = start_awaited(gateway.monitor_stalls())
+    unread = start_awaited(gateway.unread.run())
     awake_ms = config.limits.select(GatewayLimits).cpus_awake_ms
     awake = spawn(keep_awake_while_busy(lambda: gateway.order_entry.requests, awake_ms), log_failure)
     numbers: asyncio.Task[None] | None = None
     try:
         async with gateway.open_hop():
-            failures = [*gateway.failures, schedule, stalls]
+            failures = [*gateway.failures, schedule, stalls, unread]
             first: list[asyncio.Future[Any]] = [opening, service.stop_requested, *failures]
             await asyncio.wait(first, return_when=asyncio.FIRST_COMPLETED)
             if opening.done():
@@ -453,12 +474,21 @@ async def run_gateway(config: ProcessConfig, service: Service, adapt: Adapt | No
         awake.cancel()
         schedule.cancel()
         stalls.cancel()
+        unread.cancel()
         await gateway.close()
     return 0
 
 
+def _name_events(counts: Counter[ClientEvent]) -> dict[str, int]:
+    return {event.value: count for event, count in counts.items()}
+
+
 def _session_status(
-    gateway: str, session: SessionContext, drop_copy_lag: int | None, journalled: Collection[str] | None
+    gateway: str,
+    session: SessionContext,
+    drop_copy_lag: int | None,
+    unread: UnreadReports | None,
+    journalled: Collection[str] | None,
 ) -> SessionStatus:
     """Return a session's status."""
     next_in, next_out = session.numbers
@@ -477,4 +507,6 @@ def _session_status(
         disabled=session.disabled,
         drop_copy_lag=drop_copy_lag,
         journal_end=session.journal_end,
+        unread=unread,
+        events=_name_events(session.events),
     )

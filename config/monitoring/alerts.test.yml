@@ -1,5 +1,6 @@
-# Cases for `promtool test rules`. Samples are one minute apart. Each alert is checked before and after it fires.
+# Cases for `promtool test rules`. Each alert is checked before and after it fires.
 rule_files: [alerts.yml]
+evaluation_interval: 15s
 tests:
   - name: one monitor of a cluster is enough
     interval: 1m
@@ -263,20 +264,60 @@ tests:
               summary: "A kill switch with the scope venue is active."
               runbook: docs/venue/monitoring.md#ordinalkillswitchactive
 
-  - name: a backlog that drains is ignored
+  - name: an unread report gives one alert, with the session's name if the scrape has a token
+    interval: 15s
+    input_series:
+      - series: 'ordinal_drop_copy_unread_seconds{job="ordinal",instance="m"}'
+        values: '0+15x8 0'
+      - series: 'ordinal_session_drop_copy_unread_seconds{job="ordinal",instance="m",session="ACME-DC"}'
+        values: '0+15x8 0'
+      - series: 'ordinal_session_drop_copy_unread_seconds{job="ordinal",instance="m",session="BOLT-DC"}'
+        values: '0 15 20 5 15 20 5 15 20 5'
+      - series: 'ordinal_drop_copy_unread_seconds{job="ordinal-no-token",instance="m"}'
+        values: '0+15x8 0'
+      - series: 'ordinal_drop_copy_unread_seconds{job="ordinal-first-logon",instance="m"}'
+        values: '0x5 9000 9015 0 0'
+    alert_rule_test:
+      - {alertname: OrdinalDropCopyUnread, eval_time: 1m, exp_alerts: []}
+      - alertname: OrdinalDropCopyUnread
+        eval_time: 1m45s
+        exp_alerts:
+          - exp_labels: {job: ordinal, session: ACME-DC, severity: critical}
+            exp_annotations:
+              summary: "ACME-DC has left a report unread for more than a minute."
+              runbook: docs/venue/monitoring.md#ordinaldropcopyunread
+          - exp_labels: {job: ordinal-no-token, severity: critical}
+            exp_annotations:
+              summary: "A drop copy has left a report unread for more than a minute."
+              runbook: docs/venue/monitoring.md#ordinaldropcopyunread
+      - {alertname: OrdinalDropCopyUnread, eval_time: 2m15s, exp_alerts: []}
+
+  - name: the first rejected report gives one alert, also in a new series, and an old one gives none after a gap
     interval: 1m
     input_series:
-      - series: 'ordinal_drop_copy_lag_records{job="ordinal",instance="m",gateway="gateway-1"}'
-        values: '5000 0 5000x4'
+      - series: 'ordinal_client_events_total{job="ordinal",instance="m",event="report_rejected"}'
+        values: '0x9 1x20'
+      - series: 'ordinal_session_events_total{job="ordinal",instance="m",session="ACME-DC",event="report_rejected"}'
+        values: '_x10 1x20'
+      - series: 'ordinal_session_events_total{job="ordinal",instance="m",session="BOLT-1",event="business_reject"}'
+        values: '0+1x30'
+      - series: 'ordinal_client_events_total{job="ordinal-no-token",instance="m",event="report_rejected"}'
+        values: '0x9 1x5 _x12 1x3'
     alert_rule_test:
-      - {alertname: OrdinalDropCopyLagging, eval_time: 3m, exp_alerts: []}
-      - alertname: OrdinalDropCopyLagging
-        eval_time: 4m
+      - {alertname: OrdinalReportsRejected, eval_time: 9m, exp_alerts: []}
+      - alertname: OrdinalReportsRejected
+        eval_time: 10m
         exp_alerts:
-          - exp_labels: {job: ordinal, gateway: gateway-1, severity: warning}
+          - exp_labels: {job: ordinal, session: ACME-DC, severity: critical}
             exp_annotations:
-              summary: "A drop-copy session of gateway-1 is more than 1,000 records behind."
-              runbook: docs/venue/monitoring.md#ordinaldropcopylagging
+              summary: "ACME-DC has rejected a report, and so may lack a fill."
+              runbook: docs/venue/monitoring.md#ordinalreportsrejected
+          - exp_labels: {job: ordinal-no-token, severity: critical}
+            exp_annotations:
+              summary: "A FIX client has rejected a report, and so may lack a fill."
+              runbook: docs/venue/monitoring.md#ordinalreportsrejected
+      - {alertname: OrdinalReportsRejected, eval_time: 16m, exp_alerts: []}
+      - {alertname: OrdinalReportsRejected, eval_time: 29m, exp_alerts: []}
 
   - name: only a new clearing alert counts
     interval: 1m

@@ -118,13 +118,35 @@ groups:
           summary: "A kill switch with the scope {{ $labels.scope }} is active."
           runbook: docs/venue/monitoring.md#ordinalkillswitchactive
 
-      - alert: OrdinalDropCopyLagging
-        expr: max by (job, gateway) (ordinal_drop_copy_lag_records) > 1000
-        for: 2m
-        labels: {severity: warning}
+      # A scrape without a token has no series by session. The second line then gives one alert without a name.
+      # The wait lets a client that has just logged on acknowledge an old backlog.
+      - alert: OrdinalDropCopyUnread
+        expr: |
+          max by (job, session) (ordinal_session_drop_copy_unread_seconds) > 60
+          or on (job) max by (job) (ordinal_drop_copy_unread_seconds) > 60
+        for: 30s
+        labels: {severity: critical}
         annotations:
-          summary: "A drop-copy session of {{ $labels.gateway }} is more than 1,000 records behind."
-          runbook: docs/venue/monitoring.md#ordinaldropcopylagging
+          summary: "{{ or $labels.session \"A drop copy\" }} has left a report unread for more than a minute."
+          runbook: docs/venue/monitoring.md#ordinaldropcopyunread
+
+      # `increase` misses what a series has counted before its first sample, so a new series above 0 counts too.
+      - alert: OrdinalReportsRejected
+        expr: |
+          max by (job, session) (
+            increase(ordinal_session_events_total{event="report_rejected"}[5m]) > 0
+            or ordinal_session_events_total{event="report_rejected"} > 0
+            unless last_over_time(ordinal_session_events_total{event="report_rejected"}[1h] offset 5m)
+          )
+          or on (job) max by (job) (
+            increase(ordinal_client_events_total{event="report_rejected"}[5m]) > 0
+            or ordinal_client_events_total{event="report_rejected"} > 0
+            unless last_over_time(ordinal_client_events_total{event="report_rejected"}[1h] offset 5m)
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ or $labels.session \"A FIX client\" }} has rejected a report, and so may lack a fill."
+          runbook: docs/venue/monitoring.md#ordinalreportsrejected
 
       - alert: OrdinalClearingAlert
         expr: max by (job, reason) (increase(ordinal_ledger_alerts_total[15m])) > 0

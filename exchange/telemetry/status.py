@@ -266,6 +266,37 @@ class DecoderHostStatus(ProcessStatus, tag="decoders"):
 # --- gateways
 
 
+class ClientEvent(StrEnum):
+    """What a FIX client has done."""
+
+    REJECT = "reject"
+    BUSINESS_REJECT = "business_reject"
+    REPORT_REJECTED = "report_rejected"
+    """One of those two that refers to a report, or does not say to which type of message it refers."""
+    RESEND_REQUEST = "resend_request"
+    SEQUENCE_RESET = "sequence_reset"
+    """A Logon that resets the sequence numbers, or a SequenceReset(4) that is not a gap fill."""
+    LOGOUT = "logout"
+    DISCONNECT = "disconnect"
+    """The end of a connection that was logged on, with or without a Logout."""
+
+
+OVERDUE_MS = 60_000
+"""The age at which an unread report needs attention. The alert OrdinalDropCopyUnread has the same threshold."""
+
+
+class UnreadReports(Struct, frozen=True):
+    """The reports in a drop copy's scope that its client is not known to have received.
+
+    Both values are 0 for a session that is not expected to read now.
+    """
+
+    age_ms: int = 0
+    """The age of the oldest."""
+    records: int = 0
+    """The records from the oldest unread report of each user stream on, including those out of scope."""
+
+
 class SessionStatus(Struct):
     """A FIX session. `next_in` and `next_out` are MsgSeqNums, or None until the gateway has read its journal."""
 
@@ -284,6 +315,19 @@ class SessionStatus(Struct):
     """User stream records that a drop-copy session has yet to process. None unless such a session is logged on."""
     journal_end: int = 0
     """The end of the session's journal when it had these sequence numbers."""
+    unread: UnreadReports | None = None
+    """None unless it is a drop copy of which this gateway has a current measurement."""
+    events: dict[str, int] = {}
+    """The count of each ClientEvent on this gateway."""
+
+
+def select_unread(rows: Iterable[SessionStatus]) -> dict[str, UnreadReports]:
+    """Return the unread reports of each drop copy, by name: as its owner sees them, or else at their oldest.
+
+    An owner of release 1.1 measures nothing. Nor does it journal acknowledgements in time for the others to do so.
+    """
+    ranked = sorted(rows, key=lambda row: (row.connected, -1 if row.unread is None else row.unread.age_ms))
+    return {name: unread for name, unread in {row.name: row.unread for row in ranked}.items() if unread is not None}
 
 
 def select_latest_sessions(rows: Iterable[SessionStatus]) -> dict[str, SessionStatus]:
@@ -354,6 +398,8 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """Why clients reject the TLS certificate that it has loaded, or soon will."""
     reason: str = ""
     """What the gateway waits for before it opens its ports."""
+    client_events: dict[str, dict[str, int]] = {}
+    """By session purpose: the count of each ClientEvent."""
 
 
 # --- the ledger service

@@ -58,6 +58,9 @@ from ordinal.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
 
+ACK_INTERVAL_S = 20
+"""The longest wait before a drop copy is asked to acknowledge a report, whatever its HeartBtInt(108)."""
+
 _REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID, APPLICATION_MESSAGE_REQUEST: Tag.APPL_REQ_ID}
 """The request ID tag of each replay request type. Responses echo the ID."""
 
@@ -101,7 +104,7 @@ class DropCopyApplication:
         """See Application. There are no start positions, because scopes determine where the backlog starts."""
         is_extended = Dialect(session.entry.dialect) is Dialect.EXTENDED
         accepted_types = RECEIVED_TYPES | {APPLICATION_MESSAGE_REQUEST} if is_extended else RECEIVED_TYPES
-        return SessionProfile(accepted_types)
+        return SessionProfile(accepted_types, ack_interval_s=ACK_INTERVAL_S)
 
     def validate_logon(self, session: SessionContext, now: Instant) -> None:
         """Accept every authenticated Logon."""
@@ -113,10 +116,15 @@ class DropCopyApplication:
         feed_state = DropCopyFeedState(
             session.name, scopes, options.feed_heartbeat_s > 0, owned.application_state, options.dialect, home.dates
         )
+        feed_state.client.has_logged_on |= not owned.is_fresh  # the last owner may not have saved it
         owned.set_state_encoder(feed_state.state)
-        reader = FeedReader(home, self._dispatcher_of, session.level, self._levels)
-        self.handlers[session] = DropCopyHandler(self, session, owned, reader, feed_state)
+        owned.journals_acks = True  # for UnreadMeter, on every gateway
+        self.handlers[session] = DropCopyHandler(self, session, owned, self.create_reader(session), feed_state)
         return self.handlers[session]
+
+    def create_reader(self, session: SessionContext) -> FeedReader:
+        """Return a reader of the user streams for a session."""
+        return FeedReader(self._dispatchers[session.user_partition], self._dispatcher_of, session.level, self._levels)
 
     def scopes_changed(self) -> None:
         """Refresh each session's scopes after reference data changes or a user partition is added."""
@@ -158,12 +166,16 @@ class DropCopyHandler(SessionHandler):
         self._feed_state.scopes = scopes
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
+        self._feed_state.client.has_logged_on = True
         self._renderer.on_logon()
         self._session.check_in_flight()
         self._schedule_feed_heartbeat(now)
 
     def on_logout(self, end: ConnectionEnd) -> None:
         del self._application.handlers[self._session]
+        if self._owned.fix.has_peer_left_in_order:
+            ends = self._feed_state.client.logout_ends
+            ends.update({stream: max(end, ends.get(stream, 0)) for stream, end in self._owned.sent_ends.items()})
 
     async def wait_settled(self) -> None:
         for writer in tuple(self._writers.values()):

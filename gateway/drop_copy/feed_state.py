@@ -42,12 +42,31 @@ _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""
 
 
+class ClientHistory(msgspec.Struct, array_like=True):
+    """What is known of a session's client besides its acknowledgements. A sequence reset does not change it.
+
+    `logout_ends` has, by user stream, the end up to which reports were sent before a Logout that the client began.
+    """
+
+    has_logged_on: bool = False
+    logout_ends: dict[str, int] = {}
+
+
 class _SavedState(msgspec.Struct, array_like=True, frozen=True):
-    """The feed state as stored in the session's journal. `totals` is keyed by user stream."""
+    """The feed state as stored in the session's journal. `totals` is keyed by user stream.
+
+    Releases before 1.2 ignore `client`, and do not write it.
+    """
 
     totals: dict[str, TotalsState]
     mass_cancels: dict[str, bytes]
     mass_status: bytes
+    client: ClientHistory = msgspec.field(default_factory=ClientHistory)
+
+
+def read_client_history(state: bytes) -> ClientHistory:
+    """Return the client's history from an encoded feed state, which is empty for a new session."""
+    return msgspec.msgpack.decode(state, type=_SavedState).client if state else ClientHistory()
 
 
 class DropCopyFeedState:
@@ -60,6 +79,7 @@ class DropCopyFeedState:
         self.scopes = scopes
         self.completed_requests = 0
         """The number of status requests completed since the caller last cleared this counter."""
+        self.client = read_client_history(state)
         self._name = name
         self._counts = counts
         self.dialect = dialect
@@ -78,7 +98,8 @@ class DropCopyFeedState:
     def state(self) -> bytes:
         """Encode the state in the form that the constructor accepts."""
         totals = {stream: totals.state() for stream, totals in self._totals.items()}
-        return msgspec.msgpack.encode(_SavedState(totals, self._mass_cancels.state(), self._mass_status.state()))
+        saved = _SavedState(totals, self._mass_cancels.state(), self._mass_status.state(), self.client)
+        return msgspec.msgpack.encode(saved)
 
     def end(self, stream: str) -> int | None:
         """Return the end up to which a user stream has been processed, or None if it has not been started."""

@@ -33,6 +33,7 @@ def create_session(
     ignored_tags: Iterable[int] = (),
     echo_tags: Iterable[int] = (),
     allow_sequence_reset: bool = True,
+    ack_interval_s: int = 0,
 ) -> Session:
     """Create a session with the venue's dictionary and policy. See SessionSettings for the arguments."""
     echoed = encode_tags(echo_tags)
@@ -47,6 +48,7 @@ def create_session(
         time_decimals=wire_format.decimals,
         ignored_tags=ignored,
         allow_sequence_reset=allow_sequence_reset,
+        ack_interval_s=ack_interval_s,
         send_last_processed=wire_format.dialect == Dialect.EXTENDED,
         translate=None if translation is None else translation.translate,
         policy=_VenuePolicy(wire_format, echoed),

@@ -49,6 +49,8 @@ class SessionProfile(NamedTuple):
     """The application MsgTypes that reach the handler. The session rejects others as unsupported."""
     start_positions: Mapping[str, int] = {}
     """By user stream: where the backlog of a new session starts."""
+    ack_interval_s: int = 0
+    """See SessionSettings."""
 
 
 class SessionAcquirer:
@@ -125,6 +127,7 @@ class SessionAcquirer:
             ignored_tags=entry.ignored_tags,
             echo_tags=entry.echo_tags,
             allow_sequence_reset=entry.sequence_reset,
+            ack_interval_s=profile.ack_interval_s,
         )
 
     def _resume(self, journal: SessionJournal, writer: ExclusivePublication) -> None:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
@@ -32,6 +33,7 @@ class SessionContext:
     `in_flight`: published requests whose responses have not been read. Neither a new logon nor a reset clears it,
     but missing history does.
     `rejections`: matcher rejects by code. The FIX session counts its own rejects.
+    `events`: what its clients have done on this gateway.
     `next_order_list_at`: the earliest time for the next Logon's list of open orders.
     `announced_reset`: the last reset announced to the client in advance.
     `authentication_failed`: set by a Logon with invalid credentials and cleared by a successful Logon.
@@ -53,6 +55,7 @@ class SessionContext:
     last_journal_end: int = 0
     in_flight: int = 0
     rejections: Counter[str] = field(default_factory=Counter)
+    events: Counter[ClientEvent] = field(default_factory=Counter)
     next_order_list_at: DeadlineNs = 0
     announced_reset: UtcSeconds = 0
     authentication_failed: bool = False

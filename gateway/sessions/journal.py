@@ -244,6 +244,10 @@ class UnackedRecords:
             superseded = max(0, bisect_right(seq_nums, self.seq_nums[0]) - 1)
             del seq_nums[:superseded], ends[:superseded]
 
+    def has_stream(self, stream: str) -> bool:
+        """Return whether any of the records advances a user stream."""
+        return stream in self._ends and len(self._ends[stream][0]) > 0
+
     def merge_newest(self) -> None:
         """Merge the newest record into the next one to be added."""
         del self.seq_nums[-1], self._positions[-1]
@@ -352,6 +356,10 @@ class SessionJournal:
         ):
             self._unacked.merge_newest()
         self._unacked.append(state.next_out - 1, self.position, ends)
+
+    def has_unacked_reports(self, stream: str) -> bool:
+        """Return whether the member may have yet to acknowledge a report from a user stream."""
+        return self._unacked.has_stream(stream)
 
     def acknowledge(self, number: int) -> None:
         """Record that the member has received every message up to MsgSeqNum `number`."""

@@ -129,7 +129,7 @@ class MessageStore:
 
         `update` is called in between, to make changes that are valid only once those messages are in the journal.
         """
-        self._is_state_due, self._update_state = True, update
+        self._is_state_due, self._update_state = True, update or self._update_state
 
     def write_state(self, reason: StateChangeReason) -> None:
         """Journal the state now. Messages that it counts as sent must be in the journal already."""

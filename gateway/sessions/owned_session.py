@@ -4,14 +4,23 @@ The sans-I/O session makes all protocol decisions.
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 
 from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import printable_value
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.dictionary.tags import (
+    EXECUTION_REPORT,
+    ORDER_CANCEL_REJECT,
+    ORDER_MASS_CANCEL_REPORT,
+    REJECT,
+    TRADE_CAPTURE_REPORT,
+    Tag,
+)
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import (
     Event,
@@ -37,6 +46,7 @@ from ordinal.times import Instant
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""
+_REPORT_TYPES = frozenset({EXECUTION_REPORT, ORDER_CANCEL_REJECT, ORDER_MASS_CANCEL_REPORT, TRADE_CAPTURE_REPORT})
 log = logger()
 
 
@@ -67,6 +77,10 @@ class OwnedSession:
         """The maximum number of backlog messages to send between two calls of `drained`."""
         self.latency: LatencyTracker | None = None
         """Set by the order-entry application."""
+        self.journals_acks = False
+        """Set this to journal each acknowledgement of reports at once, and not with the next state record."""
+        self.event_counters: tuple[Counter[ClientEvent], ...] = ()
+        """Each of these counts the client's events."""
         self.on_published = store.on_published
         """See MessageStore. It is bound here, to save a call on the order path."""
         self._limits = limits
@@ -80,6 +94,8 @@ class OwnedSession:
         self._replay: asyncio.Task[None] | None = None
         self._logon_seq_num = 0
         self._charged_rejects = 0
+        self._last_ack = fix.sequence_index, fix.acked_seq_num
+        self._journalled_acked_ends = dict(self.journal.state.acked_read)
         self._unsettled_resets = 0
         """The resets and announcements of resets that are journalled, but not settled. All output waits for them."""
         self._pending_close_reason: str | None = None
@@ -138,6 +154,8 @@ class OwnedSession:
     def stop(self) -> None:
         """Detach from the connection and notify the application. Later reports become backlog."""
         self.suspend()
+        if self.active:
+            self._count(ClientEvent.DISCONNECT)
         self.active, self._replay = False, None
         writer = self.store.writer
         writer.on_appended = writer.on_lost = writer.on_wanted = None
@@ -200,6 +218,17 @@ class OwnedSession:
         """Whether the session has received nothing, and has nothing to resend."""
         return self.journal.state.is_fresh
 
+    @property
+    def sent_ends(self) -> dict[str, int]:
+        """By user stream: the end up to which reports have been sent."""
+        return self.journal.state.read.to_dict()
+
+    def has_delivered_all(self, stream: str) -> bool:
+        """Return whether every report of a user stream so far is known to have been sent and acknowledged."""
+        if not self.live or self.fix.progress.sent:
+            return False
+        return not self.fix.has_unacked_messages or not self.journal.has_unacked_reports(stream)
+
     def renumber(self, next_in: int | None, next_out: int | None) -> None:
         """Change either sequence number, and journal it. Only a sandbox does this (decision 197).
 
@@ -236,7 +265,16 @@ class OwnedSession:
             self.connection.charge(rejects * REJECT_COST)
         if fix.has_inbound_gap or self.connection.has_held_input:
             self.handler.on_input_delayed(now.monotonic)
+        if self.journals_acks:
+            self._journal_ack()
         self.flush()
+
+    def _journal_ack(self) -> None:
+        previous, self._last_ack = self._last_ack, (self.fix.sequence_index, self.fix.acked_seq_num)
+        if self._last_ack != previous and self.fix.acked_seq_num and self._journalled_acked_ends != self.sent_ends:
+            self.store.request_state()
+            self.store.record_sent()
+            self._journalled_acked_ends = dict(self.journal.state.acked_read)
 
     def on_time(self, now: Instant) -> None:
         """See ConnectionHandler."""
@@ -295,28 +333,45 @@ class OwnedSession:
                     reset=event.reset,
                     sequence_index=event.sequence_index,
                 )
+                if event.reset:
+                    self._count(ClientEvent.SEQUENCE_RESET)
                 self.catch_up()
                 self.handler.on_logon(event, now)
             case LoggedOut():
                 log.info("logged out", session=name, text=event.text.decode("ascii", "replace"))
+                self._count(ClientEvent.LOGOUT)
                 self.end = self.end or ConnectionEnd.LOGOUT
                 self.suspend()
             case ResendRequested():
                 log.info("resend requested", session=name, begin=event.begin, end=event.end)
+                self._count(ClientEvent.RESEND_REQUEST)
                 self.connection.charge(BULK_COST)
                 self.handler.on_resend_request()
                 self.catch_up()
             case ExpectedSeqNumAdvanced():
                 self.connection.charge(REJECT_COST)  # for the log line
+                self._count(ClientEvent.SEQUENCE_RESET)
                 log.warning(
                     "expected inbound MsgSeqNum changed", session=name, previous=event.previous, expected=event.expected
                 )
             case MessageRejected():
                 _log_reject(name, event)
             case RejectReceived():
-                self.connection.charge(REJECT_COST)
-                text = event.fields.get(Tag.TEXT, b"").decode("ascii", "replace")
-                log.warning("reject received", session=name, msg_seq_num=event.msg_seq_num, text=text)
+                self._on_reject_received(event)
+
+    def _on_reject_received(self, reject: RejectReceived) -> None:
+        fields = reject.fields
+        self.connection.charge(REJECT_COST)
+        self._count(ClientEvent.REJECT if fields[Tag.MSG_TYPE] == REJECT else ClientEvent.BUSINESS_REJECT)
+        # RefMsgType(372) is optional in a Reject(3). Without it, the message may have been a report.
+        if fields.get(Tag.REF_MSG_TYPE, EXECUTION_REPORT) in _REPORT_TYPES:
+            self._count(ClientEvent.REPORT_REJECTED)
+        text = fields.get(Tag.TEXT, b"").decode("ascii", "replace")
+        log.warning("reject received", session=self.name, msg_seq_num=reject.msg_seq_num, text=text)
+
+    def _count(self, event: ClientEvent) -> None:
+        for counter in self.event_counters:
+            counter[event] += 1
 
     async def _reset_in_session(self) -> None:
         """Answer a Logon that resets the sequence numbers in mid-session.

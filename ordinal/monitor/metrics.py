@@ -20,6 +20,8 @@ from ordinal.exchange.telemetry.status import (
     DEGRADED,
     FAILED,
     OK,
+    OVERDUE_MS,
+    ClientEvent,
     DecoderHostStatus,
     GatewayStatus,
     Health,
@@ -33,6 +35,8 @@ from ordinal.exchange.telemetry.status import (
     SequencerStatus,
     SessionStatus,
     TradingStatus,
+    UnreadReports,
+    select_unread,
 )
 from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.trading import PartitionTotals, update_totals
@@ -408,25 +412,74 @@ def _delivery_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]
         "order_latency_seconds", "Time from reading a new order to writing its first report.", "gateway",
         {name: status.order_latency for name, status in gateways.items()},
     )  # fmt: skip
+    yield from _drop_copy_metrics(gateways)
+    yield from _client_metrics(gateways)
+
+
+def _drop_copy_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
+    rows = [row for status in gateways.values() for row in status.sessions if row.purpose == "drop_copy"]
+    unread, logged_on = select_unread(rows), {row.name for row in rows if row.connected}
+    ages = sorted(((name, it.age_ms / 1000) for name, it in unread.items()), key=lambda age: -age[1])
     yield _gauge(
-        "drop_copy_lag_records", "The largest backlog of a logged-on drop-copy session.", ("gateway",),
+        "drop_copy_unread_seconds", "Age of the oldest report that a drop copy is not known to have received.", (),
+        [((), age) for _, age in ages[:1]],
+    )  # fmt: skip
+    yield _gauge(
+        "session_drop_copy_unread_seconds", "Age of the oldest report that it is not known to have received.",
+        ("session",), (((name,), age) for name, age in ages[:NAMED_SESSIONS]),
+    )  # fmt: skip
+    lags = {
+        (row.gateway, row.name): lag
+        for row in rows
+        if (row.connected or row.name not in logged_on) and (lag := _count_lag(row, unread.get(row.name))) is not None
+    }
+    yield _gauge(
+        "drop_copy_lag_records", "The largest backlog of a drop-copy session.", ("gateway",),
         (
-            ((name,), max((session.drop_copy_lag or 0 for session in status.sessions), default=0))
+            ((name,), max((lags.get((row.gateway, row.name), 0) for row in status.sessions), default=0))
             for name, status in gateways.items()
             if "drop_copy" in status.purposes
         ),
     )  # fmt: skip
     yield _gauge(
-        "session_drop_copy_lag_records", "User stream records that a logged-on drop-copy session has yet to be sent.",
-        ("gateway", "session"),
-        ((key, row.drop_copy_lag) for key, row in _select_sessions(gateways)),
+        "session_drop_copy_lag_records", "User stream records by which a drop-copy session is behind.",
+        ("gateway", "session"), sorted(lags.items(), key=lambda lag: -lag[1])[:NAMED_SESSIONS],
+    )  # fmt: skip
+
+
+def _count_lag(row: SessionStatus, unread: UnreadReports | None) -> int | None:
+    """Count sent records only once their acknowledgement is overdue, or a healthy client would seem to lag."""
+    if unread is None or (row.connected and unread.age_ms < OVERDUE_MS):
+        return row.drop_copy_lag
+    return max(unread.records, row.drop_copy_lag or 0)
+
+
+def _client_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
+    yield _counter(
+        "client_events", "Rejects, resend requests and other events of FIX clients.", ("gateway", "purpose", "event"),
+        (
+            ((name, purpose, event.value), counts.get(event, 0))
+            for name, status in gateways.items()
+            for purpose, counts in status.client_events.items()
+            for event in ClientEvent
+        ),
+    )  # fmt: skip
+    yield _counter(
+        "session_events", "What a session's clients have done.", ("gateway", "session", "purpose", "event"),
+        (
+            ((*key, row.purpose, event.value), row.events.get(event, 0))
+            for key, row in _select_sessions(gateways)
+            if row.connected or row.events
+            for event in ClientEvent
+        ),
     )  # fmt: skip
 
 
 def _select_sessions(gateways: Mapping[str, GatewayStatus]) -> list[tuple[tuple[str, str], SessionStatus]]:
-    """Return the sessions that get series, with their labels. Lagging drop copies come first, and unused ones last."""
+    """Return the sessions that get series, with their labels. Those that reject reports come first."""
     rows = [((name, session.name), session) for name, status in gateways.items() for session in status.sessions]
-    rows.sort(key=lambda row: (-(row[1].drop_copy_lag or 0), not row[1].connected, row[1].next_in in (None, 1)))
+    rejected = ClientEvent.REPORT_REJECTED
+    rows.sort(key=lambda row: (rejected not in row[1].events, not row[1].connected, row[1].next_in in (None, 1)))
     return rows[:NAMED_SESSIONS]
 
 

@@ -22,6 +22,7 @@ from ordinal.exchange.telemetry.status import (
     DEGRADED,
     FAILED,
     OK,
+    OVERDUE_MS,
     Check,
     ChildStatus,
     DecoderHostStatus,
@@ -42,6 +43,7 @@ from ordinal.exchange.telemetry.status import (
     ReplicationStatus,
     SequencerStatus,
     select_latest_sessions,
+    select_unread,
 )
 from ordinal.history.venue_log import connect_status, read_log
 from ordinal.polling import (
@@ -100,6 +102,8 @@ class SessionSummary(Struct):
     next_out: int | None
     in_flight: int
     disabled: bool = False
+    unread_ms: int | None = None
+    """For a drop copy: the age of the oldest report that its client is not known to have received."""
 
 
 class LedgerRow(Struct):
@@ -202,6 +206,7 @@ def _combine(
     roles = [role for host in hosts for role in host.decoders]
     halted = {instrument for host in hosts for instrument in host.halted}  # both matcher replicas report them
     latest = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
+    unread = select_unread(row for gateway in gateways for row in gateway.sessions)
     return VenueStatus(
         processes=_processes(deployment, polled),
         partitions=partitions or _partitions_of_log(_log(config, any_running)),
@@ -222,6 +227,7 @@ def _combine(
                 next_out=latest[row.name].next_out,
                 in_flight=row.in_flight,
                 disabled=row.disabled,
+                unread_ms=unread[row.name].age_ms if row.name in unread else None,
             )
             for gateway in gateways
             for row in gateway.sessions
@@ -324,6 +330,10 @@ def print_status(status: VenueStatus, console: Console) -> None:
     for check in health.checks:
         if check.reason:
             console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False)
+    for name, age_ms in {row.name: row.unread_ms or 0 for row in status.sessions}.items():
+        if age_ms > OVERDUE_MS:
+            text = f"drop copy {name}: a report has been unread for {age_ms // 1000} s"
+            console.print(text, highlight=False, markup=False)
     for title, columns, rows in _list_tables(status):
         if rows:
             table = Table(*columns, box=None, pad_edge=False)

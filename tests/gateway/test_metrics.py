@@ -1,4 +1,6 @@
-"""The gateway's measurements: order latency and drop-copy lag."""
+"""The gateway's measurements: order latency, drop-copy lag and the events of clients."""
+
+import pytest
 
 from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
 from ordinal.gateway.sessions.order_latency import LatencyTracker
@@ -85,3 +87,29 @@ async def test_drop_copy_lag_grows_while_the_client_does_not_read() -> None:
         assert list_lags(running) == {"ACME-DC": sent - copied}
         await copy.frames(sent)
         await until(lambda: list_lags(running) == {"ACME-DC": 0})
+
+
+@pytest.mark.parametrize(("name", "purpose"), [("ACME-1", "order_entry"), ("ACME-DC", "drop_copy")])
+async def test_events_of_a_client_are_counted(running: Venue, name: str, purpose: str) -> None:
+    client = await running.logged_on(name)
+    for msg_type, body in (
+        ("3", "45=1|372=8|373=5|"),
+        ("3", "45=1|"),
+        ("3", "45=1|372=0|"),
+        ("j", "45=1|372=8|380=5|"),
+        ("j", "45=1|372=B|380=3|"),
+        ("2", "7=1|16=0|"),
+    ):
+        await client.send(client.frame(msg_type, body))
+    await client.until("35=4|")
+    await client.send(client.frame("4", "36=20|"))
+    client.number = 20
+    await client.log_off()
+    await running.released(name)
+    (await running.reconnect(client, expected=3)).vanish()
+    await running.released(name)
+    expected = {"reject": 3, "business_reject": 2, "report_rejected": 3, "resend_request": 1, "sequence_reset": 2}
+    expected |= {"logout": 1, "disconnect": 2}
+    status = running.gateway.status()
+    assert {row.name: row.events for row in status.sessions if row.events} == {name: expected}
+    assert status.client_events == {"order_entry": {}, "drop_copy": {}, purpose: expected}

@@ -11,6 +11,9 @@ import msgspec
 
 from ordinal.times import DeadlineNs, UtcNs
 
+_OPEN_REQUESTS = 128
+"""How many unanswered TestRequests are remembered. A peer that is behind answers one after the next has been sent."""
+
 
 class ReportsSent(msgspec.Struct, frozen=True, gc=False):
     """Messages rendered from records of one stream, numbered consecutively from `msg_seq_num`.
@@ -66,7 +69,7 @@ class AckTracker:
     acknowledge messages sent after a reset.
     """
 
-    __slots__ = ("_request_count", "_request_seq_num", "_resend_requested", "acked_seq_num", "request_at")
+    __slots__ = ("_request_count", "_requests", "_resend_requested", "acked_seq_num", "request_at")
 
     def __init__(self, acked_seq_num: int = 0) -> None:
         self._request_count = 0
@@ -79,27 +82,26 @@ class AckTracker:
         self.on_connected()
 
     def on_connected(self) -> None:
-        """Discard the previous connection's outstanding TestRequest."""
+        """Discard the previous connection's outstanding TestRequests."""
         self.request_at: DeadlineNs = 0
-        self._request_seq_num = 0
+        self._requests: dict[bytes, int] = {}
+        """The MsgSeqNum of each unanswered TestRequest, by TestReqID, oldest first."""
         self._resend_requested = False
 
     def start_request(self, msg_seq_num: int) -> bytes:
         """Register a TestRequest with this MsgSeqNum and return its TestReqID(112)."""
         self._request_count += 1
-        self._request_seq_num = msg_seq_num
+        if len(self._requests) == _OPEN_REQUESTS:
+            del self._requests[next(iter(self._requests))]
+        test_req_id = b"TEST-%d" % self._request_count
+        self._requests[test_req_id] = msg_seq_num
         self.request_at = 0
-        return self._test_req_id
-
-    @property
-    def _test_req_id(self) -> bytes:
-        return b"TEST-%d" % self._request_count
+        return test_req_id
 
     def on_heartbeat(self, test_req_id: bytes) -> None:
         """Handle a Heartbeat. `test_req_id` is empty if it had no TestReqID."""
-        if self._request_seq_num and test_req_id == self._test_req_id:
-            self.acknowledge(self._request_seq_num)
-            self._request_seq_num = 0
+        if msg_seq_num := self._requests.pop(test_req_id, 0):
+            self.acknowledge(msg_seq_num)
             self._resend_requested = False
 
     def acknowledge(self, msg_seq_num: int) -> None:
@@ -114,7 +116,7 @@ class AckTracker:
         if not self._resend_requested:
             self.acknowledge(msg_seq_num - 1)
         self._resend_requested = True
-        self._request_seq_num = 0
+        self._requests.clear()
 
 
 class GapFill(NamedTuple):

@@ -198,6 +198,11 @@ class Session:
         return self._state.close_reason
 
     @property
+    def has_peer_left_in_order(self) -> bool:
+        """Whether the peer began a Logout on the latest connection, without a sign that it lacks messages."""
+        return self._state.has_peer_left_in_order
+
+    @property
     def has_inbound_gap(self) -> bool:
         """Whether messages from the peer are waiting for a sequence gap to be filled."""
         return self._state.gap.highest > 0
@@ -288,6 +293,7 @@ class Session:
     def _attach(self, framing: Framing, now: Instant) -> None:
         self._state.transition(SessionTrigger.CONNECTION_MADE)
         self._state.acks.on_connected()
+        self._state.has_peer_left_in_order = False
         self._receiver.on_connected(framing)
         self._heartbeats.on_connected(now)
 

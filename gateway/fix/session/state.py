@@ -173,6 +173,7 @@ class ProtocolState:
         # These three follow from `phase`. They are stored because every read and write tests them.
         self.is_established = self.is_receiving = self.is_closing = False
         self.close_reason = ""
+        self.has_peer_left_in_order = False
         self.handshake_deadline: DeadlineNs = 0
         """When the Logon or Logout exchange times out."""
         self.heart_bt_int = 0
@@ -286,8 +287,9 @@ class ProtocolState:
             self.acks.acknowledge(processed)
 
     def schedule_ack_request(self, now: Instant) -> None:
-        """Schedule a TestRequest one heartbeat interval from now, to obtain an acknowledgement."""
-        self.acks.request_at = now.monotonic + self.heart_bt_int * SECOND_NS
+        """Schedule a TestRequest at most one heartbeat interval from now, to obtain an acknowledgement."""
+        wait_s = min(self.heart_bt_int, self._settings.ack_interval_s or self.heart_bt_int)
+        self.acks.request_at = now.monotonic + wait_s * SECOND_NS
 
     def _create_gap(self) -> InboundGap:
         limits = self._settings.limits

@@ -10,6 +10,7 @@ from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.messages.news import data_lost_news, reset_news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
@@ -57,6 +58,8 @@ class SessionRegistry:
     ) -> None:
         self.application = application
         self.sessions: dict[str, SessionContext] = {}
+        self.events: Counter[ClientEvent] = Counter()
+        """The events of all sessions, including removed ones."""
         self._acquirer = acquirer
         self._resets_of = resets_of
         self._list_losses = list_losses
@@ -93,6 +96,7 @@ class SessionRegistry:
             owned = session.owned = await self._acquirer.acquire(
                 session.entry, profile, resets, connection, open_handler, begin_string, is_wanted, preempts
             )
+            owned.event_counters = self.events, session.events
             fencing_token = owned.fencing_token
             if fencing_token > session.fencing_token + 1:
                 session.in_flight = 0  # another gateway received the responses

@@ -21,6 +21,8 @@ class SessionRow(Struct, frozen=True):
     next_out: int | None
     in_flight: int
     disabled: bool
+    unread_ms: int | None = None
+    """For a drop copy: the age of the oldest report that its client is not known to have received."""
 
 
 class RejectedLogonRow(Struct, frozen=True):

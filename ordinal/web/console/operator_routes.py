@@ -6,7 +6,14 @@ from typing import NamedTuple
 from ordinal.api.schemas import Request
 from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
-from ordinal.exchange.telemetry.status import DecoderHostStatus, GatewayStatus, SessionStatus, select_latest_sessions
+from ordinal.exchange.telemetry.status import (
+    DecoderHostStatus,
+    GatewayStatus,
+    SessionStatus,
+    UnreadReports,
+    select_latest_sessions,
+    select_unread,
+)
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.search import Search, SearchText
 from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
@@ -70,10 +77,11 @@ async def list_sessions(context: ConsoleContext, parameters: Search) -> SessionL
     """List the FIX sessions and the recently rejected Logons. `search` matches a CompID or a participant."""
     gateways = select_statuses(context.monitor.polled, GatewayStatus).values()
     best = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
+    unread = select_unread(row for gateway in gateways for row in gateway.sessions)
     rejected = group_rejected_logons(logon for gateway in gateways for logon in gateway.rejected_logons)
     page, total = parameters.select((best[name] for name in sorted(best)), lambda it: (it.name, it.participant))
     return SessionList(
-        [_present_session(row) for row in page],
+        [_present_session(row, unread.get(row.name)) for row in page],
         [
             RejectedLogonRow(
                 time_text(logon.time), count, logon.session and printable(logon.session), printable(logon.reason)
@@ -85,10 +93,18 @@ async def list_sessions(context: ConsoleContext, parameters: Search) -> SessionL
     )
 
 
-def _present_session(row: SessionStatus) -> SessionRow:
+def _present_session(row: SessionStatus, unread: UnreadReports | None) -> SessionRow:
     gateway = row.gateway if row.connected else None
     return SessionRow(
-        row.name, row.participant, row.purpose, gateway, row.next_in, row.next_out, row.in_flight, row.disabled
+        row.name,
+        row.participant,
+        row.purpose,
+        gateway,
+        row.next_in,
+        row.next_out,
+        row.in_flight,
+        row.disabled,
+        None if unread is None else unread.age_ms,
     )
 
 

@@ -1,9 +1,18 @@
 """Metrics: positions as gauges so that lag is a subtraction, and label sets that no traffic can grow."""
 
+import dataclasses
+
+import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, generate_latest
 
-from ordinal.exchange.telemetry.status import CheckpointStatus, KillSwitchStatus, RejectedLogon, TradingStatus
+from ordinal.exchange.telemetry.status import (
+    CheckpointStatus,
+    KillSwitchStatus,
+    RejectedLogon,
+    TradingStatus,
+    UnreadReports,
+)
 from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
@@ -93,6 +102,55 @@ def test_large_venue_names_what_is_active_and_keeps_its_totals() -> None:
     assert halted == ['ordinal_instrument_status{partition="sym-1",status="halted",symbol="S4000"}']
     assert samples['ordinal_session_connected{gateway="gateway-1",session="M4999"}'] == 1
     assert samples['ordinal_sessions_logged_on{gateway="gateway-1"}'] == 1
+
+
+def scrape_drop_copy(*views: dict[str, object]) -> dict[str, float]:
+    """Return the drop-copy samples if each of several gateways has this view of ACME-DC."""
+    results = round_at(1.0)
+    first = results["gateway-1"]
+    for number, view in enumerate(views, 1):
+        name = f"gateway-{number}"
+        row = replace(ACME_SESSION, name="ACME-DC", gateway=name, purpose="drop_copy", **{"connected": False} | view)
+        results[name] = dataclasses.replace(
+            first, status=replace(first.status, name=name, sessions=[row], purposes=("drop_copy",))
+        )
+    return {name.removeprefix("ordinal_"): value for name, value in scrape(results).items() if "_drop_copy_" in name}
+
+
+def test_drop_copy_that_is_not_logged_on_has_an_age_and_a_lag() -> None:
+    assert scrape_drop_copy({"unread": UnreadReports(95_000, 800)}, {"unread": None}) == {
+        "drop_copy_unread_seconds": 95,
+        'session_drop_copy_unread_seconds{session="ACME-DC"}': 95,
+        'drop_copy_lag_records{gateway="gateway-1"}': 800,
+        'drop_copy_lag_records{gateway="gateway-2"}': 800,
+        'session_drop_copy_lag_records{gateway="gateway-1",session="ACME-DC"}': 800,
+        'session_drop_copy_lag_records{gateway="gateway-2",session="ACME-DC"}': 800,
+    }
+
+
+@pytest.mark.parametrize(
+    ("unread", "age", "lag"),
+    [(UnreadReports(19_000, 27_000), 19, 0), (UnreadReports(61_000, 27_000), 61, 27_000), (None, None, 0)],
+    ids=["healthy on a busy market", "reads nothing", "release 1.1"],
+)
+def test_owner_of_a_drop_copy_decides_its_metrics(unread: UnreadReports | None, age: int | None, lag: int) -> None:
+    owner = {"connected": True, "drop_copy_lag": 0, "unread": unread}
+    samples = scrape_drop_copy(owner, {"unread": UnreadReports(99_000, 50_000)})
+    assert samples.get("drop_copy_unread_seconds") == age
+    assert [samples[f'drop_copy_lag_records{{gateway="gateway-{number}"}}'] for number in (1, 2)] == [lag, 0]
+
+
+def test_client_events_start_at_zero() -> None:
+    results = round_at(1.0)
+    gateway = results["gateway-1"].status
+    gateway.client_events = {"drop_copy": {}, "order_entry": {"report_rejected": 2}}
+    gateway.sessions = [replace(ACME_SESSION, events={"report_rejected": 2})]
+    assert {name: value for name, value in scrape(results).items() if "report_rejected" in name} == {
+        'ordinal_client_events_total{event="report_rejected",gateway="gateway-1",purpose="drop_copy"}': 0,
+        'ordinal_client_events_total{event="report_rejected",gateway="gateway-1",purpose="order_entry"}': 2,
+        'ordinal_session_events_total{event="report_rejected",gateway="gateway-1",purpose="order_entry",'
+        'session="ACME-1"}': 2,
+    }
 
 
 def test_rejects_are_counted_only_for_known_codes() -> None:

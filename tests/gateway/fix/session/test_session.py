@@ -933,6 +933,17 @@ def test_periodic_test_request_obtains_acknowledgement(venue: Venue) -> None:
     assert venue.connect(from_client("A", 1, "98=0|108=30|141=Y|", 11), 11) == [LoggedOn(8, True, 30, 7)]
 
 
+def test_reply_to_an_earlier_test_request_acknowledges_what_preceded_it(venue: Venue) -> None:
+    venue.log_on(10)
+    for second in (0, 10):
+        venue.session.send_stored(b"8", REPORT, at(second))
+        venue.feed(from_client("0", 2 + second // 10, "", second + 9), second + 9)
+        venue.on_time(second + 10)
+    assert venue.take()[-1] == sent("1", 5, "112=TEST-2|", 20)
+    venue.feed(from_client("0", 4, "112=TEST-1|", 21), 21)
+    assert venue.session.acked_seq_num == 3
+
+
 @pytest.mark.parametrize("content", ["112=TEST-2|", "112=TEST-0|", "112=TEST-|", "112=mine|", "", "369=4|", "369=x|"])
 def test_unrelated_heartbeat_is_not_an_acknowledgement(venue: Venue, content: str) -> None:
     venue.log_on()

@@ -6,6 +6,9 @@ import { dateAndTime, grouped, toLabel } from "../format.js";
 import { pagedList } from "../list.js";
 import { notice, panel, scroller, status, table, viewLink } from "../widgets.js";
 
+// The age at which an unread report needs attention, as in `ordinal status` and the alert.
+const OVERDUE_MS = 60_000;
+
 const SESSION_COLUMNS = [
   ["Session", (session) => messagesLink(session.name, session.name), "title"],
   ["State", sessionState, "aside"],
@@ -25,6 +28,10 @@ const LOGON_COLUMNS = [
 
 function sessionState(session) {
   if (session.disabled) return status("idle", "Disabled");
+  if (session.unread_ms > OVERDUE_MS) {
+    const connection = session.gateway ? "Connected" : "Not connected";
+    return status("warning", `${connection}, unread for ${grouped(Math.floor(session.unread_ms / 60_000))} min`);
+  }
   return session.gateway ? status("ok", "Connected") : status("idle", "Not connected");
 }
 

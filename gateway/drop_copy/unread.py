@@ -1,0 +1,221 @@
+"""Measures each drop copy by its oldest unread report: one in scope that the client is not known to have received.
+
+A socket accepts megabytes that nobody reads, and a session that is not logged on has no queue at all. The measure
+therefore uses neither. It compares two things in the log, so it survives a restart and needs no owner:
+
+1. The session's journal says up to which position of each user stream the client has received its reports. That takes
+   an acknowledgement, which the owner journals at once, or a Logout that the client began.
+2. The first record in scope from that position on is the stream's oldest unread report.
+
+Every gateway with a drop-copy port measures every drop copy. It remembers how far it has searched each stream, and
+stops at the first unread report. A backlog of any size thus costs one read, and no record is searched twice.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from ordinal.exchange.pacer import Pacer
+from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.trading.entities import Session
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.trade_tape import TapeRecord
+from ordinal.exchange.records.trading.user_feed import decode_user_feed
+from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
+from ordinal.exchange.reference.trading_calendar import find_period
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClient
+from ordinal.exchange.telemetry.status import UnreadReports
+from ordinal.gateway.clock import instant
+from ordinal.gateway.drop_copy.feed_state import read_client_history
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import Feed
+from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
+from ordinal.gateway.sessions.journal import JournalState, recover
+from ordinal.gateway.sessions.journal_reader import tail
+from ordinal.times import MILLISECOND_NS, SECOND_NS, MonotonicNs, UtcNs
+
+MEASURE_INTERVAL_S = 2
+SEARCH_LOOP_PERCENT = 10
+"""Share of a gateway's event loop for the measurement."""
+_RECORDS_PER_BATCH = 100
+_RECORDS_PER_TURN = 5_000
+"""A longer search of one stream continues in the next round, so that it does not delay the other sessions."""
+_TURN_TIMEOUT_S = 10
+_VALID_NS = 30 * SECOND_NS
+"""A gateway that has not reached the journals for this long reports nothing, and leaves that to the others."""
+
+
+@dataclass(slots=True)
+class _StreamSearch:
+    """The search of one user stream. No report below `position` is unread.
+
+    If `unread_since` is set, the record at `position` is unread, and that is when it was caused.
+    """
+
+    feed: Feed
+    position: int
+    unread_since: MonotonicNs | None = None
+
+    def skip_to(self, position: int) -> None:
+        if position > self.position:
+            self.position, self.unread_since = position, None
+
+
+@dataclass(slots=True)
+class _SessionSearch:
+    """The searches of one session by user stream, and its journal as last read, up to `journal_end`."""
+
+    journal: JournalState | None = None
+    journal_end: int = 0
+    streams: dict[str, _StreamSearch] = field(default_factory=dict)
+
+
+class UnreadMeter:
+    """Measures the drop copies in `sessions`. `client` reads the journals.
+
+    `schedule_of` returns the trading hours that apply to a session, if there are any.
+    """
+
+    def __init__(
+        self,
+        sessions: Mapping[str, SessionContext],
+        client: StreamClient,
+        create_reader: Callable[[SessionContext], FeedReader],
+        scopes_of: Callable[[Session], ScopeHistory],
+        schedule_of: Callable[[Session], Schedule | None],
+        read_venue_time: Callable[[], UtcNs],
+    ) -> None:
+        self._sessions = sessions
+        self._client = client
+        self._create_reader = create_reader
+        self._scopes_of = scopes_of
+        self._schedule_of = schedule_of
+        self._read_venue_time = read_venue_time
+        self._searches: dict[SessionContext, _SessionSearch] = {}
+        self._measured_at: MonotonicNs | None = None
+        self._has_unfinished_search = False
+        self._pacer = Pacer(SEARCH_LOOP_PERCENT, lambda: instant().monotonic)
+
+    def status(self, session: SessionContext) -> UnreadReports | None:
+        """Return a session's unread reports, or None if it has no current measurement."""
+        search, now = self._searches.get(session), instant().monotonic
+        if search is None or self._measured_at is None or now - self._measured_at > _VALID_NS:
+            return None
+        unread = [(it.unread_since, it) for it in search.streams.values() if it.unread_since is not None]
+        if not unread or _is_exempt(session):
+            return UnreadReports()
+        age_ns = now - min(since for since, _ in unread)
+        if (schedule := self._schedule_of(session.entry)) is not None:
+            open_ns = _measure_time_open(schedule, self._read_venue_time())
+            if open_ns is None:
+                return UnreadReports()
+            age_ns = min(age_ns, open_ns)  # a client need not log on before the market opens
+        return UnreadReports(age_ns // MILLISECOND_NS, sum(it.feed.end - it.position for _, it in unread))
+
+    async def run(self) -> None:
+        """Measure until cancelled."""
+        while True:
+            await self.measure()
+            if not self._has_unfinished_search:
+                await asyncio.sleep(MEASURE_INTERVAL_S)
+
+    async def measure(self) -> None:
+        """Give every session one turn."""
+        self._has_unfinished_search = False
+        self._searches = {it: search for it, search in self._searches.items() if self._sessions.get(it.name) is it}
+        if self._sessions:
+            with suppress(ConnectionError):
+                await self._pacer.meter(self._measure_sessions())
+
+    async def _measure_sessions(self) -> None:
+        ends = (await self._client.state(SESSION, tuple(self._sessions))).settled_stream_ends
+        for session in list(self._sessions.values()):
+            search = self._searches.get(session) or _SessionSearch()
+            with suppress(LogError, TimeoutError):  # health reports a log that is damaged or does not respond
+                async with asyncio.timeout(_TURN_TIMEOUT_S):
+                    await self._measure_session(session, search, ends.get(session.name, 0))
+            self._searches[session] = search
+            if self._client.connected:
+                self._measured_at = instant().monotonic
+
+    async def _measure_session(self, session: SessionContext, search: _SessionSearch, journal_end: int) -> None:
+        if _is_exempt(session):
+            return
+        if session.owned is not None:
+            journal: JournalState | None = session.owned.journal.state
+        else:
+            journal = await self._read_journal(session.entry, search, journal_end)
+        received = None if journal is None else _find_received_ends(journal)
+        if received is None:
+            return
+        reader, scopes = self._create_reader(session), self._scopes_of(session.entry)
+        feeds = [feed for participant in sorted(scopes.owners()) for feed in reader.feeds_of(participant)]
+        if (owned := session.owned) is not None:  # live delivery has filtered these records, so spare the search
+            received |= {feed.name: feed.end for feed in feeds if owned.has_delivered_all(feed.name)}
+        for stream in search.streams.values():
+            stream.skip_to(received.get(stream.feed.name, 0))
+        for feed in feeds:
+            if feed.name not in search.streams:
+                first = received.get(feed.name)
+                if first is None:
+                    first = await reader.find_time(feed, scopes.reads_since(feed.name), _RECORDS_PER_BATCH)
+                search.streams[feed.name] = _StreamSearch(feed, first)
+            await self._search(search.streams[feed.name], reader, scopes)
+
+    async def _read_journal(self, session: Session, search: _SessionSearch, end: int) -> JournalState | None:
+        """Return the state of a journal, or None if there is none or it is that of the CompID's previous owner."""
+        if end != search.journal_end:
+            payloads, _ = await tail(self._client, session.comp_id, end)
+            state = recover(payloads)[0] if payloads else JournalState()
+            is_own = (state.participant, state.application) == (session.participant, session.purpose)
+            search.journal, search.journal_end = state if is_own else None, end
+            await self._pacer.pause()
+        return search.journal
+
+    async def _search(self, stream: _StreamSearch, reader: FeedReader, scopes: ScopeHistory) -> None:
+        """Advance to the first unread report, or as far as one turn allows."""
+        name, limit = stream.feed.name, stream.position + _RECORDS_PER_TURN
+        end = min(stream.feed.end, limit)
+        while stream.unread_since is None and stream.position < end:
+            try:
+                payloads = await reader.read(name, stream.position, min(_RECORDS_PER_BATCH, end - stream.position))
+            except HistoryRemovedError:
+                # Retention must not end an alert. The records' times are unknown, so assume the earliest.
+                stream.unread_since = self._to_monotonic(scopes.reads_since(name))
+                return
+            for record in map(decode_user_feed, payloads):
+                if isinstance(record, TapeRecord) and (scopes.in_scope(record) or scopes.has_settlement(record, name)):
+                    stream.unread_since = self._to_monotonic(record.transact_time)
+                    break
+                stream.position += 1
+            await self._pacer.pause()
+        self._has_unfinished_search |= stream.position == limit
+
+    def _to_monotonic(self, time: UtcNs) -> MonotonicNs:
+        """Convert a past venue time, so that an age keeps growing whatever happens to the clocks."""
+        return MonotonicNs(instant().monotonic - max(0, self._read_venue_time() - time))
+
+
+def _is_exempt(session: SessionContext) -> bool:
+    return session.disabled
+
+
+def _find_received_ends(journal: JournalState) -> dict[str, int] | None:
+    """Return the end up to which the client has received each user stream, or None if it has never logged on."""
+    history, sent = read_client_history(journal.application_state), journal.read.to_dict()
+    if journal.is_fresh and not sent and not history.has_logged_on:
+        return None
+    acked = sent if journal.last_application <= journal.acked_seq_num else journal.acked_read
+    return acked | {stream: max(end, acked.get(stream, 0)) for stream, end in history.logout_ends.items()}
+
+
+def _measure_time_open(schedule: Schedule, now: UtcNs) -> int | None:
+    """Return the nanoseconds since the market opened, or None while it is closed."""
+    opened: UtcNs | None = None
+    for _ in schedule.transitions:
+        period = find_period(schedule, now if opened is None else opened - 1)
+        if period.phase is TradingPhase.CLOSED:
+            break
+        opened = period.start
+    return None if opened is None else now - opened
