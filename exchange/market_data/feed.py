@@ -28,7 +28,7 @@ from ordinal.exchange.records.trading.market_data import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient, retry_until_connected
 from ordinal.exchange.telemetry.log import logger
-from ordinal.times import MILLISECOND_NS, MonotonicNs, MonotonicSeconds, UtcNs
+from ordinal.times import MILLISECOND_NS, Instant, MonotonicNs, MonotonicSeconds, UtcNs
 
 log = logger()
 
@@ -161,7 +161,11 @@ class _PartitionReader:
         """The number of pending records that belong to complete events."""
         self._is_mid_event = state.is_mid_event
         self._time_offset = state.time - time.monotonic_ns()
-        """Venue time minus monotonic time, as of the last record received."""
+        """Venue time minus monotonic time, as of the last records applied. Later ones would make the state seem old."""
+        self._received = Instant(MonotonicNs(0), 0)
+        """When the last record was received, and its sequencing time."""
+        self._first_time: UtcNs = 0
+        """The sequencing time of the first records applied. A new partition's state has no time until a heartbeat."""
 
     def measure_age_ns(self, wall_ns: UtcNs, monotonic_ns: MonotonicNs) -> int:
         """Return the nanoseconds by which the state is behind venue time, which may differ from the wall clock."""
@@ -169,7 +173,7 @@ class _PartitionReader:
         # The records may have waited for this process. Only the wall clock shows that, if venue time follows it.
         if 0 < wall_ns - now <= MAX_CLOCK_STEP_NS:
             now = wall_ns
-        return now - self.state.time
+        return now - (self.state.time or self._first_time)
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         self._initial_end = ends.get(STREAM, 0)
@@ -184,7 +188,7 @@ class _PartitionReader:
             raise ReadGapError(
                 f"{self.state.partition} {STREAM}: expected position {self._next_position}, got {run.first}"
             )
-        self._time_offset = run.sequencing_time - time.monotonic_ns()
+        self._received = Instant(MonotonicNs(time.monotonic_ns()), run.sequencing_time)
         # Output follows its input in the partition, so the first runs can hold records that the checkpoint includes.
         for record in map(decode_market_data, run.payloads[self._next_position - run.first :]):
             self._pending.append(record)
@@ -218,6 +222,8 @@ class _PartitionReader:
         records = self._pending[:count]
         del self._pending[:count]
         self._complete_count -= count
+        self._time_offset = self._received.wall - self._received.monotonic
+        self._first_time = self._first_time or self._received.wall
         return apply_records(self.state, records)
 
     def _check_caught_up(self) -> None:

@@ -19,6 +19,7 @@ from ordinal.exchange.records.trading.market_data import (
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.api import ReadRun
+from ordinal.times import MonotonicNs
 
 SECOND = 10**9
 CENTS = InstrumentDefined("ALFA", (1, 2, 1, 0), 100, None, "ALFA", "USD")
@@ -90,6 +91,28 @@ async def test_staleness_survives_a_wrong_clock(
     await feed.follow(["sym-1"])
     feed.close()
     assert feed.stale_partitions(wall_s * SECOND, silent_s * SECOND) == (["sym-1"] if is_stale else [])
+
+
+@pytest.mark.parametrize("state_s", [0, 1_000], ids=["new", "stopped for a year"])
+def test_heartbeat_that_waits_to_be_applied_does_not_age_the_state(
+    state_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.time", Mock(monotonic_ns=lambda: 0))
+    reader, written = _PartitionReader(MarketState("sym-1", time=state_s * SECOND), 0), 365 * 86_400 * SECOND
+    reader.on_records(ReadRun("market-data", 0, 0, 0, written, [encode(MarketHeartbeat(written))]))
+    assert reader.measure_age_ns(written + SECOND, MonotonicNs(SECOND)) == SECOND
+    reader.apply_events()
+    assert reader.measure_age_ns(written + SECOND, MonotonicNs(SECOND)) == SECOND
+
+
+def test_partition_without_a_heartbeat_is_as_old_as_its_first_record(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.time", Mock(monotonic_ns=lambda: 0))
+    reader, ages = _PartitionReader(MarketState("sym-1"), 0), []
+    for position, written in enumerate((1_000 * SECOND, 1_006 * SECOND)):
+        reader.on_records(ReadRun("market-data", position, position, 0, written, [encode(CENTS)]))
+        reader.apply_events()
+        ages.append(reader.measure_age_ns(written, MonotonicNs(0)))
+    assert ages == [0, 6 * SECOND]
 
 
 @pytest.mark.parametrize(("listeners_s", "interval_s"), [(0.01, 0.1), (0.08, 0.4), (0.5, 1.0)])
