@@ -151,6 +151,9 @@ class SandboxVenue:
             )
         await self._start(DECODER_SERVICE, "gateway")
         await self._start("monitor")  # last, so that its first health check finds the others ready
+        # A gateway opens without it after a while. Every client, even one that only trades, would then get a News.
+        with waiting_for("current market data"):
+            await self._wait_until(lambda: not self._gateway.market_data.market.stale)
         first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
         self.proxy = Proxy(self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)))
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
@@ -192,10 +195,13 @@ class SandboxVenue:
         self._host.release(*services)
         for name in services:
             with waiting_for(f"the service {name}", partial(self._explain_wait, name)):
-                while not self._host.is_ready(name):
-                    if self.failed.done():
-                        raise CheckFailedError(f"the sandbox did not start: {self.failed.result()}")
-                    await asyncio.sleep(_POLL_S)
+                await self._wait_until(partial(self._host.is_ready, name))
+
+    async def _wait_until(self, is_reached: Callable[[], bool]) -> None:
+        while not is_reached():
+            if self.failed.done():
+                raise CheckFailedError(f"the sandbox did not start: {self.failed.result()}")
+            await asyncio.sleep(_POLL_S)
 
     def _explain_wait(self, service: str) -> str:
         return explain_unready(self._host.status().services.get(service))

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import sys
 from pathlib import Path
 
 import pytest
@@ -396,3 +397,28 @@ async def test_a_restart_keeps_the_numbers_the_orders_and_the_rules(sandbox: Run
     trader = Trader(await sandbox.log_on(number=4))
     await trader.order("Y")
     assert await trader.read(2, 34, 11, 150) == ["5 X F", "6 Y 8"]
+
+
+_LATE_MARKET_DATA = """
+import asyncio
+from ordinal.cli.console_script import main
+from ordinal.exchange.market_data.feed import MarketDataFeed
+from ordinal.gateway.market_data import application
+
+async def follow_late(*arguments, follow=MarketDataFeed.follow):
+    await asyncio.sleep(1)
+    await follow(*arguments)
+
+MarketDataFeed.follow, application._LOAD_WAIT_S = follow_late, 0
+main()
+"""
+
+
+@pytest.mark.long
+async def test_client_gets_no_news_about_market_data_that_loads_after_the_gateway_has_opened() -> None:
+    with run_sandbox(program=(sys.executable, "-c", _LATE_MARKET_DATA)) as (sandbox, _):
+        instrument = {"symbol": "XYZ", "tick": "1", "lot": "1", "largest_order": "10000"}
+        sandbox.call("POST", "/reset", {"instrument": [instrument]})
+        client = await sandbox.start()
+        await client.order()
+        assert await client.read(2, 35, 148, 150) == ["8 - 0", "8 - F"]
