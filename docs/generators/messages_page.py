@@ -31,6 +31,7 @@ A *required* field is present in every message of its type. For when the venue s
 brackets list those that have a value; the default is all versions. The extended dialect applies to drop-copy and market
 data sessions [configured for it](../drop-copy/drop-copy.md#the-extended-dialect). The
 [quickfixj dialect](../testing/engines.md#the-quickfixj-dialect) omits LastUpdateTime(779), and 532=99 in FIX 4.4.
+The [quickfixn dialect](../testing/engines.md#the-quickfixn-dialect) has further differences.
 
 Other tags are accepted if they are informational, and rejected otherwise: see
 [rules.md](rules.md#other-tags).

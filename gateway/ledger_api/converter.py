@@ -24,7 +24,7 @@ from ordinal.exchange.records.codec import MAX_INT, decimal_text
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.names import is_valid_name
 from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Token
-from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.gateway.http.tokens import check_role
 from ordinal.gateway.ledger_api import operations as api
 
@@ -84,11 +84,11 @@ def _convert_options(
         return None
     if rules < Rules.RELEASE_1_1:
         if token.shared_references:
-            raise ApiError("not_ready", f"shared_references: {NEEDS_RELEASE_1_1}")
+            raise ApiError("not_ready", f"shared_references: {Rules.RELEASE_1_1.requirement}")
         # The clients always send the time. If it is recent, they are as safe without it as they were with release 1.0.
         if created_at and abs(datetime.now(UTC) - created_at) < timedelta(seconds=records.MAX_CLOCK_LEAD_S):
             return None
-        raise ApiError("upgrade_incomplete", f"created_at: {NEEDS_RELEASE_1_1}")
+        raise ApiError("upgrade_incomplete", f"created_at: {Rules.RELEASE_1_1.requirement}")
     if created_at is None:
         return records.SubmissionOptions(shared=True)
     nanoseconds = to_nanoseconds(created_at)

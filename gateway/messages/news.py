@@ -101,6 +101,7 @@ def build_feed_heartbeat_report(
 FEED_HEARTBEAT_BUILDERS: Mapping[str, Callable[[Mapping[str, RunningTotals], Mapping[str, UtcNs], UtcNs], Message]] = {
     Dialect.STRICT: build_feed_heartbeat_news,
     Dialect.QUICKFIXJ: build_feed_heartbeat_news,
+    Dialect.QUICKFIXN: build_feed_heartbeat_news,
     Dialect.EXTENDED: build_feed_heartbeat_report,
 }
 """The feed heartbeat builder for each dialect."""

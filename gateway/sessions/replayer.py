@@ -26,7 +26,7 @@ from ordinal.gateway.fix.session.events import ResendRange
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
 from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import WireFormat
+from ordinal.gateway.messages.dictionary.wire_format import WireFormat, select_resend_format
 from ordinal.gateway.messages.news import LostRange, history_removed_news, journal_lost_news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import wire_format_of
@@ -179,9 +179,11 @@ class Replayer:
         None, because it was never sent before.
         """
         lost: _RemovedMessages | None = None
-        async for first, sending_time, run, wire_format in runs:
+        current_format = wire_format_of(self._owned.fix)
+        async for first, sending_time, run, original_format in runs:
             if first > request.end:
                 break
+            wire_format = select_resend_format(original_format, current_format)
             if isinstance(run, MissingRun):
                 lost = _RemovedMessages(first, sending_time, min(first + run.count - 1, request.end))
             if isinstance(run, MissingRun | AdministrativeRun):

@@ -59,7 +59,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     SessionReset,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.routes import Route
 from ordinal.history.venue_log import parse_order_id, parse_trade_id
@@ -270,7 +270,7 @@ async def reset_participant_budgets(context: Context, parameters: ByName, body: 
         if not context.venue.has_ledger or not context.venue.symbol_partitions:
             raise UsageError("the venue has no credit budgets, which need a market and a ledger")
         if state.rules < Rules.RELEASE_1_1:
-            raise ApiError("conflict", f"reset-budgets: {NEEDS_RELEASE_1_1}")
+            raise ApiError("conflict", f"reset-budgets: {Rules.RELEASE_1_1.requirement}")
         locations = await reset_budgets(peer, name, Attribution(context.who, body.why))
     return Result(f"budgets of {name} reset: {', '.join(locations)}")
 

@@ -34,7 +34,7 @@ from ordinal.exchange.records.trading.reference_data import (
     ParticipantJoined,
     RefdataRecord,
 )
-from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -199,7 +199,7 @@ async def open_joining(context: Context, parameters: Request, body: OpenJoining)
     async with context.connect(COMMAND) as peer:
         state = await claim_log(context, peer)
         if state.rules < Rules.RELEASE_1_1:
-            raise InvalidKeysError([Problem("joining", NEEDS_RELEASE_1_1, is_conflict=True)])
+            raise InvalidKeysError([Problem("joining", Rules.RELEASE_1_1.requirement, is_conflict=True)])
         code = code or (generate_code() if state.joining is None else state.joining.join_code)
         record = JoiningOpened(_read_keys(context, body), code, body.max_participants, context.who, body.why)
         encode_checked(record)

@@ -24,7 +24,7 @@ from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import news
 from ordinal.exchange.records.trading.news import NewsPublished, news_stream, select_news_partition
-from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import SEQUENCED, ReadRun
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -114,7 +114,7 @@ class NewsPublisher:
         # The partition's own state, because its partitioner cannot deliver to a participant that it does not know yet.
         fold = self._writer.folds[partition]
         if (await fold.update(peer)).rules < Rules.RELEASE_1_1:
-            _settle(batch[0], ApiError("conflict", f"news: {NEEDS_RELEASE_1_1}"))
+            _settle(batch[0], ApiError("conflict", f"news: {Rules.RELEASE_1_1.requirement}"))
             return
         await peer.claim(partition, news.STREAM)
         await self._read_keys(peer, partition)

@@ -51,7 +51,7 @@ from ordinal.exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
-from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, RULES, Rules
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.times import SECOND_NS, UtcNs, UtcSeconds
@@ -205,10 +205,10 @@ class _Planner:
             message = f"changed to {format_setting(new)}; must keep the published value {format_setting(old)}{remedy}"
             self._problems.append(Problem(key, message, is_conflict=True))
 
-    def _require_release_1_1(self, key: str) -> None:
-        """Reject a new key during an upgrade. A process of release 1.0 would skip its record and the rest of a plan."""
-        if max(self._state.rules, self._wanted.rules) < Rules.RELEASE_1_1:
-            self._problems.append(Problem(key, NEEDS_RELEASE_1_1, is_conflict=True))
+    def _require_rules(self, rules: Rules, key: str) -> None:
+        """Reject a new key or value during an upgrade. An old process would skip its record and the rest of a plan."""
+        if max(self._state.rules, self._wanted.rules) < rules:
+            self._problems.append(Problem(key, rules.requirement, is_conflict=True))
 
     def _set_rules(self, rules: Rules) -> None:
         """Set the rules, and publish the checked participants again: the ledger of release 1.0 did not note them.
@@ -216,7 +216,8 @@ class _Planner:
         A partition receives only records that differ from those it has, so the plan needs a `why` of its own.
         """
         self._add(RulesSet(rules), [Change("rules", "changed", self._state.rules.release, rules.release)])
-        self._plan.records += (it for it in self._state.participants.values() if it.participant.credit_check)
+        if self._state.rules == Rules.RELEASE_1_0:
+            self._plan.records += (it for it in self._state.participants.values() if it.participant.credit_check)
 
     def _set_limit(self, name: str, value: int) -> None:
         old = self._state.limits.get(name)
@@ -249,7 +250,7 @@ class _Planner:
         record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
         for name in RELEASE_1_1_KEYS[Instrument]:
             if getattr(new, name) is not None:
-                self._require_release_1_1(f"{key}.{name}")
+                self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
         self._plan.notes += _describe_closing(old, new, now)
         if old is None:
             self._add(record, [Change(key, "added")])
@@ -306,7 +307,7 @@ class _Planner:
             self._add(structs.replace(delisted, repeats=delisted.repeats + 1), [Change(key, "settled again")])
 
     def _announce(self, symbol: str, price: str, settles_at: UtcNs) -> None:
-        self._require_release_1_1("after_s")
+        self._require_rules(Rules.RELEASE_1_1, "after_s")
         if not self._facts.monitors:
             message = "needs a process with the role `monitor`, which makes the payment; add one, or settle at once"
             self._problems.append(Problem("after_s", message, is_conflict=True))
@@ -324,7 +325,7 @@ class _Planner:
         old = None if record is None else record.participant
         for name in RELEASE_1_1_KEYS[Participant]:
             if getattr(new, name) is not None:
-                self._require_release_1_1(f"{key}.{name}")
+                self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
         if old is not None:
             self._keep(f"{key}.user_partition", old.user_partition, new.user_partition)
             # They were deposited once, so a later change of other settings need not repeat them.
@@ -345,6 +346,8 @@ class _Planner:
         password_hash = self._wanted.password_hashes.get(new.comp_id)
         changes = _describe(key, None if record is None else record.session, new)
         earlier_hashes = self._state.password_hashes.get(new.comp_id, [])
+        if new.dialect == "quickfixn":
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.dialect")
         if record is not None:
             for name in ("participant", "purpose", "home_partition"):
                 remedy = ", or remove the session first and then add it again"
@@ -400,7 +403,7 @@ class _Planner:
             message = "was the name of a token that could move funds, whose references it would see; choose a new name"
             self._problems.append(Problem(key, message, is_conflict=True))
         if new.shared_references:
-            self._require_release_1_1(f"{key}.shared_references")
+            self._require_rules(Rules.RELEASE_1_1, f"{key}.shared_references")
         self._add(TokenSet(new, token_hash), changes)
         if new.participant is not None and self._facts.symbol_partitions:
             self._set_token_sessions(new, new.participant, TOKEN_HASH_PREFIX + token_hash)

@@ -50,7 +50,8 @@ def sandbox(
         str | None, typer.Option(help="Listen on this address. Anyone who reaches it controls the sandbox.")
     ] = None,
     dialect: Annotated[
-        Dialect | None, typer.Option(help="The sessions' dialect. QuickFIX/J needs quickfixj. Default: strict.")
+        Dialect | None,
+        typer.Option(help="The sessions' dialect. QuickFIX/J and QuickFIX/n each need theirs. Default: strict."),
     ] = None,
     tls: Annotated[
         bool, typer.Option("--tls", help="Require TLS on the FIX ports, with a generated certificate.")

@@ -40,6 +40,7 @@ from ordinal.exchange.streams.api import SEQUENCED, ReadRun, StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
+from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.groups import Field
@@ -49,7 +50,7 @@ from ordinal.sandbox.requests import Request, build_free_request
 from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
 from ordinal.sandbox.script import Script, check_fill_quantity
 from ordinal.sandbox.steps import FIX_ONLY, NotLoggedOnError, OrderEndedError, StepError, explain_fix_only
-from ordinal.sandbox.wire import ENVELOPE_TAG, Frame, index_fields
+from ordinal.sandbox.wire import Frame, index_fields
 
 MAX_WAITING_SCRIPTS = 10_000
 """Maximum requests whose rules wait for a later step. A further order is rejected."""
@@ -82,6 +83,9 @@ class Sessions(Protocol):
 
     def add_event(self, session: str, text: str) -> None:
         """Add an event to the message log."""
+
+    def find_dialect(self, session: str) -> str:
+        """Return the dialect of its messages."""
 
     def send_directly(self, session: str, record: ScriptStep) -> bool:
         """Send a carrier's message to a market data or drop copy session. Return False for one for order entry."""
@@ -348,7 +352,7 @@ class RuleDriver:
                     self._report_end(_Run(script, request.session), ACCEPT, error)
 
     def _open_script(self, request: Request | None, order: Order | None, to: Address | None = None) -> Script:
-        return Script(request, order, self.rules.settings, self.orders.find_quote, to)
+        return Script(request, order, self.rules.settings, self.orders.find_quote, self._sessions.find_dialect, to)
 
     def intercept(self, sender: Address, frame: Frame) -> bool:
         """Answer a request that the venue would serve, if a rule names it. Return whether one does."""

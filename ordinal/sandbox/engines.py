@@ -44,7 +44,10 @@ def find_remedy(data: bytes, frame: Frame | None) -> str:
         return "the client uses TLS; start the sandbox with --tls" if data.startswith(_TLS_HANDSHAKE) else ""
     tag = frame.find(Tag.REF_TAG_ID) if frame.msg_type == REJECT else b""
     if tag == Tag.LAST_UPDATE_TIME and frame.find(Tag.SESSION_REJECT_REASON) == _REQUIRED_TAG_MISSING:
-        return "the client requires tag 779, as QuickFIX does; start the sandbox without --dialect quickfixj"
+        return "the client requires tag 779, as QuickFIX does; start the sandbox without --dialect"
     if tag in (Tag.LAST_UPDATE_TIME, Tag.MASS_CANCEL_REJECT_REASON):
-        return f"the client rejects tag {tag.decode()}, as QuickFIX/J does; start the sandbox with --dialect quickfixj"
+        remedy = "start the sandbox with --dialect quickfixj for QuickFIX/J, or --dialect quickfixn for QuickFIX/n"
+        return f"the client rejects tag {tag.decode()}; {remedy}"
+    if tag in (Tag.EXEC_RESTATEMENT_REASON, Tag.TRADE_REQUEST_RESULT):
+        return f"the client rejects tag {tag.decode()}, as QuickFIX/n does; start the sandbox with --dialect quickfixn"
     return ""

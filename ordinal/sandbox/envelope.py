@@ -28,9 +28,10 @@ from ordinal.gateway.fix.dictionary.tags import (
     SEQUENCE_RESET,
     Tag,
 )
+from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
 from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
 from ordinal.sandbox.run_ids import new_id
-from ordinal.sandbox.wire import ENVELOPE_TAG, NO_SYMBOL, Frame, encode_all, to_fix_4_4, translate_report
+from ordinal.sandbox.wire import NO_SYMBOL, Frame, encode_all, to_fix_4_4, translate_report
 
 MAX_MESSAGE_BYTES = 60_000
 """Maximum size of a message that a step sends."""
@@ -110,10 +111,10 @@ def read_envelope(overrides: bytes) -> Envelope | None:
     return _unseal(rest.partition(b"\x01")[0]) if is_found else None
 
 
-def open_envelope(frame: Frame, is_copy: bool) -> Frame:
+def open_envelope(frame: Frame, dialect: str, is_copy: bool) -> Frame:
     """Return a message of the venue as its envelope dictates, if it has one.
 
-    A report that `is_copy` gets the FIX version of its drop copy.
+    A report that `is_copy` gets the FIX version and the `dialect` of its drop copy.
     """
     if not (sealed := frame.find(ENVELOPE_TAG)):
         return frame
@@ -122,7 +123,8 @@ def open_envelope(frame: Frame, is_copy: bool) -> Frame:
     if envelope.message:
         message = envelope.message
         if is_copy and message[0] == (Tag.MSG_TYPE, EXECUTION_REPORT):
-            message = translate_report(frame.begin_string, [*to_fix_4_4(message), (Tag.COPY_MSG_INDICATOR, b"Y")])
+            copy = [*to_fix_4_4(message), (Tag.COPY_MSG_INDICATOR, b"Y")]
+            message = translate_report(frame.begin_string, dialect, copy)
         fields = _replace_body(frame, message, is_copy)
     return Frame(frame.begin_string, apply_patch(fields, envelope.patch))
 

@@ -47,6 +47,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind
+from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.context import SessionContext
@@ -72,7 +73,6 @@ from ordinal.sandbox.rules import SERVED_TYPES, Step
 from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.steps import NotLoggedOnError, StepError
 from ordinal.sandbox.wire import (
-    ENVELOPE_TAG,
     VENUE_COMP_ID,
     Frame,
     adapt_inbound,
@@ -251,6 +251,11 @@ class Proxy:
     def find_session(self, name: str) -> SessionContext | None:
         """Return the session with a name, on any port."""
         return next(filter(None, (port.registry.sessions.get(name) for port in self.gateway.ports.values())), None)
+
+    def find_dialect(self, session: str) -> str:
+        """See Sessions."""
+        context = self.find_session(session)
+        return self.first_use.dialect if context is None else context.entry.dialect
 
     def send_directly(self, session: str, record: ScriptStep) -> bool:
         """See Sessions. Such a session gets no reports from the matcher, so the gateway stores the message for it."""
@@ -558,7 +563,7 @@ class Relay:
             frame = add_qualifiers(frame, lambda symbol: self._watched.get(symbol, ()))
         elif frame.msg_type in (SECURITY_LIST, TRADE_CAPTURE_REPORT):
             frame = add_qualifiers(frame, instruments.list_distinctions)
-        frame = open_envelope(frame, is_copy=bool(source))
+        frame = open_envelope(frame, self._proxy.find_dialect(self.session), is_copy=bool(source))
         if source and frame.msg_type == EXECUTION_REPORT:
             version = self._proxy.first_use.versions.get(source)
             frame = frame if version == frame.begin_string else omit_foreign_tags(frame)

@@ -39,9 +39,9 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
+from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
 from ordinal.sandbox.requests import KINDS
 from ordinal.sandbox.templates import TemplateError, parse_template
-from ordinal.sandbox.wire import ENVELOPE_TAG
 
 MAX_RULES_BYTES = 256 * 1024
 MAX_DELAY_S = 3_600

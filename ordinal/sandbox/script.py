@@ -102,6 +102,7 @@ class Script:
         order: Order | None,
         settings: Settings,
         find_quote: Callable[[Fields], Fraction | None],
+        find_dialect: Callable[[str], str],
         to: Address | None,
     ) -> None:
         self.request = request
@@ -114,6 +115,7 @@ class Script:
             self._kept = []
         self._settings = settings
         self._find_quote = find_quote
+        self._find_dialect = find_dialect
         self._to = to
         self._ended_as: OrdStatus | None = None
         """The status with which this script has ended the order. Only then may a fill follow the order's end."""
@@ -318,7 +320,10 @@ class Script:
         (order,) = self.kept
         assert self._to is not None
         message = self._open_kept_script(order).report_status(ACCEPT, fields).message
-        return build_carrier(self._to, Envelope(translate_report(order.entry.version, message)))
+        return build_carrier(self._to, Envelope(self._translate(order, message)))
+
+    def _translate(self, order: Order, report: list[Field]) -> list[Field]:
+        return translate_report(order.entry.version, self._find_dialect(order.entry.session), report)
 
     def _open_kept_script(self, order: KeptOrder) -> KeptScript:
         market_price = partial(self._find_market_price, index_fields(order.terms))
@@ -329,7 +334,7 @@ class Script:
         return None if request is None or request.kind == "order" else request
 
     def _carry_report(self, order: Order, report: Report) -> ScriptStep:
-        envelope = Envelope(translate_report(order.entry.version, report.message), list_changes(report.step))
+        envelope = Envelope(self._translate(order, report.message), list_changes(report.step))
         answered = report.answered or (None if order.entry.is_answered else order.entry)
         return self._carry(envelope, order, answered)
 

@@ -16,8 +16,9 @@ from ordinal.gateway.fix.dictionary.tags import (
     REJECT,
     Tag,
 )
+from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
 from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
-from ordinal.sandbox.wire import ENVELOPE_TAG, Frame, split_fields
+from ordinal.sandbox.wire import Frame, split_fields
 
 NAMES = ("id", "order_id", "now", "today", "bid", "ask")
 """The placeholders that are not tags of the request."""

@@ -29,7 +29,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.fix.session.settings import Limits
 from ordinal.gateway.http.tokens import DEMO
-from ordinal.gateway.messages.dictionary.echo import NOT_IN_REPORTS, REPORT_TAGS
+from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG, NOT_IN_REPORTS, REPORT_TAGS
 from ordinal.gateway.messages.dictionary.field_table import FIELDS, expand_ranges
 from ordinal.gateway.messages.dictionary.inbound import is_user_defined
 from ordinal.gateway.messages.dictionary.translation import translate_message
@@ -42,8 +42,6 @@ VENUE_COMP_ID = "ORDINAL"
 MAX_REQUEST_BYTES = 16_384
 """Maximum size of an order, also in a list, and of a cancel, replace or status request. A longer order is rejected."""
 
-ENVELOPE_TAG = b"%d" % 39_999
-"""The private tag with which a report carries another message; see ordinal.sandbox.envelope."""
 WRAPPER_ID = b"SANDBOX-WRAPPER"
 """The ClOrdID of an OrderStatusRequest that only takes another message through the gateway."""
 
@@ -312,9 +310,14 @@ def to_fix_4_4(message: Sequence[Field]) -> Sequence[Field]:
     return [(tag, exec_type if tag == Tag.EXEC_TYPE else value) for tag, value in message if tag != Tag.EXEC_TRANS_TYPE]
 
 
-def translate_report(begin_string: bytes, message: Sequence[Field]) -> list[Field]:
-    """Return a report of FIX 4.4 in another version, as the venue would translate its own."""
-    wire_format = select_wire_format(begin_string.decode(), Dialect.STRICT.value, None)
+def translate_report(begin_string: bytes, dialect: str, message: Sequence[Field]) -> list[Field]:
+    """Return a report of FIX 4.4 in another version and dialect, as the venue would translate its own.
+
+    It gets no tags of the extended dialect, because its drop copies are made from the result.
+    """
+    if dialect == Dialect.EXTENDED:
+        dialect = Dialect.STRICT.value
+    wire_format = select_wire_format(begin_string.decode(), dialect, None)
     fields = (field for field in message[1:] if field[0] not in _DATA_FIELD_TAGS)
     _, body = translate_message(wire_format, message[0][1], encode_all(fields))
     return [message[0], *split_fields(body)]

@@ -89,16 +89,16 @@ def translate(version: Version, msg_type: bytes, body: bytes, dialect: Dialect =
 class Stock:
     """The stock dictionary of a version, loaded from one or two XML files."""
 
-    def __init__(self, version: Version) -> None:
-        texts = [(SPECS / f"{name}.xml").read_bytes() for name in FILES[version]]
-        self._roots = [ElementTree.fromstring(text) for text in texts]
+    def __init__(self, version: Version, directory: Path = SPECS) -> None:
+        texts = [(directory / f"{name}.xml").read_bytes() for name in FILES[version]]
+        self.roots = [ElementTree.fromstring(text) for text in texts]
         self.fields = {field.attrib["name"]: field for field in self._all("fields/field")}
         self._components = {component.get("name"): component for component in self._all("components/component")}
         self.messages = {message.get("msgtype"): self._members(message) for message in self._all("messages/message")}
         self.header, self.trailer = (self._members(next(self._all(name))) for name in ("header", "trailer"))
 
     def _all(self, path: str) -> Iterator[ElementTree.Element]:
-        return (element for root in self._roots for element in root.iterfind(path))
+        return (element for root in self.roots for element in root.iterfind(path))
 
     def _members(self, element: ElementTree.Element, required: bool = True) -> Members:
         found: Members = {}

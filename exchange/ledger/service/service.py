@@ -36,7 +36,7 @@ from ordinal.exchange.records.ledger.operations import (
 )
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import SEQUENCED, SETTLED, StreamClient, Subscription, retry_until_connected
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import LedgerIndexes, LedgerStatus
@@ -209,7 +209,7 @@ class LedgerService:
             raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
         self._check_ready()
         if Forced in [type(each.operation) for each in submissions] and self._view.state.rules < Rules.RELEASE_1_1:
-            raise UnavailableError(f"force: {NEEDS_RELEASE_1_1}")
+            raise UnavailableError(f"force: {Rules.RELEASE_1_1.requirement}")
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
             return _encode_submissions(submissions)  # it must not wait for room behind a payout run

@@ -352,7 +352,7 @@ class Session(Table, frozen=True, kw_only=True):
     ] = ()
     scope_sessions: Annotated[tuple[Name, ...], Meta(description="order-entry sessions, in brackets")] = ()
     feed_heartbeat_s: Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400; 0: no feed heartbeat")] = 0
-    dialect: Literal["strict", "quickfixj", "extended"] = "strict"
+    dialect: Literal["strict", "quickfixj", "quickfixn", "extended"] = "strict"
     addresses: Annotated[tuple[str, ...], Meta(description=_NETWORKS_TEXT)] = ()
     versions: Annotated[
         tuple[Literal["FIX.4.2", "FIX.4.4", "FIX.5.0SP2"], ...],

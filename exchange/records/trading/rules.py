@@ -16,14 +16,19 @@ class Rules(IntEnum):
 
     RELEASE_1_0 = 1
     RELEASE_1_1 = 2
+    RELEASE_1_2 = 3
+    """Decoders follow the rules of 1.1. Sessions may have settings that release 1.1 cannot read."""
 
     @property
     def release(self) -> str:
         """The release that introduced these rules, such as `1.1`."""
         return self.name.removeprefix("RELEASE_").replace("_", ".")
 
+    @property
+    def requirement(self) -> str:
+        """The error for an input that earlier rules cannot read. It follows the name of the field or the command."""
+        steps = "`ordinal status` lists the steps"
+        return f"needs the rules of release {self.release}; complete the upgrade first ({steps})"
+
 
 LATEST_RULES = max(Rules)
-
-NEEDS_RELEASE_1_1 = "needs the rules of release 1.1; complete the upgrade first (`ordinal status` lists the steps)"
-"""The error for an input that the earlier rules cannot read. It follows the name of the field or the command."""

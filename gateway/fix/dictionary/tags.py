@@ -223,6 +223,7 @@ class Tag:
     MASS_STATUS_REQ_ID: Final = b"584"
     MASS_STATUS_REQ_TYPE: Final = b"585"
     TRADING_SESSION_SUB_ID: Final = b"625"
+    NO_HOPS: Final = b"627"
     HOP_COMP_ID: Final = b"628"
     HOP_REF_ID: Final = b"630"
     WORKING_INDICATOR: Final = b"636"

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from ordinal.gateway.fix.codec.fields import Fields, encode_fields, group_entries
-from ordinal.gateway.fix.dictionary.tags import Tag, Version
+from ordinal.gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG, Tag, Version
 from ordinal.gateway.messages.dictionary.field_table import expand_ranges
 from ordinal.gateway.messages.dictionary.message_table import HEADER, messages, parts, walk_tags
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
@@ -42,7 +42,26 @@ _NOT_IN_FIX_4_4: Final = re.compile(
     rb"\x01(?:2362=|2376=|447=(?![1-9A-I]\x01)|452=(?!(?!23\x01)(?:[1-9]|[12]\d|3[0-8])\x01)"
     rb"|803=(?!(?:[1-9]|1\d|2[0-6])\x01))[^\x01]*"
 )
-_LAST_FIX_4_2_TAG, _FIRST_CUSTOM_TAG = 446, 5_000
+_LAST_FIX_4_2_TAG, _FIRST_CUSTOM_TAG, _LAST_CUSTOM_TAG = 446, 5_000, 39_999
+
+ENVELOPE_TAG: Final = b"%d" % _LAST_CUSTOM_TAG
+"""The private tag with which a sandbox's report carries another message; see ordinal.sandbox.envelope."""
+
+_LAST_QUICKFIXN_TAGS: Final = {
+    Version.FIX_4_2: _LAST_FIX_4_2_TAG,
+    Version.FIX_4_4: LAST_FIX_4_4_TAG,
+    Version.FIX_5_0_SP2: 1_621,
+}
+"""The last tag in each dictionary of QuickFIX/n. That of FIX 5.0 SP2 lacks the later extension packs."""
+_QUICKFIXN_PARTY_VALUES: Final = {
+    version: {
+        b"447": frozenset(b"1 2 3 4 5 6 7 8 9 A B C D E F G H I".split()),
+        b"452": frozenset(expand_ranges(["1-22", roles])),
+        b"803": frozenset(expand_ranges([sub_id_types])),
+    }
+    for version, roles, sub_id_types in ((Version.FIX_4_4, "24-38", "1-26"), (Version.FIX_5_0_SP2, "24-85", "1-33"))
+}
+"""The values that those dictionaries have for the enumerated members of Parties(453)."""
 
 
 def encode_echo(fields: Fields, tags: Iterable[bytes]) -> bytes:
@@ -71,3 +90,17 @@ def restrict_to_fix_4_4(body: bytes) -> bytes:
 def is_allowed_in_fix_4_2(tag: bytes) -> bool:
     """Return whether FIX 4.2 defines a tag, or leaves it to the counterparties."""
     return not _LAST_FIX_4_2_TAG < int(tag) < _FIRST_CUSTOM_TAG
+
+
+def is_accepted_by_quickfixn(version: Version, tag: bytes, value: bytes, is_copy: bool) -> bool:
+    """Return whether QuickFIX/n accepts an echoed field. It would reject the whole report for one that it lacks.
+
+    A session gets its own custom tags back, because it asked for them. A drop copy did not.
+    """
+    number = int(tag)
+    if _FIRST_CUSTOM_TAG <= number <= _LAST_CUSTOM_TAG:
+        return not is_copy or tag == ENVELOPE_TAG
+    if number > _LAST_QUICKFIXN_TAGS[version]:
+        return False
+    values = _QUICKFIXN_PARTY_VALUES.get(version, {}).get(tag)
+    return values is None or value in values

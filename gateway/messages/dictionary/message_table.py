@@ -5,7 +5,7 @@ FIX 4.4 (docs/drop-copy/drop-copy.md).
 
 A suffix restricts an entry to certain versions: `~2` is FIX 4.2, `~4` FIX 4.4, and `~5` FIX 5.0 SP2 over FIXT.1.1.
 A `+` after the suffix also includes the tag or value in the extended dialect of FIX 4.4 and FIX 5.0 SP2. A `-`
-excludes it from the quickfixj dialect.
+excludes it from the dialects quickfixj and quickfixn.
 """
 
 import re
@@ -61,9 +61,9 @@ class Port(StrEnum):
 class Derived(NamedTuple):
     """A rule that derives `tag` from tag `source`, where a version or dialect differs from FIX 4.4.
 
-    `values` maps source values to target values, with `*` as the default; if it is empty, the value is copied. If
-    `only` is set, `tag` already has a FIX 4.4 value, which is replaced only if it is in `only`. There, `-` stands for
-    an absent tag.
+    `values` maps source values to target values, with `*` as the default; if it is empty, the value is copied. An
+    empty target value removes the tag. If `only` is set, `tag` already has a FIX 4.4 value, which is replaced only if
+    it is in `only`. There, `-` stands for an absent tag.
     """
 
     tag: str
@@ -226,6 +226,9 @@ _DERIVED: Final = """
 5 8 851 58 LIQUIDITY_AUCTION=4
 5 r 1369 37
 quickfixj4 r 532:99 531 *=0
+quickfixn4 r 532:99 531 *=0
+quickfixn4 8 378:99 150 D=8 *=
+quickfixn4 AQ 749:99 750 *=2
 extended4 8 150:D 636 Y=L
 extended4 8 851 58 LIQUIDITY_AUCTION=4
 extended45 8 880 527
@@ -236,6 +239,8 @@ extended45 8 1057 851 1=N 2=Y
 
 FIX 4.2 requires OrderQty(38) in every ExecutionReport, and LastShares(32) and LastPx(31) of 0 in one without an
 execution, which includes a bust (FIX 4.2, ExecutionReport and order state matrix D34).
+
+The FIX 4.4 dictionary of QuickFIX/n cannot take 99, Other, in tags 378, 532 and 749. Text(58) has the exact reason.
 """
 
 _DIGITS: Final = {Version.FIX_4_2: "2", Version.FIX_4_4: "4", Version.FIX_5_0_SP2: "5"}
@@ -299,7 +304,7 @@ def derived(version: Version, dialect: Dialect) -> Iterator[tuple[str, Derived]]
 
 
 def _apply_dialect(table: str, dialect: Dialect) -> str:
-    if dialect is Dialect.QUICKFIXJ:
+    if dialect in (Dialect.QUICKFIXJ, Dialect.QUICKFIXN):
         return re.sub(r"~\d*-", "~-", table)
     return re.sub(r"~\d*\+", "~45", table) if dialect is Dialect.EXTENDED else table
 

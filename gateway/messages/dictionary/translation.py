@@ -22,7 +22,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.messages.dictionary.echo import REPORT_TAGS, is_allowed_in_fix_4_2
+from ordinal.gateway.messages.dictionary.echo import REPORT_TAGS, is_accepted_by_quickfixn, is_allowed_in_fix_4_2
 from ordinal.gateway.messages.dictionary.message_table import (
     HEADER,
     Derived,
@@ -43,6 +43,8 @@ _RENDERED_TYPES: Final = frozenset(
 """The types that the venue renders as FIX 4.4. Other types, such as market data, are already in the peer's version."""
 _REPORTS: Final = (EXECUTION_REPORT, ORDER_CANCEL_REJECT)
 _TIMESTAMP_BYTES: Final = len("YYYYMMDD-HH:MM:SS.") + MICROSECOND_DECIMALS
+_HOP_STAND_INS: Final = {Tag.HOP_COMP_ID: Tag.ON_BEHALF_OF_SUB_ID, Tag.HOP_REF_ID: Tag.ON_BEHALF_OF_LOCATION_ID}
+"""The plain header tags for a drop copy's NoHops(627) entry. QuickFIX/n disconnects on any group in the header."""
 
 
 class _Values(NamedTuple):
@@ -83,7 +85,8 @@ class Translation:
         sides = (part for message in messages(version, dialect) for part in message.parts if part.tag == no_sides)
         self._side_tags = [b"%d" % member.tag for group in sides for member in group.parts]
         """The members of a TradeCaptureReport's side, whose order depends on the version."""
-        self._is_fix_4_2 = version is Version.FIX_4_2
+        self._version = version
+        self._is_quickfixn = dialect is Dialect.QUICKFIXN
         self._dropped_decimals = MICROSECOND_DECIMALS - wire_format.decimals
 
     def translate(self, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
@@ -100,6 +103,8 @@ class Translation:
         if msg_type in _REPORTS and not REPORT_TAGS.issuperset(dict(body_fields)):
             echo = self._encode_echo(body_fields)
             body_fields = [field for field in body_fields if field[0] in REPORT_TAGS]
+        if self._is_quickfixn and Tag.NO_HOPS in tags:
+            body_fields = [(_HOP_STAND_INS.get(tag, tag), value) for tag, value in body_fields if tag != Tag.NO_HOPS]
         rules = self._rules.get(msg_type)
         if rules is not None:
             body_fields = _derive(rules, dict(body_fields))
@@ -108,9 +113,12 @@ class Translation:
         return msg_type, b"".join(self._field(tag, value) for tag, value in body_fields if tag in tags) + echo
 
     def _encode_echo(self, body_fields: list[tuple[bytes, bytes]]) -> bytes:
-        """Encode a report's echoed fields unchanged. A drop copy has only those that its version allows."""
+        """Encode a report's echoed fields, without those that a FIX 4.2 drop copy or QuickFIX/n would reject."""
         echoed = [field for field in body_fields if field[0] not in REPORT_TAGS]
-        if self._is_fix_4_2 and (Tag.COPY_MSG_INDICATOR, b"Y") in body_fields:
+        is_copy = (Tag.COPY_MSG_INDICATOR, b"Y") in body_fields
+        if self._is_quickfixn:
+            echoed = [field for field in echoed if is_accepted_by_quickfixn(self._version, *field, is_copy)]
+        elif is_copy and self._version is Version.FIX_4_2:
             echoed = [field for field in echoed if is_allowed_in_fix_4_2(field[0])]
         return encode_fields(*echoed)
 

@@ -16,6 +16,9 @@ class Dialect(StrEnum):
     QUICKFIXJ = "quickfixj"
     """Strict, without what the dictionaries of QuickFIX/J reject: tag 779 in snapshots, and 532=99 in FIX 4.4."""
 
+    QUICKFIXN = "quickfixn"
+    """Strict, without a group in the header, and without the tags and values that QuickFIX/n's dictionaries lack."""
+
     EXTENDED = "extended"
     """Adds FIX 5.0 SP2 tags and messages for which FIX 4.4 has no equivalent."""
 
@@ -42,3 +45,12 @@ def select_wire_format(begin_string: str, dialect: str, decimals: int | None) ->
     if decimals is None:
         decimals = MILLISECOND_DECIMALS if begin_string == Version.FIX_4_2 else MICROSECOND_DECIMALS
     return WireFormat(begin_string, dialect, decimals)
+
+
+def select_resend_format(original: WireFormat, current: WireFormat) -> WireFormat:
+    """Return the wire format in which to resend a message: that of the original, unless the client cannot read it.
+
+    QuickFIX/n disconnects at a drop copy in the strict dialect, and asks for it again after each Logon. A change to its
+    dialect must therefore also apply to resends.
+    """
+    return original._replace(dialect=current.dialect) if current.dialect == Dialect.QUICKFIXN else original

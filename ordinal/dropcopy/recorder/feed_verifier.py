@@ -39,6 +39,12 @@ _TOTALS = re.compile(
 _EXEC_ID = re.compile(rb"(.+)-(\d{1,18})-(\d{1,9})")
 _LOST_RANGE = re.compile(r"(\S+/\S+) \d+ to (\d{1,19})")
 _RETAINED_FROM = re.compile(r"(\S+) is retained from (\d{1,19}) on")
+_POSITION_TAGS = (
+    (Tag.HOP_COMP_ID, Tag.HOP_REF_ID),
+    (Tag.APPL_ID, Tag.APPL_SEQ_NUM),
+    (Tag.ON_BEHALF_OF_SUB_ID, Tag.ON_BEHALF_OF_LOCATION_ID),
+)
+"""The tags of an event's ApplID and ApplSeqNum in the strict, the extended and the quickfixn dialect."""
 
 
 class _Totals(NamedTuple):
@@ -180,9 +186,9 @@ class FeedVerifier:
 
     def _identify(self, fields: Fields) -> tuple[str, int]:
         """Return an event's stream, and a number that increases within it. The stream is empty if unknown."""
-        if name := fields.get(Tag.HOP_COMP_ID) or fields.get(Tag.APPL_ID):
-            number = fields.get(Tag.HOP_REF_ID) or fields.get(Tag.APPL_SEQ_NUM, b"")
-            return decode_text(name), parse_unsigned(number, 19)
+        for name_tag, number_tag in _POSITION_TAGS:
+            if name := fields.get(name_tag):
+                return decode_text(name), parse_unsigned(fields.get(number_tag, b""), 19)
         if self._is_fix_4_2 and (parts := _EXEC_ID.fullmatch(fields.get(Tag.EXEC_ID, b""))):
             return decode_text(parts[1]), int(parts[2]) << 32 | int(parts[3])
         return "", 0

@@ -11,7 +11,7 @@ from ordinal.api.errors import ApiError
 from ordinal.client.member_messages import STREAM_PATH, Authenticate
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.rules import NEEDS_RELEASE_1_1, Rules
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import CsvFile, Route
@@ -75,7 +75,7 @@ class MemberApi:
         if hello.cancel_on_disconnect:
             check_role(access.token, "trader")
             if self._monitor.entities.rules < Rules.RELEASE_1_1:  # a gateway of release 1.0 could omit the cancel
-                raise ApiError("not_ready", f"cancel_on_disconnect: {NEEDS_RELEASE_1_1}")
+                raise ApiError("not_ready", f"cancel_on_disconnect: {Rules.RELEASE_1_1.requirement}")
         return access
 
     async def _call(

@@ -52,6 +52,20 @@ async def restart(running: Venue, options: dict[str, object], drop_copy: FixClie
     return drop_copy
 
 
+@pytest.mark.parametrize("earlier", [STRICT, EXTENDED], ids=["strict", "extended"])
+async def test_change_to_quickfixn_also_applies_to_resends(running: Venue, earlier: dict[str, object]) -> None:
+    drop_copy = await restart(running, earlier)
+    acme = await running.logged_on()
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await drop_copy.frames(1)
+    drop_copy = await restart(running, {"dialect": "quickfixn"}, drop_copy)
+    await drop_copy.send(drop_copy.frame("2", "7=2|16=2|"))
+    assert "|115=ACME-1|116=sym-1/ACME|144=1|37=" in (await drop_copy.until("|43=Y|"))[-1]
+    acme = await running.logged_on()
+    await acme.order("A2", "buy 10 ALFA 9.90")
+    assert "|115=ACME-1|116=sym-1/ACME|144=2|37=" in (await drop_copy.until("|11=A2|"))[-1]
+
+
 async def test_resend_uses_the_original_dialect(running: Venue) -> None:
     drop_copy = await running.logged_on("ACME-DC")
     sent: list[str] = []

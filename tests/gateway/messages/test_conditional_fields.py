@@ -12,6 +12,7 @@ from ordinal.gateway.messages.dictionary.message_table import Port, inbound_mess
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from tests.gateway.messages.tour import Frame, take_tour
 from tests.kit.dictionaries import Members, own_dictionaries, stock_dictionaries, stock_of
+from tests.kit.quickfixn import load_quickfixn
 
 Values = dict[int, str]
 OLD, NEW = (Version.FIX_4_2,), (Version.FIX_4_4, Version.FIX_5_0_SP2)
@@ -21,6 +22,7 @@ EDITIONS = [
     *((version, Dialect.STRICT) for version in Version),
     (Version.FIX_4_4, Dialect.EXTENDED),
     (Version.FIX_5_0_SP2, Dialect.QUICKFIXJ),
+    *((version, Dialect.QUICKFIXN) for version in Version),
 ]
 
 
@@ -151,6 +153,12 @@ def test_messages_pass_the_dictionaries(version: Version, dialect: Dialect, tmp_
                 pair = transport, transport if dict(frame)[35].encode() in ADMIN_MSG_TYPES else application
                 text = "".join(f"{tag}={value}\x01" for tag, value in frame)
                 quickfix.DataDictionary.validate(quickfix.Message(text, *pair, True), *pair)
+
+
+@pytest.mark.parametrize("version", Version)
+def test_quickfixn_accepts_every_message_of_its_dialect(version: Version) -> None:
+    engine, frames = load_quickfixn(version), list_frames(version, Dialect.QUICKFIXN)
+    assert {problem for frame in frames for problem in engine.list_problems(frame)} == set()
 
 
 def check_group_order(frame: Frame, members: Members) -> None:

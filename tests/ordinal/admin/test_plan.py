@@ -20,7 +20,7 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     decode_reference_data,
 )
-from ordinal.exchange.records.trading.rules import LATEST_RULES
+from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from tests.kit.configs import demo_venue
 from tests.kit.records import instrument_set, participant_set, session_set
@@ -324,6 +324,17 @@ def test_closing_time_is_one_instant_however_it_is_written() -> None:
     for text in ("2027-03-01T17:00:00", "2027-03-01", '"2027-02-30T17:00:00Z"', '"9999-03-01T17:00:00Z"'):
         with pytest.raises(InvalidKeysError, match="is not allowed; allowed: an RFC 3339 time with its offset"):
             instrument("RAIN", **tomllib.loads(f"closes_at = {text}"))
+
+
+def test_quickfixn_dialect_waits_until_no_process_of_release_1_1_remains(log: Log) -> None:
+    sessions = (log.session("ACME-DC", dialect="quickfixn"),)
+    log.apply(Wanted(rules=Rules.RELEASE_1_1))
+    assert log.problems(sessions=sessions) == [
+        "session[ACME-DC].dialect: needs the rules of release 1.2; "
+        "complete the upgrade first (`ordinal status` lists the steps)"
+    ]
+    log.apply(Wanted(rules=Rules.RELEASE_1_2))
+    assert log.change(sessions=sessions) == ['session[ACME-DC].dialect: "strict" -> "quickfixn"']
 
 
 def test_announced_result_fixes_the_closing_time_and_precedes_a_move(log: Log) -> None:

@@ -154,7 +154,7 @@ async def test_new_venue_has_the_latest_rules_before_anything_else(
     async with running("local", tmp_path, monkeypatch):
         await publish_reference_data(VENUE, tmp_path)
         async with operator_peer(VENUE, tmp_path) as peer:
-            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 2)
+            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 3)
 
 
 async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_them(
@@ -174,7 +174,7 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         before = len(await peer.read("sym-1", "refdata"))
         adopt = partial(adopt_latest_rules, peer, writer)
         old_status = partial(HostStatus, ready=True, services={})
-        waiting = "the rules of release 1.0 still apply; those of 1.1 follow once you "
+        waiting = "the rules of release 1.0 still apply; those of 1.2 follow once you "
 
         with closing(await serve_status(run / "sequencer.sock", "sequencer", old_status)):
             await activate(peer, matcher_version="11")
@@ -184,10 +184,12 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", old_status)):
                 assert await adopt() == waiting + "restart gateway-1"
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=2))):
+                assert await adopt() == waiting + "restart gateway-1"
+            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=3))):
                 assert [await adopt(), await adopt()] == ["", ""]
         published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
-    why = "rules of release 1.1"
-    assert published == [LimitSet("rules", 2, why=why), ParticipantSet(dune, why=why)]
+    why = "rules of release 1.2"
+    assert published == [LimitSet("rules", 3, why=why), ParticipantSet(dune, why=why)]
 
 
 async def test_token_option_of_a_later_release_waits_for_its_rules(

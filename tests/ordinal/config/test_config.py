@@ -412,7 +412,8 @@ def test_invalid_or_inapplicable_session_option_is_rejected(tmp_path: Path) -> N
         '"FIX.5.0SP2" in brackets, or a subset; default: all',
     ]
     assert rejected(with_drop_copy(tmp_path, 'dialect = "fix5"')) == [
-        'venue.toml: session[RISK-DC].dialect: "fix5" is not allowed; allowed: "strict", "quickfixj" or "extended"',
+        'venue.toml: session[RISK-DC].dialect: "fix5" is not allowed; allowed: '
+        '"strict", "quickfixj", "quickfixn" or "extended"',
     ]
     assert rejected(with_drop_copy(tmp_path, "throttle = true")) == [
         'venue.toml: session[RISK-DC].throttle: unused; requires purpose = "order_entry"',

@@ -9,10 +9,13 @@ import pytest
 import quickfix
 
 from ordinal.client import Apply, connect_admin
+from ordinal.gateway.fix.dictionary.tags import Version
+from ordinal.history.messages import split_message
 from tests.kit.dictionaries import SPECS, validate_frame
 from tests.kit.fix_client import FixClient, framed, utc_now
+from tests.kit.quickfixn import load_quickfixn
 from tests.kit.waiting import DEADLINE_S, until
-from tests.ordinal.sandbox.sandboxes import RunningSandbox, rows, rule, run_sandbox
+from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox
 
 pytestmark = pytest.mark.long
 
@@ -58,15 +61,17 @@ async def test_logon_in_another_version_gets_a_logout_in_that_version(
 async def test_log_names_the_option_that_a_client_needs(sandbox: RunningSandbox) -> None:
     client = await sandbox.log_on(version="FIXT.1.1")
     assert await has_last_update_time(client)
-    for reason in ("371=779|373=2|", "371=779|373=2|", "371=55|373=2|", "371=532|373=6|", "371=779|373=1|"):
-        await client.send(client.frame("3", f"45=2|{reason}"))
+    for tag, reason in ((779, 2), (779, 2), (55, 2), (532, 6), (378, 5), (779, 1)):
+        await client.send(client.frame("3", f"45=2|371={tag}|373={reason}|"))
     await client.heartbeat("read")
     with pytest.raises(OSError):
         await asyncio.open_connection("127.0.0.1", sandbox.venue.order_entry_port, ssl=True)
-    assert list_events(sandbox)[:4] == [
-        "wrong option: the client rejects tag 779, as QuickFIX/J does; start the sandbox with --dialect quickfixj",
-        "wrong option: the client rejects tag 532, as QuickFIX/J does; start the sandbox with --dialect quickfixj",
-        "wrong option: the client requires tag 779, as QuickFIX does; start the sandbox without --dialect quickfixj",
+    either = "start the sandbox with --dialect quickfixj for QuickFIX/J, or --dialect quickfixn for QuickFIX/n"
+    assert list_events(sandbox)[:5] == [
+        f"wrong option: the client rejects tag 779; {either}",
+        f"wrong option: the client rejects tag 532; {either}",
+        "wrong option: the client rejects tag 378, as QuickFIX/n does; start the sandbox with --dialect quickfixn",
+        "wrong option: the client requires tag 779, as QuickFIX does; start the sandbox without --dialect",
         "wrong option: the client uses TLS; start the sandbox with --tls",
     ]
     assert "with --dialect quickfixj" in (sandbox.venue.directory / "venue.log").read_text()
@@ -95,6 +100,24 @@ async def test_dialect_applies_to_all_sessions_and_a_signal_logs_them_out(tmp_pa
         assert process.wait() == 0
     with run_sandbox("--data", str(tmp_path)) as (sandbox, _):
         assert await has_last_update_time(await sandbox.log_on(version="FIXT.1.1", more="141=Y|"))
+
+
+async def test_quickfixn_accepts_the_reports_of_the_matcher_and_of_kept_orders() -> None:
+    with run_sandbox("--dialect", "quickfixn") as (sandbox, _):
+        sandbox.set_rules(rule('"accept", { do = "cancel", reason = 99 }'))
+        for version in Version:
+            copy = await sandbox.log_on(f"RISK-{version.name}", "drop_copy", version.begin_string)
+            trader = Trader(await sandbox.log_on(version.name, version=version.begin_string))
+            for cl_ord_id, terms in (("PLAIN", "40=2|44=5"), ("KEPT", "40=P|18=M")):
+                await trader.order(cl_ord_id, f"38=10|{terms}|1724=5|9001=VWAP")
+                assert await trader.read(2, 150, 1724, 9001) == ["0 - VWAP", "4 - VWAP"]
+            await copy.until(f"|115={version.name}|")
+            copied = await copy.frames(3)
+            assert rows(copied, 11, 150, 9001) == ["PLAIN 4 -", "KEPT 0 -", "KEPT 4 -"]
+            for client in (trader.fix, copy):
+                for message in client.received.split(b"8=FIX")[1:]:
+                    fields = [(int(tag), value.decode()) for tag, value in split_message(b"8=FIX" + message)]
+                    assert load_quickfixn(version).list_problems([it for it in fields if it[0] != 9001]) == []
 
 
 async def test_tls_uses_a_generated_authority_that_outlasts_a_restart(tmp_path: Path) -> None:

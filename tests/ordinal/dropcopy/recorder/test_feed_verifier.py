@@ -49,6 +49,17 @@ def test_matching_totals_prove_a_hole_empty(version: str) -> None:
     assert (venue.outcome, venue.requests, venue.state.current_at) == ((["gap_fill"], ["proved_empty"]), [], NOW)
 
 
+@pytest.mark.parametrize(
+    "position", ["1180=sym-1/ACME|1181=2|", "116=sym-1/ACME|144=2|"], ids=["extended", "quickfixn"]
+)
+def test_reports_in_another_dialect_are_counted_once(position: str) -> None:
+    venue = Ordinal()
+    for _ in range(2):
+        venue.send("8", f"{position}17=sym-1-2-1|150=F|60=20260105-11:00:00.000|")
+    venue.beacon(2)
+    assert (venue.outcome, venue.requests, venue.state.current_at) == (([], []), [], NOW)
+
+
 def test_fix_4_2_bust_is_not_counted_as_a_fill() -> None:
     venue = Ordinal("FIX.4.2")
     venue.send("8", "17=sym-1-2-1|20=1|19=sym-1-1-1|150=1|60=20260105-11:00:00.000|")
