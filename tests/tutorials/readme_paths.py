@@ -16,7 +16,7 @@ from ordinal import Client
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide, Terminal
 from tests.kit.ports import HOST, HTTP_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS, free_port_base
-from tests.kit.running_venue import call, wait_until_healthy
+from tests.kit.running_venue import call, http, wait_until_healthy
 from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 
 
@@ -73,12 +73,16 @@ def book_drop_copy(guide: Guide, terminal: Terminal) -> None:
 def scrape_demo(guide: Guide, terminal: Terminal) -> None:
     if not shutil.which("curl"):
         pytest.skip("the README uses curl")
-    wait_until_healthy(terminal.port_base + HTTP_OFFSET)
+    port = terminal.port_base + HTTP_OFFSET
+    wait_until_healthy(port)
+    # The example's Logout has left nothing unread, so a newcomer causes no alert.
+    wait_until(lambda: 'ordinal_session_drop_copy_unread_seconds{session="CRUX-DC"} 0.0\n' in http(port, "/metrics")[1])
     status, *lines = terminal.run(*guide.take("Scrape health and metrics")).splitlines()
     series = dict(line.split() for line in lines)
     assert status == "HTTP/1.1 200 OK"
     assert series['ordinal_health{status="failed"}'] == "0.0"
     assert 'ordinal_trades_total{partition="sym-2",symbol="GAMA"}' in series
+    assert "ordinal_drop_copy_unread_seconds" in series
 
 
 def try_fix_client(guide: Guide, terminal: Terminal) -> None:
