@@ -167,7 +167,7 @@ class DropCopyHandler(SessionHandler):
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         self._feed_state.client.has_logged_on = True
-        self._renderer.on_logon()
+        self._renderer.on_logon(self.reports, now)
         self._session.check_in_flight()
         self._schedule_feed_heartbeat(now)
 

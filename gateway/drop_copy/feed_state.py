@@ -24,6 +24,7 @@ from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPay
 from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
 from ordinal.gateway.drop_copy.application_replay import replayed_copy, replayed_settlement
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
+from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscriptions
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.messages.news import (
@@ -55,13 +56,14 @@ class ClientHistory(msgspec.Struct, array_like=True):
 class _SavedState(msgspec.Struct, array_like=True, frozen=True):
     """The feed state as stored in the session's journal. `totals` is keyed by user stream.
 
-    Releases before 1.2 ignore `client`, and do not write it.
+    Releases before 1.2 ignore `client` and `subscription_ids`, and do not write them.
     """
 
     totals: dict[str, TotalsState]
     mass_cancels: dict[str, bytes]
     mass_status: bytes
     client: ClientHistory = msgspec.field(default_factory=ClientHistory)
+    subscription_ids: tuple[bytes, ...] = ()
 
 
 def read_client_history(state: bytes) -> ClientHistory:
@@ -88,17 +90,22 @@ class DropCopyFeedState:
         self._mass_cancels = MassCancelCopies()
         self._mass_status = MassRequests(name)
         """The session's own mass status requests."""
+        subscription_ids: tuple[bytes, ...] = ()
         if state:
             saved = msgspec.msgpack.decode(state, type=_SavedState)
+            subscription_ids = saved.subscription_ids
             self._mass_status.restore(saved.mass_status, MonotonicNs(0))
             for stream, totals in saved.totals.items():
                 self._totals[stream] = RunningTotals(stream, totals if counts else TotalsState(totals.end))
             self._mass_cancels.restore(saved.mass_cancels)
+        self.subscriptions = TradeSubscriptions(subscription_ids, dialect, dates)
 
     def state(self) -> bytes:
         """Encode the state in the form that the constructor accepts."""
         totals = {stream: totals.state() for stream, totals in self._totals.items()}
-        saved = _SavedState(totals, self._mass_cancels.state(), self._mass_status.state(), self.client)
+        saved = _SavedState(
+            totals, self._mass_cancels.state(), self._mass_status.state(), self.client, self.subscriptions.list_ids()
+        )
         return msgspec.msgpack.encode(saved)
 
     def end(self, stream: str) -> int | None:
@@ -113,6 +120,7 @@ class DropCopyFeedState:
     def start_at(self, stream: str, first: int) -> None:
         """Start a stream at `first`. Earlier records are not copied."""
         self._totals[stream] = RunningTotals(stream, TotalsState(first))
+        self.subscriptions.start_at(stream, first)
 
     def skip_to(self, stream: str, end: int) -> None:
         """Skip the records below `end`, which retention has removed."""

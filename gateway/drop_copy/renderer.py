@@ -1,4 +1,4 @@
-"""Renders a drop-copy session's messages: copies of the events in its scope, status responses and replays.
+"""Renders a drop-copy session's messages: copies of the events in its scope, status responses, replays and updates.
 
 The streams may be in several user partitions. The session's journal defines the order of messages across streams
 (architecture, sessions: drop copy).
@@ -13,9 +13,10 @@ from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.trade_replay import HistoryReplay, TradeReplay, create_trade_replay
+from ordinal.gateway.drop_copy.trade_replay import HistoryReplay, ReadRequest, TradeReplay, create_trade_replay
+from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscription
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST
+from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
@@ -36,6 +37,7 @@ class DropCopyRenderer:
         self._owned = owned
         self._reader = reader
         self._feed_state = feed_state
+        self._subscriptions = feed_state.subscriptions
         self._replay: AnyReplay | None = None
         """The replay in progress, if the client has requested one."""
         self._is_feed_heartbeat_due = False
@@ -82,6 +84,8 @@ class DropCopyRenderer:
                 delivery.save_state()
             elif output.positions:
                 delivery.send_reports(feed, output, now)
+        if self._subscriptions.active:
+            self._send_updates(feed, first, records, now)
         while feed_state.completed_requests:
             feed_state.completed_requests -= 1
             self._session.on_response()
@@ -91,13 +95,14 @@ class DropCopyRenderer:
         return self._feed_state.render_resend(run.stream, position, record, dialect, run.replayed)
 
     async def send_requested(self, delivery: ReportDelivery, is_idle: bool) -> bool:
-        """Send a feed heartbeat that is due and the next step of a replay, in turn with the backlog."""
+        """Send a feed heartbeat that is due and the next step of a replay and of a subscription."""
         if self._is_feed_heartbeat_due:
             self.send_feed_heartbeat(delivery, instant())
             self._owned.flush()
+        has_read = await self._read_for_subscription(delivery)
         replay = self._replay
         if replay is None:
-            return False
+            return has_read
         assert replay.next_read is not None
         await delivery.replay(*replay.next_read, partial(self._continue_replay, delivery, replay))
         return True
@@ -125,6 +130,9 @@ class DropCopyRenderer:
 
     def on_replay_request(self, delivery: ReportDelivery, message: ApplicationMessage, now: Instant) -> None:
         """Answer a TradeCaptureReportRequest(AD) or ApplicationMessageRequest(BW), or start the replay that does."""
+        if message.msg_type == TRADE_CAPTURE_REPORT_REQUEST and self._subscriptions.is_addressed(message.fields):
+            self._on_subscription_request(delivery, message, now)
+            return
         response = self._create_replay(delivery, message)
         if not isinstance(response, HistoryReplay):
             self._owned.fix.send_stored(*response, now)
@@ -134,22 +142,28 @@ class DropCopyRenderer:
             self._replay = response
             self._owned.catch_up()
 
-    def on_logon(self) -> None:
-        """End a replay by ApplSeqNum that a reset has interrupted: what it has sent so far is not redelivered.
+    def on_logon(self, delivery: ReportDelivery, now: Instant) -> None:
+        """End the subscriptions, and any replay by ApplSeqNum: a reset does not redeliver what that has sent so far.
 
         A trade replay goes on, because its unacknowledged messages are requeued.
         """
+        if notices := self._subscriptions.end_all():
+            self._send_replayed(delivery, notices, now)
+            delivery.save_state()
         if isinstance(self._replay, ApplicationReplay):
             self._replay = None
 
     def _create_replay(self, delivery: ReportDelivery, message: ApplicationMessage) -> AnyReplay | Message:
-        state, in_progress, feeds = self._feed_state, self._replay is not None, delivery.feeds()
-        ends = {feed.name: StreamEnd(delivery.delivered_end(feed.name)) for feed in feeds}
+        state, in_progress = self._feed_state, self._replay is not None
         if message.msg_type == APPLICATION_MESSAGE_REQUEST:
-            return create_application_replay(message, state.scopes, ends, in_progress, state.dates)
-        if self._session.level is None:  # otherwise a replay of unsent trades would bypass the commit level
-            ends = {feed.name: StreamEnd(feed.end) for feed in feeds}
+            return create_application_replay(message, state.scopes, _find_sent_ends(delivery), in_progress, state.dates)
+        ends = self._find_snapshot_ends(delivery)
         return create_trade_replay(message.fields, state.scopes, ends, in_progress, state.dialect, state.dates)
+
+    def _find_snapshot_ends(self, delivery: ReportDelivery) -> dict[str, StreamEnd]:
+        if self._session.level is not None:  # a replay of unsent trades would bypass the commit level
+            return _find_sent_ends(delivery)
+        return {feed.name: StreamEnd(feed.end) for feed in delivery.feeds()}
 
     def _continue_replay(self, delivery: ReportDelivery, replay: AnyReplay, payloads: list[bytes] | None) -> None:
         if replay is not self._replay:  # a reset ended it during the read
@@ -168,3 +182,53 @@ class DropCopyRenderer:
                 fix.send_applications(number, output.positions, output.messages, now, poss_resend=True, replayed=True)
             else:
                 fix.send_stored(*output, now)
+
+    # --- subscriptions to trades
+
+    def _on_subscription_request(self, delivery: ReportDelivery, message: ApplicationMessage, now: Instant) -> None:
+        ends = self._find_snapshot_ends(delivery)
+        self._send_replayed(
+            delivery, self._subscriptions.on_request(message.fields, self._feed_state.scopes, ends), now
+        )
+        delivery.save_state()
+        self._owned.catch_up()
+
+    def _send_updates(self, feed: Feed, first: int, records: Records, now: Instant) -> None:
+        """Send the updates for records that have just been copied, while the session has room for more output."""
+        owned = self._owned
+        for subscription in self._subscriptions.active.values():
+            if not owned.room_bytes:
+                if owned.live:
+                    owned.connection.run(self._catch_up_later())
+                return
+            for update in subscription.on_records(feed.name, first, records, self._feed_state.scopes):
+                owned.fix.send_stored(*update, now)
+
+    async def _catch_up_later(self) -> None:
+        """Leave live delivery, which a session cannot do while the dispatcher iterates over its live sessions."""
+        self._owned.catch_up()
+
+    async def _read_for_subscription(self, delivery: ReportDelivery) -> bool:
+        """Send the next part of a snapshot or of delayed updates, and return whether there was one."""
+        if not self._subscriptions.active:
+            return False
+        # After a failover, the session may have been sent records that this gateway has yet to receive.
+        ends = {feed.name: StreamEnd(min(feed.end, delivery.delivered_end(feed.name))) for feed in delivery.feeds()}
+        needed = self._subscriptions.find_read(ends, self._owned.batch_size)
+        if needed is None:
+            return False
+        subscription, read = needed
+        await delivery.replay(*read, partial(self._continue_subscription, delivery, subscription, read))
+        self._owned.flush()
+        return True
+
+    def _continue_subscription(
+        self, delivery: ReportDelivery, subscription: TradeSubscription, read: ReadRequest, payloads: list[bytes] | None
+    ) -> None:
+        messages = self._subscriptions.on_read(subscription, read, payloads, self._feed_state.scopes)
+        self._send_replayed(delivery, messages, instant())
+
+
+def _find_sent_ends(delivery: ReportDelivery) -> dict[str, StreamEnd]:
+    """Return the end up to which the drop copies of each user stream have been sent."""
+    return {feed.name: StreamEnd(delivery.delivered_end(feed.name)) for feed in delivery.feeds()}

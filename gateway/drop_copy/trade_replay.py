@@ -23,7 +23,7 @@ from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND, Tag
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.news import settlement_news
 from ordinal.gateway.messages.trade_capture import (
@@ -31,6 +31,7 @@ from ordinal.gateway.messages.trade_capture import (
     TradeRequest,
     build_request_ack,
     build_request_reject,
+    identify_request,
     parse_trade_request,
     trade_capture_report,
 )
@@ -148,6 +149,8 @@ class TradeReplay(HistoryReplay[Message]):
         dates: TradeDates,
     ) -> None:
         super().__init__()
+        self.is_rejected = False
+        """Whether the replay has ended early, with a reject."""
         self._request = request
         self._scope = scope
         self._dialect = dialect
@@ -175,6 +178,7 @@ class TradeReplay(HistoryReplay[Message]):
                 yield from self._emit(matched, trades, remaining)
                 remaining -= matched.matches
         except RemovedDuringReplayError:
+            self.is_rejected = True
             self._output.append(build_request_reject(self._request, TradeRejectReason.HISTORY_REMOVED))
 
     def _find_first_match(self, name: str, end: int) -> Steps[tuple[int, int]]:
@@ -251,6 +255,4 @@ def create_trade_replay(
     if isinstance(request, TradeRequest) and not in_progress:
         return TradeReplay(request, scope, ends, dialect, dates)
     reject_reason = request if isinstance(request, TradeRejectReason) else TradeRejectReason.REPLAY_UNDER_WAY
-    return build_request_reject(
-        TradeRequest(fields[Tag.TRADE_REQUEST_ID], fields[Tag.TRADE_REQUEST_TYPE]), reject_reason
-    )
+    return build_request_reject(identify_request(fields), reject_reason)

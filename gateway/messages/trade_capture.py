@@ -1,4 +1,4 @@
-"""Parses TradeCaptureReportRequest(AD), and builds its acknowledgement (AQ) and TradeCaptureReports(AE)."""
+"""Parses TradeCaptureReportRequest(AD), and builds its acknowledgement (AQ), TradeCaptureReports(AE) and notices."""
 
 from collections.abc import Sequence
 from enum import Enum, unique
@@ -18,6 +18,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
 from ordinal.gateway.fix.reject_reasons import OTHER
 from ordinal.gateway.messages.execution_report import derive_ord_status
+from ordinal.gateway.messages.news import news
 from ordinal.gateway.messages.value_texts import (
     ORDER_TYPE_CODES,
     TIME_TEXTS,
@@ -32,6 +33,9 @@ from ordinal.times import UtcNs
 
 FOREVER: Final = 2**63
 """A time later than that of any record."""
+
+SNAPSHOT, SUBSCRIBE, UNSUBSCRIBE = b"0", b"1", b"2"
+"""The values of SubscriptionRequestType(263). The session layer rejects any other."""
 
 _CRITERIA = frozenset(
     (
@@ -56,12 +60,14 @@ class TradeRejectReason(Enum):
     """A reason for rejecting a request: (TradeRequestResult(749), sentence). The name is the code in Text(58)."""
 
     UNSUPPORTED_TRADE_REQUEST_TYPE = (8, "TradeRequestType(569) must be 0 or 1")
-    NO_SUBSCRIPTION = (OTHER, "SubscriptionRequestType(263) must be 0 or absent; live trades need no subscription")
     UNSUPPORTED_CRITERION = (OTHER, "the supported filters are tags 580 (with 60 or 75), 17, 880 and 55")
     MALFORMED_DATES = (OTHER, "NoDates(580) must be 1 or 2, each with a time in 60 or a date in 75")
     MALFORMED_ID = (OTHER, "ExecID(17) or TrdMatchID(880) is malformed, or both are given")
     REPLAY_UNDER_WAY = (OTHER, "trades are being sent for an earlier request")
     HISTORY_REMOVED = (OTHER, "the venue's history was removed while it was read")
+    DUPLICATE_TRADE_REQUEST_ID = (OTHER, "a subscription has this TradeRequestID(568), and continues; use another ID")
+    UNKNOWN_TRADE_REQUEST_ID = (OTHER, "no subscription since the last Logon has this TradeRequestID(568)")
+    TOO_MANY_SUBSCRIPTIONS = (OTHER, "the session has as many subscriptions as it may; end one with 263=2")
 
     def __init__(self, result: int, sentence: str) -> None:
         self.result = result
@@ -84,6 +90,7 @@ class TradeRequest(NamedTuple):
     cause: int | None = None
     ordinal: int | None = None
     number: int | None = None
+    subscription_type: bytes = SNAPSHOT
 
     def matches(self, fill: Fill | FillAmended) -> bool:
         """Whether a fill, bust or correction from `symbol_partition` matches the filters.
@@ -105,13 +112,19 @@ class TradeRequest(NamedTuple):
         return is_in_period and self.cause is None and self.symbol in (None, settlement.symbol)
 
 
+def identify_request(fields: Fields) -> TradeRequest:
+    """Return what an AQ repeats of an AD that has its required tags, as a request without filters."""
+    subscription_type = fields.get(Tag.SUBSCRIPTION_REQUEST_TYPE, SNAPSHOT)
+    return TradeRequest(
+        fields[Tag.TRADE_REQUEST_ID], fields[Tag.TRADE_REQUEST_TYPE], subscription_type=subscription_type
+    )
+
+
 def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | TradeRejectReason:
     """Parse an AD that has its required tags. Return the request or the reject reason."""
-    request = TradeRequest(fields[Tag.TRADE_REQUEST_ID], fields[Tag.TRADE_REQUEST_TYPE])
+    request = identify_request(fields)
     if request.request_type not in (b"0", b"1"):
         return TradeRejectReason.UNSUPPORTED_TRADE_REQUEST_TYPE
-    if fields.get(Tag.SUBSCRIPTION_REQUEST_TYPE, b"0") != b"0":
-        return TradeRejectReason.NO_SUBSCRIPTION
     # Ignoring a filter would return trades that the client did not request.
     if not (_CRITERIA | HEADER_TAGS).issuperset(fields):
         return TradeRejectReason.UNSUPPORTED_CRITERION
@@ -169,14 +182,35 @@ def build_request_reject(request: TradeRequest, reject_reason: TradeRejectReason
 
 def build_request_ack(request: TradeRequest, trades: int, text: str) -> Message:
     """Build the AQ that precedes `trades` reports. `text` may be empty."""
-    status = _ACCEPTED if trades else _COMPLETED
+    status = _ACCEPTED if trades or request.subscription_type == SUBSCRIBE else _COMPLETED
     return _acknowledgement(request, _SUCCESSFUL, status, trades, text)
+
+
+def build_unsubscribe_ack(request: TradeRequest) -> Message:
+    """Build the AQ that confirms the end of a subscription."""
+    return _acknowledgement(request, _SUCCESSFUL, _COMPLETED, None, "")
+
+
+def is_subscription_ack(msg_type: bytes, body: bytes) -> bool:
+    """Return whether a message of the venue is an AQ that answers a request to start or end a subscription."""
+    return msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK and b"\x01263=" in body
+
+
+def subscription_ended_news(request_id: bytes) -> Message:
+    """Build the News that follows a Logon, for a subscription from before it."""
+    return news("SUBSCRIPTION_ENDED", (request_id.decode("latin-1"),))
+
+
+def period_ended_news(request_id: bytes) -> Message:
+    """Build the News that replaces the first trade after the period of a subscription."""
+    return news("SUBSCRIPTION_PERIOD_ENDED", (request_id.decode("latin-1"),))
 
 
 def _acknowledgement(request: TradeRequest, result: int, status: int, trades: int | None, text: str) -> Message:
     return TRADE_CAPTURE_REPORT_REQUEST_ACK, encode_fields(
         (Tag.TRADE_REQUEST_ID, request.request_id),
         (Tag.TRADE_REQUEST_TYPE, request.request_type),
+        (Tag.SUBSCRIPTION_REQUEST_TYPE, None if request.subscription_type == SNAPSHOT else request.subscription_type),
         (Tag.TOT_NUM_TRADE_REPORTS, trades),
         (Tag.TRADE_REQUEST_RESULT, result),
         (Tag.TRADE_REQUEST_STATUS, status),
@@ -192,10 +226,25 @@ def trade_capture_report(
     is_last: bool,
     dates: TradeDates = UTC_DATES,
 ) -> Message:
-    """Build an AE for a fill, bust or correction. `trades` is the total in the reply.
+    """Build an AE of a snapshot. `trades` is the total in the snapshot."""
+    last = "912=Y\x01" if is_last else ""
+    return _build_report(fill, partition, request, f"748={trades}\x01{last}", "Y", dates)
 
-    The IDs and values equal those in the fill's ExecutionReport.
-    """
+
+def trade_capture_update(fill: Fill | FillAmended, partition: str, request: TradeRequest, dates: TradeDates) -> Message:
+    """Build an AE that follows the snapshot of a subscription. It has UnsolicitedIndicator(325)=Y."""
+    return _build_report(fill, partition, request, "325=Y\x01", "N", dates)
+
+
+def _build_report(
+    fill: Fill | FillAmended,
+    partition: str,
+    request: TradeRequest,
+    reply_fields: str,
+    previously_reported: str,
+    dates: TradeDates,
+) -> Message:
+    """Build an AE for a fill, bust or correction. The IDs and values equal those in its ExecutionReport."""
     attributes, texts, time = fill.attributes, UNIT_TEXTS[fill.units], TIME_TEXTS[fill.transact_time]
     if isinstance(fill, Fill):
         trans_type, exec_type, reference, ord_status = "0", "F", "", derive_ord_status(fill)
@@ -210,12 +259,11 @@ def trade_capture_report(
     trade_id = format_trade_id(partition, trade_cause, fill.trade_number)
     trade_date = dates.format(trade_time)
     avg_px = average_price(fill.notional, fill.cum_qty, fill.units) if fill.cum_qty else "0"
-    last = "912=Y\x01" if is_last else ""
     # FIX 4.4 has no LastLiquidityInd in an AE, so the side's Text(58) carries it.
     return TRADE_CAPTURE_REPORT, (
         f"571={exec_id}\x01487={trans_type}\x01568={request.request_id.decode('latin-1')}\x01"
-        f"150={exec_type}\x01748={trades}\x01{last}{reference}"
-        f"880={trade_id}\x0117={exec_id}\x0139={ord_status}\x01527={trade_id}\x01570=Y\x01"
+        f"150={exec_type}\x01{reply_fields}{reference}"
+        f"880={trade_id}\x0117={exec_id}\x0139={ord_status}\x01527={trade_id}\x01570={previously_reported}\x01"
         f"55={attributes.symbol}\x0138={texts.quantities[attributes.quantity]}\x01"
         f"32={texts.quantities[fill.last_qty]}\x0131={texts.prices[price]}\x0175={trade_date}\x01"
         f"6={avg_px}\x0160={time}\x01"

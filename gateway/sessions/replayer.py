@@ -29,6 +29,7 @@ from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import WireFormat, select_resend_format
 from ordinal.gateway.messages.news import LostRange, history_removed_news, journal_lost_news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
+from ordinal.gateway.messages.trade_capture import is_subscription_ack
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore
@@ -83,6 +84,11 @@ class _ReplayedSession(Protocol):
 def batch_size(unsettled_seq_nums: int) -> int:
     """Return how many new messages a replay may send at once, given the limit `unsettled_seq_nums`."""
     return max(1, min(_RECORDS_PER_BATCH, unsettled_seq_nums // 4))
+
+
+def _is_requeued(run: StoredRun) -> bool:
+    """Return whether a stored message is sent again after a reset. No subscription outlasts one."""
+    return run.msg_type not in _NOT_REQUEUED and not is_subscription_ack(run.msg_type, run.body)
 
 
 class _RemovedMessages:
@@ -225,7 +231,7 @@ class Replayer:
                 return  # another reset extended the range, or the session ended
             if isinstance(run, MissingRun):
                 fix.send_stored(*journal_lost_news(), instant())
-            elif isinstance(run, StoredRun) and run.msg_type not in _NOT_REQUEUED:
+            elif isinstance(run, StoredRun) and _is_requeued(run):
                 fix.send_stored(run.msg_type, POSS_RESEND + run.body.removeprefix(POSS_RESEND), instant())
             else:
                 continue

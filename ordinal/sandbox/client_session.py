@@ -7,15 +7,18 @@ from ordinal.gateway.fix.dictionary.tags import (
     LOGOUT,
     REJECT,
     RESEND_REQUEST,
+    TRADE_CAPTURE_REPORT_REQUEST,
+    TRADE_CAPTURE_REPORT_REQUEST_ACK,
     Tag,
 )
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
+from ordinal.gateway.messages.trade_capture import TradeRejectReason
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.numbers import read_number
 from ordinal.sandbox.wire import Frame
 
 MAX_KEPT_SUBSCRIPTIONS = 5_000
-"""Maximum market data subscriptions of a connection that outlast a reset."""
+"""Maximum subscriptions of a connection that outlast a reset."""
 SUB_ID_TAGS = (Tag.SENDER_SUB_ID, Tag.SENDER_LOCATION_ID, Tag.TARGET_SUB_ID, Tag.TARGET_LOCATION_ID)
 """The header fields of a Logon that tell sessions with the same CompIDs apart."""
 _REPLY_TAGS = (*SUB_ID_TAGS[2:], *SUB_ID_TAGS[:2])
@@ -27,6 +30,9 @@ _MARKET_DATA_REQUEST_REJECT = b"Y"
 _DUPLICATE_ID = b"1"
 """The MDReqRejReason(281) with which the subscription that has the ID continues."""
 _SUBSCRIBE, _UNSUBSCRIBE = b"1", b"2"
+_REQUEST_ID_TAGS = {**REQUEST_ID_TAGS, TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID}
+_TRADE_REQUEST_REJECTED = b"2"
+_DUPLICATE_TRADE_REQUEST_ID = TradeRejectReason.DUPLICATE_TRADE_REQUEST_ID.name.encode()
 
 
 class ClientSession:
@@ -55,10 +61,10 @@ class ClientSession:
             self._subscriptions.clear()
         elif msg_type not in ADMIN_MSG_TYPES:
             self.is_unused = False
-            if tag := REQUEST_ID_TAGS.get(msg_type):
-                self._on_market_data_request((tag, frame.find(tag)), frame)
+            if tag := _REQUEST_ID_TAGS.get(msg_type):
+                self._on_request((tag, frame.find(tag)), frame)
 
-    def _on_market_data_request(self, request_id: Field, frame: Frame) -> None:
+    def _on_request(self, request_id: Field, frame: Frame) -> None:
         kind = frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE)
         if kind == _UNSUBSCRIBE:
             self._subscriptions.pop(request_id, None)
@@ -72,6 +78,8 @@ class ClientSession:
             self.has_logout = True
         elif msg_type == _MARKET_DATA_REQUEST_REJECT and frame.find(Tag.MD_REQ_REJ_REASON) != _DUPLICATE_ID:
             self._subscriptions.pop((Tag.MD_REQ_ID, frame.find(Tag.MD_REQ_ID)), None)
+        elif msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK and _ends_trade_subscription(frame):
+            self._subscriptions.pop((Tag.TRADE_REQUEST_ID, frame.find(Tag.TRADE_REQUEST_ID)), None)
         elif msg_type in (REJECT, BUSINESS_MESSAGE_REJECT):
             number = read_number(frame, Tag.REF_SEQ_NUM)
             self._subscriptions = {key: it for key, it in self._subscriptions.items() if read_number(it) != number}
@@ -92,6 +100,15 @@ class ClientSession:
             limits = (Tag.BEGIN_SEQ_NO, b"%d" % resend_from), (Tag.END_SEQ_NO, b"0")
             frames.insert(1, Frame(self.logon.begin_string, [(Tag.MSG_TYPE, RESEND_REQUEST), *comp_ids, *limits]))
         return [_repeat(frame, number, sending_time) for number, frame in enumerate(frames, 1)]
+
+
+def _ends_trade_subscription(ack: Frame) -> bool:
+    """Return whether a TradeCaptureReportRequestAck(AQ) says that no subscription has its ID."""
+    is_new_reject = (
+        ack.find(Tag.TRADE_REQUEST_STATUS) == _TRADE_REQUEST_REJECTED and ack.find(Tag.POSS_DUP_FLAG) != b"Y"
+    )
+    is_for_subscription = ack.find(Tag.SUBSCRIPTION_REQUEST_TYPE) == _SUBSCRIBE
+    return is_new_reject and is_for_subscription and not ack.find(Tag.TEXT).startswith(_DUPLICATE_TRADE_REQUEST_ID)
 
 
 def _repeat(frame: Frame, number: int, sending_time: bytes) -> Frame:

@@ -165,7 +165,7 @@ class Reset(BookOrders, frozen=True):
     """What a sandbox starts with after a reset. By default that is the rules of its first start, and nothing else.
 
     `instrument` and `session` have tables of a venue's config, for settings that differ from those of a first use.
-    With `keep_sessions`, the clients stay connected, with their sequence numbers and market data subscriptions.
+    With `keep_sessions`, the clients stay connected, with their sequence numbers and subscriptions.
     """
 
     keep_sessions: bool = False

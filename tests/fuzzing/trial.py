@@ -22,6 +22,7 @@ from ordinal.gateway.drop_copy.application_replay import create_application_repl
 from ordinal.gateway.drop_copy.encoder import build_business_reject
 from ordinal.gateway.drop_copy.renderer import AnyReplay
 from ordinal.gateway.drop_copy.trade_replay import HistoryReplay, create_trade_replay
+from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscriptions
 from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.codec.parser import split_fields
@@ -35,6 +36,7 @@ from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.messages.rejects import CODES, GatewayRejectReason
+from ordinal.gateway.messages.value_texts import UTC_DATES
 from ordinal.gateway.messages.venue_session import create_session, wire_format_of
 from ordinal.gateway.order_entry.admission import Throttle, admit
 from ordinal.gateway.order_entry.converter import (
@@ -85,6 +87,7 @@ class Trial:
             wire_format=select_wire_format(version.begin_string, random.choice(tuple(Dialect)).value, None),
         )
         self._throttle = Throttle(LIMITS)
+        self._subscriptions = TradeSubscriptions((), Dialect.STRICT, UTC_DATES)
         self._session_entry = session_set("CL1").session
         self._connection: UnidentifiedConnection | None = None
         self._logon_pending = False
@@ -190,7 +193,9 @@ class Trial:
             self._enter(message, now)
             return
         answer: AnyReplay | Message
-        if message.msg_type == TRADE_CAPTURE_REPORT_REQUEST:
+        if message.msg_type == TRADE_CAPTURE_REPORT_REQUEST and self._subscriptions.is_addressed(message.fields):
+            (answer,) = self._subscriptions.on_request(message.fields, _SCOPE, {})
+        elif message.msg_type == TRADE_CAPTURE_REPORT_REQUEST:
             answer = create_trade_replay(message.fields, _SCOPE, {}, False)
         elif message.msg_type == APPLICATION_MESSAGE_REQUEST:
             answer = create_application_replay(message, _SCOPE, {}, False)

@@ -171,9 +171,9 @@ _OUTBOUND: Final = """
 B News 42 215(216 217) 148* 358 359 33*(58* 354 355)
 j BusinessMessageReject 45 372* 379 380* 58
 r~45 OrderMassCancelReport 37* 1369~5* 11 530* 531* 532 533 55 54 60 58
-AE~45 TradeCaptureReport 571* 487 568 150 748 912 572 880 17 39~4 527 570* 55* 38~4 32* 31* 75* 6 60*
+AE~45 TradeCaptureReport 571* 487 568 150 748 912 325 572 880 17 39~4 527 570* 55* 38~4 32* 31* 75* 6 60*
   552*(54* 37~4* 11~4 1 40~4 12 13 479 58 37~5* 11~5 40~5) 797
-AQ~45 TradeCaptureReportRequestAck 568* 569* 748 749* 750* 58
+AQ~45 TradeCaptureReportRequestAck 568* 569* 263 748 749* 750* 58
 W MarketDataSnapshotFullRefresh 1180~5+ 1181~5+ 262 55* 779~5-* 387~2
   268*(269* 278~5+ 270 271 272 273 277~45 286 346 58 2446~+)
 X MarketDataIncrementalRefresh 1180~5+ 1181~5+ 1350~5+ 262

@@ -127,8 +127,6 @@ def test_trades_are_found_by_time_by_exec_id_and_by_symbol(query: str, trades: l
     ("query", "result", "text_"),
     [
         ("569=2|", 8, "UNSUPPORTED_TRADE_REQUEST_TYPE: TradeRequestType(569) must be 0 or 1"),
-        ("569=0|263=1|", 99,
-         "NO_SUBSCRIPTION: SubscriptionRequestType(263) must be 0 or absent; live trades need no subscription"),
         ("569=1|37=sym-1-41|", 99,
          "UNSUPPORTED_CRITERION: the supported filters are tags 580 (with 60 or 75), 17, 880 and 55"),
         ("569=1|580=1|60=yesterday|", 99,

@@ -275,6 +275,20 @@ async def test_trade_capture_report_has_the_overridden_ids(sandbox: RunningSandb
     assert rows((await copies.fix.until("35=AE|"))[-1:], 37, 17) == ["BRK E1"]
 
 
+async def test_subscription_to_trades_outlasts_a_reset_that_keeps_the_sessions(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"fill"'))
+    copies = Trader(await sandbox.log_on("RISK", "drop_copy"))
+    statuses = []
+    for request in ("S|263=1|37=1", "S|263=1", "S|263=1", "T|263=1", "T|263=2"):
+        await copies.say(f"35=AD|569=0|568={request}")
+        statuses += await copies.read(1, 568, 750)
+    assert statuses == ["S 2", "S 0", "S 2", "T 0", "T 1"]
+    sandbox.call("POST", "/reset", {"keep_sessions": True})
+    assert await copies.read(1, 568, 748, 750) == ["S 0 0"]
+    await client.order()
+    assert rows((await copies.fix.until("35=AE|"))[-1:], 568, 325) == ["S Y"]
+
+
 async def test_drop_copy_in_fix_4_2_is_valid_for_spreads_and_overridden_groups(sandbox: RunningSandbox) -> None:
     copies = await sandbox.log_on("RISK", "drop_copy", "FIX.4.2")
     client = await sandbox.start(rule('{ do = "fill", tags = { 448 = "BRK", 447 = "D", 452 = 1 } }'))
