@@ -11,7 +11,15 @@ from tests.kit.waiting import DEADLINE_S
 
 expect.set_options(timeout=DEADLINE_S * 1000)
 
-FLAGS = ["--disable-gpu", "--disable-quic"]
+_DISABLED_FEATURES = (
+    # Each window would load the address bar's popups, which takes more CPU time than most tests.
+    "WebUIOmniboxPopup,WebUIOmniboxAimPopup,"
+    # Our flag replaces Playwright's. These of its features affect navigation and input, or use the network.
+    "AvoidUnnecessaryBeforeUnloadCheckSync,AvoidCorsURLLoaderRestartOnRedirect,DestroyProfileOnBrowserClose,"
+    "HttpsUpgrades,HttpsFirstBalancedModeAutoEnable,PaintHolding,ThirdPartyStoragePartitioning,"
+    "AimEnabled,LensOverlay,MediaRouter,NetworkTimeServiceQuerying,OptimizationHints,PreconnectToSearch"
+)
+FLAGS = ["--disable-gpu", "--disable-quic", f"--disable-features={_DISABLED_FEATURES}"]
 _NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
 
 

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from playwright.async_api import Locator, Page, Route, WebSocketRoute, async_playwright, expect
+import pytest_asyncio
+from playwright.async_api import Browser, Locator, Page, Route, WebSocketRoute, async_playwright, expect
 
 from ordinal import AsyncClient
 from ordinal.client import Instrument, Participant, Token, connect_admin
@@ -26,7 +27,7 @@ from tests.kit.running_venue import running_venue
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader
 from tests.ordinal.web.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.asyncio(loop_scope="module")]  # the loop of the shared browser
 
 _OPERATOR_TABS = ("members", "trades", "ranking", "news", "commands")
 _SELECTS = ("Settlement", "Access", "Pay")
@@ -67,20 +68,30 @@ def failed_requests() -> list[str]:
     return []
 
 
-@pytest.fixture
-async def page(chromium: str, failed_requests: list[str]) -> AsyncIterator[Page]:
-    """A page that fails the test on a script error, a CSP violation, a dialog or a request to another origin."""
-    problems: list[str] = []
-    origins: set[str] = set()
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def browser(chromium: str) -> AsyncIterator[Browser]:
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=chromium, args=FLAGS)
-        page = await browser.new_page(viewport={"width": 1440, "height": 860})
-        watch_page(page, problems, failed_requests)
-        for event in ("request", "websocket"):
-            page.on(event, lambda request: origins.add(request.url.split("/")[2]))
-        yield page
-        own = page.url.split("/")[2]
+        yield browser
         await browser.close()
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def page(browser: Browser, failed_requests: list[str]) -> AsyncIterator[Page]:
+    """A page that fails the test on a script error, a CSP violation, a dialog or a request to another origin.
+
+    It has its own storage, cache and connections.
+    """
+    problems: list[str] = []
+    origins: set[str] = set()
+    page = await browser.new_page(viewport={"width": 1440, "height": 860})
+    watch_page(page, problems, failed_requests)
+    for event in ("request", "websocket"):
+        page.on(event, lambda request: origins.add(request.url.split("/")[2]))
+    yield page
+    own = page.url.split("/")[2]
+    for context in browser.contexts:
+        await context.close()
     assert (problems, failed_requests, origins) == ([], [], {own})
 
 
@@ -419,7 +430,7 @@ async def test_focus_stays_with_its_order_when_rows_move(page: Page, traded: Tra
     await expect(page.locator(".report")).to_have_text("Canceled: Buy 1 DLTA at 4.70")
 
 
-@pytest.fixture
+@pytest_asyncio.fixture(loop_scope="module")
 async def offers(page: Page, traded: TradedVenue) -> AsyncIterator[Offers]:
     """ACME's view of a new instrument, in which BOLT offers 10 at 740 and 10 at 9,000."""
     symbol = f"JAR{next(_JARS)}"
