@@ -79,8 +79,16 @@ short-tests:
 
 # The cluster tests run alone: three nodes need both cores to keep their timeouts.
 test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX) bytecode
-	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 --ignore tests/cluster
+	@$(MAKE) --no-print-directory --jobs 2 long-tests long-simulations
 	$(BIN)/pytest -m "long and not soak" tests/cluster
+
+.PHONY: long-tests long-simulations
+long-tests:
+	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 --ignore tests/cluster --ignore tests/simulation
+
+# Simulated time has no deadlines, so these use the CPU time that the other tests leave.
+long-simulations:
+	nice $(BIN)/pytest -m "long and not soak" tests/simulation
 
 # A short subset on the newest supported Python, in a venv of its own. The interpreter comes from PATH or conda-forge.
 .PHONY: test-newest test-subset

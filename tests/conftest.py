@@ -59,9 +59,10 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Keep each file's tests on one worker, because they may share a venue.
 
-    The groups of several files take longest and run first, so that no worker is left idle at the end.
+    The longest run first, so that no worker is left idle at the end: the groups of several files, and then the tests
+    of whole processes and of browsers.
     """
-    items.sort(key=lambda item: _find_group(item.path) not in _GROUPS)
+    items.sort(key=lambda item: (_find_group(item.path) not in _GROUPS, not _is_slow(item.path)))
     for item in items:
         item.add_marker(pytest.mark.xdist_group(_find_group(item.path)))
 
@@ -85,6 +86,11 @@ def _find_group(file: Path) -> str:
     return next(groups, str(file))
 
 
+@cache
+def _is_slow(file: Path) -> bool:
+    return file.parent.name == "processes" or "tests.kit.browser" in imports(file)
+
+
 @pytest.fixture(autouse=True, scope="session")
 def fork_commands() -> Iterator[None]:
     """Spare `ordinal` commands and the processes of venues their imports."""
@@ -96,7 +102,7 @@ def fork_commands() -> Iterator[None]:
 def real_starts() -> Iterator[None]:
     """Start every process as in production, in a file that tests how processes start, or what they hold."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("tests.kit.program._server", None)
+        patch.setattr("tests.kit.program._servers", {})
         yield
 
 

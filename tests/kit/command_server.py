@@ -1,5 +1,7 @@
-"""Runs `ordinal` commands in forks of one process, because most commands spend most of their time on imports."""
+"""Runs `ordinal` commands and venues in forks of one process, because imports would take most of their time."""
 
+import atexit
+import gc
 import importlib
 import json
 import os
@@ -9,12 +11,10 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
-
-from ordinal.cli import console_script
-from ordinal.cli.invocation import build_parser
+from typing import IO, Any
 
 _PRELOADED = (
     "ordinal.cli.app",
@@ -22,14 +22,57 @@ _PRELOADED = (
     "aiohttp",
     "ordinal.dropcopy.booking.queries",
     "ordinal.dropcopy.config",
+    "ordinal.exchange.streams.jetstream.client",
+    "ordinal.exchange.streams.jetstream.history",
     "rich.progress",
 )
+_NUMBER_BYTES = 16
+
+
+class Fork:
+    """A running command. It has the methods of Popen that tests use, although it is not their child."""
+
+    def __init__(self, command: Sequence[str], connection: socket.socket) -> None:
+        self._command = command
+        self._connection = connection
+        self.pid = self._receive_number()
+        self.returncode: int | None = None
+
+    def wait(self, timeout: float | None = None) -> int:
+        if self.returncode is None:
+            self._connection.settimeout(timeout)
+            try:
+                self.returncode = self._receive_number()
+            except (TimeoutError, BlockingIOError):
+                raise subprocess.TimeoutExpired(self._command, timeout) from None
+            self._connection.close()
+        return self.returncode
+
+    def poll(self) -> int | None:
+        with suppress(subprocess.TimeoutExpired):
+            self.wait(0)
+        return self.returncode
+
+    def send_signal(self, number: int) -> None:
+        if self.poll() is None:
+            with suppress(ProcessLookupError):  # its exit code is on the way
+                os.kill(self.pid, number)
+
+    def terminate(self) -> None:
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+    def _receive_number(self) -> int:
+        return int(self._connection.recv(_NUMBER_BYTES))
 
 
 class CommandServer:
     """The handle of a server, which starts with the first command. Threads may share it."""
 
-    def __init__(self) -> None:
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._environment = environment
         self._surroundings = _describe_surroundings()
         self._lock = threading.Lock()
         self._requests: socket.socket | None = None
@@ -41,17 +84,11 @@ class CommandServer:
 
     def run(self, command: Sequence[str], stdin: str, cwd: Path, timeout_s: int) -> subprocess.CompletedProcess[str]:
         """Run a command, like `subprocess.run` with captured text."""
-        request = json.dumps([[os.fspath(word) for word in command], str(cwd.absolute()), timeout_s]).encode()
         with ExitStack() as stack:
             source, *outputs = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(3))
             source.write(stdin)
             source.seek(0)
-            ours, theirs = map(stack.enter_context, socket.socketpair())
-            socket.send_fds(self._connect(), [b"!"], [it.fileno() for it in (theirs, source, *outputs)])
-            theirs.close()
-            ours.sendall(request)
-            ours.shutdown(socket.SHUT_WR)
-            exit_code = int(ours.recv(16))
+            exit_code = self._fork(command, [source, *outputs], cwd, timeout_s, is_venue=False).wait()
             for output in outputs:
                 output.seek(0)
             stdout, stderr = (output.read() for output in outputs)
@@ -59,9 +96,25 @@ class CommandServer:
             raise subprocess.TimeoutExpired(command, timeout_s, stdout, stderr)
         return subprocess.CompletedProcess(command, exit_code, stdout, stderr)
 
+    def start_venue(self, command: Sequence[str], stdout: IO[bytes], stderr: IO[bytes]) -> Fork:
+        """Start a supervisor whose processes are forks too, as with `forked_venue`."""
+        with Path(os.devnull).open("rb") as stdin:
+            return self._fork(command, [stdin, stdout, stderr], Path.cwd(), timeout_s=0, is_venue=True)
+
     def close(self) -> None:
         """Stop the server."""
         self._stack.close()
+
+    def _fork(
+        self, command: Sequence[str], streams: Sequence[IO[Any]], cwd: Path, timeout_s: int, is_venue: bool
+    ) -> Fork:
+        ours, theirs = socket.socketpair()
+        with theirs:
+            socket.send_fds(self._connect(), [b"!"], [it.fileno() for it in (theirs, *streams)])
+        request = [[os.fspath(word) for word in command], str(cwd.absolute()), timeout_s, is_venue]
+        ours.sendall(json.dumps(request).encode())
+        ours.shutdown(socket.SHUT_WR)
+        return Fork(command, ours)
 
     def _connect(self) -> socket.socket:
         with self._lock:
@@ -70,7 +123,8 @@ class CommandServer:
                 with theirs:
                     command = [sys.executable, "-P", __file__, str(theirs.fileno())]
                     streams = dict.fromkeys(("stdin", "stdout"), subprocess.DEVNULL)
-                    self._stack.enter_context(subprocess.Popen(command, pass_fds=[theirs.fileno()], **streams))
+                    server = subprocess.Popen(command, pass_fds=[theirs.fileno()], env=self._environment, **streams)
+                    self._stack.enter_context(server)
                 self._requests = self._stack.enter_context(ours)
             return self._requests
 
@@ -94,23 +148,58 @@ def _wait_for_request(requests: socket.socket) -> list[int]:
     sys.exit()
 
 
-def _prepare_command(connection_descriptor: int, *standard_streams: int) -> None:
-    """Read a request, and fork again. The child returns to run the command, and the parent reports its exit code."""
+def _prepare_command(connection_descriptor: int, *standard_streams: int) -> bool:
+    """Read a request, and fork again. The parent reports the pid and the exit code.
+
+    The child returns to run the command, with whether that is a venue.
+    """
     with socket.socket(fileno=connection_descriptor) as connection, connection.makefile() as request:
-        sys.argv, directory, timeout_s = json.load(request)
+        sys.argv, directory, timeout_s, is_venue = json.load(request)
         if pid := os.fork():
-            connection.sendall(b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+            connection.sendall(b"%*d" % (_NUMBER_BYTES, pid))
+            connection.sendall(b"%*d" % (_NUMBER_BYTES, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])))
             os._exit(0)
     for target, descriptor in enumerate(standard_streams):
         os.dup2(descriptor, target)
         os.close(descriptor)
     os.chdir(directory)
     signal.alarm(timeout_s)
+    return is_venue
+
+
+def _serve(requests: socket.socket) -> None:
+    """Import the program, which may be an earlier release, and run each request in a fork."""
+    exit_code: object = "unknown"
+
+    @atexit.register  # the first to be registered runs last
+    def skip_teardown() -> None:
+        """Exit without freeing the modules, for which a fork would copy most of its memory."""
+        if isinstance(exit_code, int):
+            sys.stdout.flush()
+            sys.stderr.flush()
+            os._exit(exit_code)
+
+    gc.disable()
+    sys.path.append(str(Path(__file__).parents[2]))
+    forked_venue = importlib.import_module("tests.kit.forked_venue")
+    sys.path.pop()
+    forked_venue.import_services()
+    for module in _PRELOADED:
+        importlib.import_module(module)
+    with suppress(AttributeError):  # release 1.0 builds the parser for each command
+        sys.modules["ordinal.cli.invocation"].build_parser(sys.modules["ordinal.cli.app"].app)
+    console_script = importlib.import_module("ordinal.cli.console_script")
+    gc.freeze()
+    gc.enable()
+    try:
+        if _prepare_command(*_wait_for_request(requests)):
+            forked_venue.run_supervisor()
+        else:
+            console_script.main()
+    except SystemExit as request:
+        exit_code = request.code or 0
+        raise
 
 
 if __name__ == "__main__":
-    for module in _PRELOADED:
-        importlib.import_module(module)
-    build_parser(sys.modules["ordinal.cli.app"].app)
-    _prepare_command(*_wait_for_request(socket.socket(fileno=int(sys.argv[1]))))
-    console_script.main()
+    _serve(socket.socket(fileno=int(sys.argv[1])))

@@ -2,7 +2,7 @@
 
 This program imports every service, and forks idle spares before it becomes the supervisor. When the supervisor starts
 a process for the first time, a spare takes its place. A spare is a real child, so the supervisor watches, signals and
-reaps it as usual. A restart runs the real command.
+reaps it as usual. A restart runs the real command. The command server does the same without the imports.
 """
 
 import gc
@@ -22,11 +22,10 @@ _COMMAND_LINE = "ordinal.cli.console_script"
 _ENTRY_MODULES = (_COMMAND_LINE, "ordinal.supervisor.host", "ordinal.fix_tools.bots.run_bots", "ordinal.game.server")
 _PRELOADED = (
     "ordinal.cli.venue_command",
-    "ordinal.supervisor.host",
-    "ordinal.exchange.hosting.run_sequencer",
-    "ordinal.exchange.hosting.run_decoders",
-    "ordinal.gateway.run_gateway",
-    "ordinal.web.run_monitor",
+    "ordinal.exchange.ledger.risk",
+    "ordinal.exchange.ledger.transactor.transactor",
+    "ordinal.exchange.market_data.decoder",
+    "ordinal.exchange.matching.matcher",
 )
 
 
@@ -58,7 +57,13 @@ class Spare:
         self.send_signal(signal.SIGKILL)
 
 
-def _run_supervisor() -> None:
+def import_services() -> None:
+    """Import what the processes of a venue need, in this release or an earlier one."""
+    for module in (*_PRELOADED, *importlib.import_module("ordinal.supervisor.host")._BODIES.values()):
+        importlib.import_module(module)
+
+
+def run_supervisor() -> None:
     """Fork the spares, and run the command line in this process."""
     spares: list[Spare] = []
     for _ in range(_SPARES):
@@ -104,7 +109,7 @@ def _run_spare(reader: int) -> None:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     if sys.argv[0] == _COMMAND_LINE:  # a node of `run-cluster`, which is a supervisor itself
         importlib.import_module("ordinal.exchange.hosting.termination").exit_with_supervisor()
-        _run_supervisor()
+        run_supervisor()
     sys.modules.pop(sys.argv[0], None)  # runpy warns about a module that has been imported
     runpy.run_module(sys.argv[0], run_name="__main__")
     sys.exit()
@@ -112,8 +117,7 @@ def _run_spare(reader: int) -> None:
 
 if __name__ == "__main__":
     gc.disable()
-    for module in _PRELOADED:
-        importlib.import_module(module)
+    import_services()
     gc.freeze()
     gc.enable()
-    _run_supervisor()
+    run_supervisor()

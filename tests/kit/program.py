@@ -14,7 +14,8 @@ from tests.kit.waiting import DEADLINE_S
 from tests.tidy.sources import PACKAGES, ROOT
 
 ORDINAL = str(Path(sys.executable).with_name("ordinal"))
-_server: CommandServer | None = None
+_servers: dict[Path | None, CommandServer] = {}
+"""The command server of each checkout that has one."""
 
 
 def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
@@ -37,17 +38,25 @@ def environment(sources: Path | None) -> dict[str, str]:
 
 
 @contextmanager
-def forked_commands() -> Iterator[None]:
-    """Let `ordinal` fork a process that has imported the program. Benchmarks measure real starts instead."""
-    global _server  # noqa: PLW0603 - one server for each test process
-    with closing(CommandServer()) as _server:
+def forked_commands(sources: Path | None = None) -> Iterator[None]:
+    """Let `ordinal` and venues fork a process that has imported `sources`. Benchmarks measure real starts instead."""
+    with closing(CommandServer(environment(sources))) as _servers[sources]:
         yield
-    _server = None
+    del _servers[sources]
 
 
-def select_venue_program() -> Sequence[str]:
-    """Return the `ordinal` that starts a venue. Where commands are forks, so are the venue's processes."""
-    if _server is None:
+def find_command_server(sources: Path | None) -> CommandServer | None:
+    """Return the server that can run a command of `sources` now, if there is one."""
+    server = _servers.get(sources)
+    return server if server is not None and server.is_usable() else None
+
+
+def select_venue_program(sources: Path | None = None) -> Sequence[str]:
+    """Return the `ordinal` for a venue without a command server. Where commands are forks, so are its processes.
+
+    A link to `sources` may move to another release. Forks would then hide a module that a process imports too late.
+    """
+    if not _servers or (sources is not None and sources.is_symlink()):
         return (ORDINAL,)
     return sys.executable, "-P", str(Path(__file__).with_name("forked_venue.py"))
 
@@ -56,8 +65,8 @@ def ordinal(
     *arguments: str, stdin: str | None = None, sources: Path | None = None, cwd: Path | None = None
 ) -> subprocess.CompletedProcess[str]:
     """Run `ordinal` to completion."""
-    if _server is not None and _server.is_usable() and sources is None:
-        return _server.run([ORDINAL, *arguments], stdin or "", cwd or Path.cwd(), DEADLINE_S)
+    if server := find_command_server(sources):
+        return server.run([ORDINAL, *arguments], stdin or "", cwd or Path.cwd(), DEADLINE_S)
     return subprocess.run(
         [ORDINAL, *arguments], input=stdin, capture_output=True, text=True, timeout=DEADLINE_S, check=False,
         env=environment(sources), cwd=cwd,

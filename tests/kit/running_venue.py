@@ -34,7 +34,7 @@ from tests.kit.ports import (
     PORT_OFFSETS,
     free_port_base,
 )
-from tests.kit.program import environment, ordinal, select_venue_program
+from tests.kit.program import environment, find_command_server, ordinal, select_venue_program
 from tests.kit.servers import check_server_allowed
 from tests.kit.waiting import DEADLINE_S, POLL_S, wait_until
 
@@ -79,18 +79,21 @@ class RunningVenue:
         self.ledger_url = f"http://{HOST}:{self.port_base + LEDGER_OFFSET}"
         self.log = log or data.with_name(f"{data.name}.log")
         self._output = self.log.with_suffix(".out")
-        program = program or select_venue_program()
-        command = [*program, "run-cluster" if is_cluster else subcommand, str(config), *options]
-        command += ["--data", str(data), "--port-base", str(self.port_base)]
+        arguments = ["run-cluster" if is_cluster else subcommand, str(config), *options]
+        arguments += ["--data", str(data), "--port-base", str(self.port_base)]
+        server = None if program or detached else find_command_server(sources)
         with self._output.open("wb") as stdout, self.log.open("ab") as stderr:
-            self.process = subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=stdout,
-                stderr=stderr,
-                env=environment(sources),
-                start_new_session=detached,
-            )
+            if server is not None:
+                self.process = server.start_venue(["ordinal", *arguments], stdout, stderr)
+            else:
+                self.process = subprocess.Popen(
+                    [*(program or select_venue_program(sources)), *arguments],
+                    stdin=subprocess.DEVNULL,
+                    stdout=stdout,
+                    stderr=stderr,
+                    env=environment(sources),
+                    start_new_session=detached,
+                )
 
     def __enter__(self) -> Self:
         return self

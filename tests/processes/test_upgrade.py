@@ -10,6 +10,7 @@ import shlex
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -20,14 +21,14 @@ import pytest
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
-from tests.kit.program import environment, ordinal
+from tests.kit.program import environment, forked_commands, ordinal
 from tests.kit.running_venue import RunningVenue, call, records, running_venue
 from tests.kit.waiting import wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
 from tests.processes.upgrade_members import FLOW_INSTRUMENTS, check_books, start_ingestion, trading
 from tests.tidy.sources import ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.usefixtures("real_starts")]
+pytestmark = pytest.mark.long
 
 RELEASE_1_0_0 = "00a2e504d79c65744214fe150d4f9b2d02c81896"
 GUIDE = Guide("docs/venue/upgrade.md")
@@ -51,7 +52,7 @@ WITHDRAWAL = {
 
 
 @pytest.fixture(scope="module")
-def old_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def old_release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Return a directory with the sources and configs of release 1.0.0."""
     directory = tmp_path_factory.mktemp("release")
     command = ["git", "-C", str(ROOT), "archive", RELEASE_1_0_0, "config", "exchange", "gateway", "ordinal"]
@@ -63,7 +64,8 @@ def old_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     compileall.compile_dir(directory, quiet=1)  # once instead of in every process
     probe = [sys.executable, "-P", "-c", "from ordinal.exchange.matching import matcher; print(matcher.VERSION)"]
     assert subprocess.check_output(probe, env=environment(directory), text=True) == "11\n"
-    return directory
+    with forked_commands(directory):
+        yield directory
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:

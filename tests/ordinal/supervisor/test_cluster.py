@@ -15,7 +15,7 @@ from ordinal.supervisor.nats_server import write_server_config
 from tests.kit.configs import CLUSTER, write_cluster
 from tests.kit.nats_cluster import running_server
 from tests.kit.ports import CLUSTER_PORT_OFFSETS, free_port_base
-from tests.kit.program import ORDINAL, ordinal
+from tests.kit.program import ordinal, select_venue_program
 from tests.kit.running_venue import running_venue, wait_until_healthy
 from tests.kit.waiting import DEADLINE_S
 
@@ -102,7 +102,8 @@ def test_node_with_another_secret_is_rejected(tmp_path: Path) -> None:
 @contextmanager
 def running_node(base: int, node: str, data: Path, config: Path = CLUSTER) -> Iterator[None]:
     """Run a node from when it is open, and check that it stops cleanly."""
-    command = [ORDINAL, "run", str(config), "--node", node, "--data", str(data / node), "--port-base", str(base)]
+    command = [*select_venue_program(), "run", str(config), "--node", node]
+    command += ["--data", str(data / node), "--port-base", str(base)]
     log = data / f"{node}.log"
     with (
         log.open("a") as errors,
