@@ -13,6 +13,7 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels
+from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.times import DAY_NS
 from tests.gateway.drop_copy.copies import as_resent, report, trade
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries, validate_frame
@@ -229,6 +230,18 @@ async def test_updates_wait_for_a_lagging_journal() -> None:
         await acme.order("A1", "buy 20 ALFA 9.90")
         assert len(await read_captures(client, 200)) == 200
         assert 50 < max(unsettled) <= 100
+
+
+async def test_update_that_finds_no_room_is_sent_although_the_session_stays_live(
+    running: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Output that waits for the journal can use up the room without suspending live delivery."""
+    acme, bolt, client = [await running.logged_on(name) for name in ("ACME-1", "BOLT-1", "ACME-DC")]
+    await ask(client, "263=1|")
+    await until(lambda: running.is_live("ACME-DC"))
+    monkeypatch.setattr(OwnedSession, "room_bytes", 0)
+    await trade(running, acme, bolt, 2)
+    assert sorted(values(select(await read_rest(running, client)), 11)) == ["A0", "A1"]
 
 
 async def test_resend_repeats_the_updates_and_the_subscription_continues(running: Venue) -> None:
