@@ -134,9 +134,10 @@ services:
     restart: unless-stopped
     ports: ["127.0.0.1:9090:9090"]
     volumes:
-      - ./config/monitoring/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./config/monitoring/compose/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ./config/monitoring/alerts.yml:/etc/prometheus/alerts.yml:ro
       - ./config/monitoring/compose/targets.yml:/etc/prometheus/targets.yml:ro
+      - ./config/monitoring/compose/dropcopy-targets.yml:/etc/prometheus/dropcopy-targets.yml:ro
       - prometheus:/prometheus
     healthcheck: {<<: *probe, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:9090/-/ready"]}
 

@@ -60,7 +60,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Keep each file's tests on one worker, because they may share a venue.
 
     The longest run first, so that no worker is left idle at the end: the groups of several files, and then the tests
-    of whole processes and of browsers.
+    of whole processes, of alerts and of browsers.
     """
     items.sort(key=lambda item: (_find_group(item.path) not in _GROUPS, not _is_slow(item.path)))
     for item in items:
@@ -88,7 +88,7 @@ def _find_group(file: Path) -> str:
 
 @cache
 def _is_slow(file: Path) -> bool:
-    return file.parent.name == "processes" or "tests.kit.browser" in imports(file)
+    return file.parent.name == "processes" or file.name == "test_prometheus.py" or "tests.kit.browser" in imports(file)
 
 
 @pytest.fixture(autouse=True, scope="session")

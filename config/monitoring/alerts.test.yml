@@ -9,6 +9,8 @@ tests:
         values: '1 0x5'
       - series: 'up{job="ordinal",instance="m2"}'
         values: '1 1 1 0x3'
+      - series: 'ordinal_health{job="ordinal",instance="m2",status="ok"}'
+        values: '1 1 1 stale'
       - series: 'up{job="other",instance="x"}'
         values: '0x6'
     alert_rule_test:
@@ -20,6 +22,56 @@ tests:
             exp_annotations:
               summary: "No monitor of ordinal can be scraped."
               runbook: docs/venue/monitoring.md#ordinalmonitordown
+
+  - name: an empty target file alerts
+    interval: 1m
+    input_series:
+      - series: 'up{job="other",instance="x"}'
+        values: '1x3'
+    alert_rule_test:
+      - alertname: OrdinalMonitorDown
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: critical}
+            exp_annotations:
+              summary: "No monitor of ordinal can be scraped."
+              runbook: docs/venue/monitoring.md#ordinalmonitordown
+
+  - name: a target that is no monitor alerts
+    interval: 1m
+    input_series:
+      - series: 'up{job="ordinal",instance="x"}'
+        values: '1x3'
+    alert_rule_test:
+      - alertname: OrdinalMonitorDown
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: critical}
+            exp_annotations:
+              summary: "No monitor of ordinal can be scraped."
+              runbook: docs/venue/monitoring.md#ordinalmonitordown
+      - {alertname: OrdinalMonitorMissing, eval_time: 3m, exp_alerts: []}
+
+  - name: one dead monitor of a cluster is a warning
+    interval: 1m
+    input_series:
+      - series: 'up{job="ordinal",instance="m1"}'
+        values: '1 0x5'
+      - series: 'ordinal_health{job="ordinal",instance="m1",status="ok"}'
+        values: '1 stale'
+      - series: 'up{job="ordinal",instance="m2"}'
+        values: '1x6'
+      - series: 'ordinal_health{job="ordinal",instance="m2",status="ok"}'
+        values: '1x6'
+    alert_rule_test:
+      - {alertname: OrdinalMonitorMissing, eval_time: 2m, exp_alerts: []}
+      - alertname: OrdinalMonitorMissing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: ordinal, instance: m1, severity: warning}
+            exp_annotations:
+              summary: "The monitor at m1 cannot be scraped."
+              runbook: docs/venue/monitoring.md#ordinalmonitormissing
 
   - name: a node in a minority does not fail the venue
     interval: 1m
@@ -47,6 +99,39 @@ tests:
       - {alertname: OrdinalDegraded, eval_time: 3m, exp_alerts: []}
       - alertname: OrdinalDegraded
         eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: warning}
+            exp_annotations:
+              summary: "The health of ordinal is degraded."
+              runbook: docs/venue/monitoring.md#ordinaldegraded
+
+  - name: one failed monitor is a degradation, until all have failed
+    interval: 1m
+    input_series:
+      - series: 'ordinal_health{job="ordinal",instance="m1",status="failed"}'
+        values: '1x6'
+      - series: 'ordinal_health{job="ordinal",instance="m2",status="failed"}'
+        values: '0 0 0 1x3'
+    alert_rule_test:
+      - alertname: OrdinalDegraded
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: warning}
+            exp_annotations:
+              summary: "The health of ordinal is degraded."
+              runbook: docs/venue/monitoring.md#ordinaldegraded
+      - {alertname: OrdinalDegraded, eval_time: 5m, exp_alerts: []}
+
+  - name: health that alternates between failed and degraded alerts
+    interval: 30s
+    input_series:
+      - series: 'ordinal_health{job="ordinal",instance="m",status="failed"}'
+        values: '0 1 0 1 0'
+      - series: 'ordinal_health{job="ordinal",instance="m",status="degraded"}'
+        values: '1 0 1 0 1'
+    alert_rule_test:
+      - alertname: OrdinalDegraded
+        eval_time: 2m
         exp_alerts:
           - exp_labels: {job: ordinal, severity: warning}
             exp_annotations:
@@ -333,3 +418,100 @@ tests:
             exp_annotations:
               summary: "The ledger has raised a clearing alert: overdraft."
               runbook: docs/venue/monitoring.md#ordinalclearingalert
+
+  - name: a clearing alert from a long outage counts
+    interval: 1m
+    input_series:
+      - series: 'ordinal_ledger_alerts_total{job="ordinal",instance="m",process="ledger",reason="overdraft"}'
+        values: '7 stale _x28 8x20'
+    alert_rule_test:
+      - {alertname: OrdinalClearingAlert, eval_time: 29m, exp_alerts: []}
+      - alertname: OrdinalClearingAlert
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {job: ordinal, reason: overdraft, severity: warning}
+            exp_annotations:
+              summary: "The ledger has raised a clearing alert: overdraft."
+              runbook: docs/venue/monitoring.md#ordinalclearingalert
+      - {alertname: OrdinalClearingAlert, eval_time: 46m, exp_alerts: []}
+
+  - name: only the demo's ingester may never have answered
+    interval: 1m
+    input_series:
+      - series: 'up{job="dropcopy",instance="never"}'
+        values: '0x5'
+      - series: 'up{job="dropcopy",instance="other-program"}'
+        values: '1x5'
+      - series: 'up{job="dropcopy",instance="running"}'
+        values: '1x5'
+      - series: 'ordinal_dropcopy_ready{job="dropcopy",instance="running"}'
+        values: '1x5'
+      - series: 'up{job="dropcopy",instance="unused",demo="true"}'
+        values: '0x5'
+      - series: 'up{job="dropcopy",instance="killed",demo="true"}'
+        values: '1 0x4'
+      - series: 'ordinal_dropcopy_ready{job="dropcopy",instance="killed",demo="true"}'
+        values: '1 stale'
+    alert_rule_test:
+      - {alertname: OrdinalIngesterDown, eval_time: 0m, exp_alerts: []}
+      - alertname: OrdinalIngesterDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: dropcopy, instance: killed, demo: "true", severity: critical}
+            exp_annotations:
+              summary: "The drop-copy ingester at killed cannot be scraped."
+              runbook: docs/venue/monitoring.md#ordinalingesterdown
+          - exp_labels: {job: dropcopy, instance: never, severity: critical}
+            exp_annotations:
+              summary: "The drop-copy ingester at never cannot be scraped."
+              runbook: docs/venue/monitoring.md#ordinalingesterdown
+          - exp_labels: {job: dropcopy, instance: other-program, severity: critical}
+            exp_annotations:
+              summary: "The drop-copy ingester at other-program cannot be scraped."
+              runbook: docs/venue/monitoring.md#ordinalingesterdown
+
+  - name: a gate that stays closed alerts
+    interval: 1m
+    input_series:
+      - series: 'ordinal_dropcopy_ready{job="dropcopy",instance="closed"}'
+        values: '1 0x3'
+      - series: 'ordinal_dropcopy_ready{job="dropcopy",instance="crashing"}'
+        values: '1 0 stale 0'
+      - series: 'ordinal_dropcopy_ready{job="dropcopy",instance="restarted"}'
+        values: '1 0 1 1'
+    alert_rule_test:
+      - {alertname: OrdinalIngesterGateClosed, eval_time: 1m, exp_alerts: []}
+      - alertname: OrdinalIngesterGateClosed
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: dropcopy, instance: closed, severity: critical}
+            exp_annotations:
+              summary: "The order gate of the ingester at closed is closed: its books may lack fills."
+              runbook: docs/venue/monitoring.md#ordinalingestergateclosed
+          - exp_labels: {job: dropcopy, instance: crashing, severity: critical}
+            exp_annotations:
+              summary: "The order gate of the ingester at crashing is closed: its books may lack fills."
+              runbook: docs/venue/monitoring.md#ordinalingestergateclosed
+
+  - name: a fault names its cause, and not its consequence
+    interval: 1m
+    input_series:
+      - series: 'ordinal_dropcopy_problem{job="dropcopy",instance="i",check="source",code="STALE"}'
+        values: '1x3'
+      - series: 'ordinal_dropcopy_problem{job="dropcopy",instance="i",check="trades",code="STALE"}'
+        values: '1x3'
+      - series: 'ordinal_dropcopy_problem{job="dropcopy",instance="i",check="reporting",code="REPORTING_WRITE_FAILED"}'
+        values: '1x3'
+    alert_rule_test:
+      - {alertname: OrdinalIngesterFault, eval_time: 0m, exp_alerts: []}
+      - alertname: OrdinalIngesterFault
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: dropcopy, instance: i, check: source, code: STALE, severity: warning}
+            exp_annotations:
+              summary: "The check source of the ingester at i reports STALE."
+              runbook: docs/venue/monitoring.md#ordinalingesterfault
+          - exp_labels: {job: dropcopy, instance: i, check: reporting, code: REPORTING_WRITE_FAILED, severity: warning}
+            exp_annotations:
+              summary: "The check reporting of the ingester at i reports REPORTING_WRITE_FAILED."
+              runbook: docs/venue/monitoring.md#ordinalingesterfault

@@ -1,16 +1,27 @@
-# Alert rules for a venue. Adjust the thresholds to yours, and check the result with
+# Alert rules for a venue and for drop-copy ingesters. Adjust the thresholds to yours, and check the result with
 #   promtool test rules alerts.test.yml
 # Every monitor of a cluster exports the whole venue, so the rules combine instances with max or min, never with sum.
 groups:
   - name: ordinal
     rules:
+      # A target that answers need not be a monitor, and a job without targets has no `up`.
       - alert: OrdinalMonitorDown
-        expr: max by (job) (up{job=~"ordinal.*"}) == 0
+        expr: |
+          max by (job) (up{job=~"ordinal.*"}) unless on (job) ordinal_health
+          or label_replace(absent(up{job=~"ordinal.*"}), "job", "ordinal", "", "")
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No monitor of {{ $labels.job }} can be scraped."
           runbook: docs/venue/monitoring.md#ordinalmonitordown
+
+      - alert: OrdinalMonitorMissing
+        expr: (up{job=~"ordinal.*"} unless on (job, instance) ordinal_health) and on (job) ordinal_health
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The monitor at {{ $labels.instance }} cannot be scraped."
+          runbook: docs/venue/monitoring.md#ordinalmonitormissing
 
       - alert: OrdinalFailed
         expr: min by (job) (ordinal_health{status="failed"}) == 1
@@ -20,8 +31,11 @@ groups:
           summary: "The health of {{ $labels.job }} is failed."
           runbook: docs/venue/monitoring.md#ordinalfailed
 
+      # This also covers `failed` on only some monitors, and health that alternates between `failed` and `degraded`.
       - alert: OrdinalDegraded
-        expr: max by (job) (ordinal_health{status="degraded"}) == 1
+        expr: |
+          max by (job) (ordinal_health{status!="ok"}) == 1
+          unless on (job) ALERTS{alertname="OrdinalFailed", alertstate="firing"}
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -148,9 +162,44 @@ groups:
           summary: "{{ or $labels.session \"A FIX client\" }} has rejected a report, and so may lack a fill."
           runbook: docs/venue/monitoring.md#ordinalreportsrejected
 
+      # The second part finds what was raised while the ledger service or the monitor was down for longer than 15m.
       - alert: OrdinalClearingAlert
-        expr: max by (job, reason) (increase(ordinal_ledger_alerts_total[15m])) > 0
+        expr: |
+          max by (job, reason) (increase(ordinal_ledger_alerts_total[15m])) > 0
+          or max by (job, reason) (ordinal_ledger_alerts_total)
+            > max by (job, reason) (last_over_time(ordinal_ledger_alerts_total[1d] offset 15m))
         labels: {severity: warning}
         annotations:
           summary: "The ledger has raised a clearing alert: {{ $labels.reason }}."
           runbook: docs/venue/monitoring.md#ordinalclearingalert
+
+  # A member who runs no venue needs only this group.
+  - name: dropcopy
+    rules:
+      - alert: OrdinalIngesterDown
+        expr: |
+          (up{job=~"dropcopy.*", demo=""} or max_over_time(up{job=~"dropcopy.*", demo!=""}[1d]) == 1)
+          unless on (job, instance) ordinal_dropcopy_ready
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The drop-copy ingester at {{ $labels.instance }} cannot be scraped."
+          runbook: docs/venue/monitoring.md#ordinalingesterdown
+
+      # With last_over_time, an ingester that keeps crashing does not restart the wait.
+      - alert: OrdinalIngesterGateClosed
+        expr: last_over_time(ordinal_dropcopy_ready[1m]) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The order gate of the ingester at {{ $labels.instance }} is closed: its books may lack fills."
+          runbook: docs/venue/monitoring.md#ordinalingestergateclosed
+
+      # Every fault of the source also makes the consumers STALE, which would only repeat it.
+      - alert: OrdinalIngesterFault
+        expr: ordinal_dropcopy_problem{check="source"} or ordinal_dropcopy_problem{code!="STALE"}
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The check {{ $labels.check }} of the ingester at {{ $labels.instance }} reports {{ $labels.code }}."
+          runbook: docs/venue/monitoring.md#ordinalingesterfault

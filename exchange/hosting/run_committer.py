@@ -3,6 +3,8 @@
 from errno import ENOSPC
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from ordinal.api.tasks import spawn
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service, exit_code_for
@@ -29,8 +31,9 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
             await service.wait_for_free_space(disk, Path(entry.directory), limits.log_free_bytes)
         return exit_code_for(error)
     server = await listen_unix(lambda: LeaderConnection(follower), Path(entry.unix_path))
-    service.report(follower.status)
-    scrubbing = spawn(Scrubber(lambda: follower.log.reader, limits.scrub_bytes_per_s).run())
+    scrubber = Scrubber(lambda: follower.log.reader, limits.scrub_bytes_per_s)
+    scrubbing = spawn(scrubber.run())
+    service.report(lambda: replace(follower.status(), scrub_failure=scrubber.failure))
     try:
         await service.wait([follower.failed])
     except OSError as error:

@@ -71,8 +71,9 @@ async def run_sequencer(
         memory.listen(lambda: Peer(sequencer))
     retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, sequencer.now)
     retaining = spawn(retainer.run())
-    scrubbing = spawn(Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s).run())
-    service.report(lambda: replace(sequencer.status(), retention=retainer.status()))
+    scrubber = Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s)
+    scrubbing = spawn(scrubber.run())
+    service.report(lambda: replace(sequencer.status(), retention=retainer.status(), scrub_failure=scrubber.failure))
     await asyncio.wait((service.stop_requested, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
     if memory is not None:
         memory.close()

@@ -115,6 +115,8 @@ class SequencerStatus(ProcessStatus, tag="sequencer"):
     rejected_requests: int
     connections: int
     retention: RetentionStatus | None = None
+    scrub_failure: str = ""
+    """Why the background verification of the log has stopped. Empty while it runs."""
 
 
 class ReplicationStatus(Struct):
@@ -174,6 +176,8 @@ class CommitterStatus(ProcessStatus, tag="committer"):
 
     damage: list[str]
     follower: FollowerStatus
+    scrub_failure: str = ""
+    """Why the background verification of the log has stopped. Empty while it runs."""
 
 
 # --- decoders, clocks and auditors

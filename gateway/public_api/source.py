@@ -44,6 +44,8 @@ class MarketDataSource:
         self._tapes = ChildQueries("ordinal.gateway.public_api.run_tape_query", config.path, 1, TAPE_QUERY_TIMEOUT_MS)
         self._feed: MarketDataFeed | None = None
         self._reason = _LOADING
+        self.failure = ""
+        """Why the feed has failed, until it is loaded again."""
         self.listeners: list[Listener] = []
         self.on_interrupted: list[Callable[[], None]] = []
         self.run_suffix = ""
@@ -97,6 +99,7 @@ class MarketDataSource:
                     retry_s=delay_s,
                     exc_info=is_unexpected(error),
                 )
+                self.failure = kind_and_reason(error)
                 self._reason = "the market data feed has failed and is restarting; retry later, or see the venue's log"
             await asyncio.sleep(delay_s)
             delay_s = min(2 * delay_s, _MAX_RETRY_S)
@@ -122,7 +125,7 @@ class MarketDataSource:
     async def _follow(self, feed: MarketDataFeed) -> None:
         """Load the feed, and offer it until cancelled."""
         await feed.follow(self._config.market_data_partitions)
-        self._feed = feed
+        self._feed, self.failure = feed, ""
         await asyncio.Future()
 
     def _forward(self, updates: Mapping[str, InstrumentUpdate]) -> None:

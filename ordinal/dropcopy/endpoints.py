@@ -17,7 +17,7 @@ from ordinal.api.errors import ApiError
 from ordinal.dropcopy.config import Address, DropCopyConfig, Monitoring
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
-from ordinal.dropcopy.health import Facts, IngestionHealth, assess_health, read_facts, report_outage
+from ordinal.dropcopy.health import ConsumerFacts, Facts, IngestionHealth, assess_health, read_facts, report_outage
 from ordinal.gateway.http.connections import error_response
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
@@ -131,7 +131,7 @@ def render_metrics(health: IngestionHealth) -> bytes:
             if value is not None:
                 gauge.labels(key).set(value)
 
-    checks, consumers = health.checks, health.consumers
+    checks = health.checks
     add("ready", "1 if the order gate is open.", health.is_ready)
     add("database_up", "1 if the database can be read.", health.last_position is not None)
     if health.last_position is not None:
@@ -143,8 +143,15 @@ def render_metrics(health: IngestionHealth) -> bytes:
     add_each("caught_up", "1 if no work is overdue.", "check", {it.name: it.caught_up for it in checks})
     add_each("current", "1 if within the staleness limit.", "check", {it.name: it.current for it in checks})
     add_each("age_seconds", "Time since last known to be current.", "check", {it.name: it.age_s for it in checks})
+    problem = Gauge("ordinal_dropcopy_problem", "1 for a failing check.", ["check", "code"], registry=registry)
+    for check in checks:
+        if check.code:
+            problem.labels(check.name, check.code).set(1)
+    # The database has no row for a consumer that has never run, and keeps that of one that is no longer enabled.
+    stored = {consumer.name: consumer for consumer in health.consumers}
+    consumers = [stored.get(it.name, ConsumerFacts(it.name)) for it in checks if it.name not in ("source", "database")]
+    running = {check.name for check in checks if check.connected}
+    stops = {it.name: bool(it.stop_code) for it in consumers if it.stop_code or it.name in running}
     add_each("watermark", "The last position processed.", "consumer", {it.name: it.watermark for it in consumers})
-    add_each(
-        "stopped", "1 if at a hole or another stop.", "consumer", {it.name: bool(it.stop_code) for it in consumers}
-    )
+    add_each("stopped", "1 if at a hole or another stop.", "consumer", stops)
     return generate_latest(registry)

@@ -200,8 +200,9 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfi
     limit_s = config.monitoring.staleness_limit_s
     running = _is_recent(consumer.updated_at, PROCESS_TIMEOUT_S, now)
     lag, position = facts.source.last_position - consumer.watermark, consumer.watermark + 1
-    caught_up = not consumer.stop_code and (lag == 0 or _is_recent(consumer.pending_since, limit_s, now))
-    current = not consumer.stop_code and _is_recent(consumer.current_at, limit_s, now)
+    working = running and not consumer.stop_code
+    caught_up = working and (lag == 0 or _is_recent(consumer.pending_since, limit_s, now))
+    current = working and _is_recent(consumer.current_at, limit_s, now)
     code, reason = consumer.stop_code, None
     if code == HOLE and facts.holes:
         reason = _describe_hole(facts, config.profile, now)

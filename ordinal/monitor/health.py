@@ -169,6 +169,7 @@ class HealthEvaluator:
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers, *committers)
         clock = _check_clock(polled)
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
+        checks += tuple(_check_scrubs(polled))
         states = tuple(self._states.differences.values())
         differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)
@@ -406,6 +407,15 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
         return None
     remedy = "restore the file or accept the loss (docs/venue/storage.md, Damaged segments)"
     return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*damage, remedy]))
+
+
+def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+    """Yield a failing check for each process that no longer looks for damage in its log."""
+    for process, result in polled.items():
+        logs = (find_part(result.status, SequencerStatus), find_part(result.status, CommitterStatus))
+        if failure := _join_reasons(log.scrub_failure for log in logs if log is not None):
+            reason = f"the log is no longer checked for damage: {failure}; restart {process}"
+            yield Check(f"{process} scrub", True, True, False, 0.0, reason)
 
 
 def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:

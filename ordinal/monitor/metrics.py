@@ -1,4 +1,9 @@
-"""Prometheus metrics from polled status. Labels come from config, reference data and code, never from traffic."""
+"""Prometheus metrics from polled status. Labels come from config, reference data and code, never from traffic.
+
+A series must not read healthy when its subject is gone. So a process that does not answer has no series, rather than
+zeros or its last values, and health reports it. The exception is a fault that such a process had reported: its
+series stays, because the fault has not ended, and its alert must not clear.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping
@@ -34,7 +39,6 @@ from ordinal.exchange.telemetry.status import (
     RecordCounts,
     SequencerStatus,
     SessionStatus,
-    TradingStatus,
     UnreadReports,
     select_unread,
 )
@@ -66,6 +70,31 @@ Samples = Iterable[tuple[tuple[str, ...], float | None]]
 """Label values and the value of each series. A series is left out while its value is None."""
 
 
+class _ReportedFaults:
+    """The faults of each partition, as last reported by a role that could know them."""
+
+    def __init__(self) -> None:
+        self.kill_switches: dict[str, Counter[str]] = {}
+        """The number that are active, by scope."""
+        self.halted: dict[str, list[str]] = {}
+        self.audit_mismatches: set[str] = set()
+
+    def observe(self, hosts: Collection[DecoderHostStatus]) -> None:
+        """Replace the faults of the partitions that have a working matcher or auditor."""
+        # A matcher that has stopped, or is still replaying, has the state of an earlier time.
+        matchers = [(host, role.partition, role.trading) for host in hosts for role in host.decoders if role.trading]
+        for host, partition, market in sorted(matchers, key=lambda matcher: matcher[2].tape_end):
+            self.kill_switches[partition] = Counter(it.scope for it in host.kill_switches if it.partition == partition)
+            self.halted[partition] = [it for it, phase in market.phases.items() if phase == TradingPhase.HALTED.name]
+        self.audit_mismatches -= _list_audited(hosts)
+        self.audit_mismatches |= {role.partition for host in hosts for role in host.decoders if role.difference}
+
+
+def _list_audited(hosts: Iterable[DecoderHostStatus]) -> set[str]:
+    """Return the partitions that have a working auditor."""
+    return {role.partition for host in hosts for role in host.decoders if role.kind == AUDITOR and not role.stopped}
+
+
 class VenueCollector(Collector):
     """Exports the latest poll results. A scrape does not contact any process. `config` is the monitor's."""
 
@@ -75,11 +104,14 @@ class VenueCollector(Collector):
         self._health: Health | None = None
         self._trading: dict[str, PartitionTotals] = {}
         self._named_symbols: set[str] = set()
+        self._faults = _ReportedFaults()
 
     def observe(self, polled: Mapping[str, PollResult], health: Health) -> None:
         """Store a round of poll results and its health result."""
         self._polled, self._health = dict(polled), health
-        update_totals(self._trading, list_statuses(polled, DecoderHostStatus))
+        hosts = list_statuses(polled, DecoderHostStatus)
+        update_totals(self._trading, hosts)
+        self._faults.observe(hosts)
         self._name_symbols()
 
     def _name_symbols(self) -> None:
@@ -109,9 +141,11 @@ class VenueCollector(Collector):
             yield from _log_metrics(sequencers)
         else:
             yield from _cluster_metrics(self.config, self._polled, decoders)
-        yield from _decoder_metrics(list_statuses(self._polled, DecoderHostStatus), self._health)
+        hosts = list_statuses(self._polled, DecoderHostStatus)
+        yield from _decoder_metrics(hosts, self._health)
+        yield _audit_metric(hosts, self._faults.audit_mismatches)
         yield from _trading_metrics(self._trading, self._named_symbols)
-        yield _kill_switch_metric(list_statuses(self._polled, DecoderHostStatus))
+        yield from _market_metrics(self._trading, self._faults, self._named_symbols)
         gateways = select_statuses(self._polled, GatewayStatus)
         yield from _gateway_metrics(gateways)
         yield from _delivery_metrics(gateways)
@@ -330,18 +364,10 @@ def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> I
         ((key, decoder.rewinds) for key, decoder in zip(keys, decoders, strict=True)),
     )  # fmt: skip
     differing = {(difference.decoder, difference.partition) for difference in health.state_differences}
-    pairs = dict.fromkeys((entry.kind, entry.partition) for entry in decoders if entry.checkpoint is not None)
+    pairs = {(entry.kind, entry.partition) for entry in decoders if entry.checkpoint is not None} | differing
     yield _gauge(
         "replica_states_differ", "1 if the replicas of a decoder have different states.", ("decoder", "partition"),
-        ((pair, float(pair in differing)) for pair in pairs),
-    )  # fmt: skip
-    yield _gauge(
-        "audit_difference", "1 if an auditor found published output that differs from replay.", ("partition",),
-        (
-            ((decoder.partition,), float(decoder.difference is not None))
-            for decoder in decoders
-            if decoder.kind == AUDITOR
-        ),
+        ((pair, float(pair in differing)) for pair in sorted(pairs)),
     )  # fmt: skip
     yield _gauge(
         "checkpoint_hold_seconds_longest", "Longest decoder pause caused by a checkpoint.", labels,
@@ -361,6 +387,13 @@ def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> I
     )  # fmt: skip
 
 
+def _audit_metric(hosts: Iterable[DecoderHostStatus], mismatches: set[str]) -> Metric:
+    return _gauge(
+        "audit_difference", "1 if an auditor found published output that differs from replay.", ("partition",),
+        (((partition,), partition in mismatches) for partition in sorted(_list_audited(hosts) | mismatches)),
+    )  # fmt: skip
+
+
 def _trading_metrics(totals: Mapping[str, PartitionTotals], named: Container[str]) -> Iterator[Metric]:
     labels = ("partition", "symbol")
     texts = {"orders": "Accepted new orders.", "trades": "Trades.", "volume": "Traded quantity, as in OrderQty(38)."}
@@ -371,23 +404,39 @@ def _trading_metrics(totals: Mapping[str, PartitionTotals], named: Container[str
             sums[name][key] = sums[name].get(key, 0) + float(value)
     for name, text in texts.items():
         yield _counter(name, text, labels, sums[name].items())
+
+
+def _market_metrics(
+    totals: Mapping[str, PartitionTotals], faults: _ReportedFaults, named: Container[str]
+) -> Iterator[Metric]:
     markets = {partition: total.latest for partition, total in totals.items() if total.latest is not None}
     yield _gauge(
         "resting_orders", "Live orders, in the books or waiting.", ("partition",),
         (((partition,), market.resting_orders) for partition, market in markets.items()),
     )  # fmt: skip
+    phases = {partition: dict.fromkeys(halted, TradingPhase.HALTED.name) for partition, halted in faults.halted.items()}
+    phases |= {partition: market.phases for partition, market in markets.items()}
     yield _gauge(
-        "instrument_status", "1 for an instrument's current status.", (*labels, "status"),
-        _list_statuses(markets, named),
+        "instrument_status", "1 for an instrument's current status.", ("partition", "symbol", "status"),
+        _list_statuses(phases, named),
+    )  # fmt: skip
+    yield _gauge(
+        "kill_switches", "Active kill switches.", ("partition", "scope"),
+        (
+            ((partition, scope), counts[scope])
+            for partition, counts in faults.kill_switches.items()
+            for scope in map(str.lower, KillScope.__members__)
+            if counts[scope] or partition in markets
+        ),
     )  # fmt: skip
 
 
-def _list_statuses(markets: Mapping[str, TradingStatus], named: Container[str]) -> Samples:
+def _list_statuses(markets: Mapping[str, Mapping[str, str]], named: Container[str]) -> Samples:
     """Yield every status of the named instruments. Of the others, some halted ones are named too, for the alert."""
     spare_names = NAMED_INSTRUMENTS
     for partition, market in markets.items():
         phases: dict[str, set[str]] = {}
-        for symbol, current in market.phases.items():
+        for symbol, current in market.items():
             if symbol in named:
                 phases[symbol] = {current}
             elif current == TradingPhase.HALTED.name and spare_names:
@@ -397,14 +446,6 @@ def _list_statuses(markets: Mapping[str, TradingStatus], named: Container[str]) 
                 phases.setdefault(OTHER_SYMBOLS, set()).add(current)
         for symbol, present in phases.items():
             yield from (((partition, symbol, phase.lower()), phase in present) for phase in TradingPhase.__members__)
-
-
-def _kill_switch_metric(hosts: Collection[DecoderHostStatus]) -> Metric:
-    partitions = sorted({role.partition for host in hosts for role in host.decoders if role.kind == "matcher"})
-    active = {(it.partition, it.scope, it.name) for host in hosts for it in host.kill_switches}  # once per pair
-    counts = Counter(switch[:2] for switch in active)
-    keys = [(partition, scope.name.lower()) for partition in partitions for scope in KillScope]
-    return _gauge("kill_switches", "Active kill switches.", ("partition", "scope"), ((it, counts[it]) for it in keys))
 
 
 def _delivery_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:

@@ -98,6 +98,8 @@ class Monitor:
         """What the latest rules wait for, while the venue has earlier ones. The operator service sets it."""
         self.describe_member_outage: Callable[[], str] = str
         """Returns why the member API's orders cannot reach a gateway, or "". The web server sets it."""
+        self.describe_feed_failure: Callable[[], str] = str
+        """Returns why the public API has no market data, or "". The web server sets it."""
         self.on_member_seen: Callable[[str, str], None] = lambda participant, address: None
         """Called when a participant joins, or uses the member API, with the client's address. A game sets it."""
         self._has_member_tokens = False
@@ -107,6 +109,7 @@ class Monitor:
         self.plan_committed = asyncio.Event()
         """Set when the plan log has been read, and after each new plan."""
         self._plan_log: PlanLogReader | None = None
+        self._plan_log_failure = ""
         self._user_partitions = PartitionKind.USER.select(home.name for home in config.partitions)
         self._without_participants = set(self._user_partitions)
         self._poller = StatusPoller(client, (*config.monitor.roles, *list_supervisors(config)))
@@ -144,13 +147,15 @@ class Monitor:
             try:
                 await asyncio.shield(client.failed)
             except Exception as error:  # the monitor must outlive any fault of the venue, in order to report it
-                log.error("cannot follow the plan log", reason=kind_and_reason(error), exc_info=is_unexpected(error))
+                self._plan_log_failure = kind_and_reason(error)
+                log.error("cannot follow the plan log", reason=self._plan_log_failure, exc_info=is_unexpected(error))
             finally:
                 await client.close()
             await asyncio.sleep(_RETRY_S)
 
     def _on_entities(self, state: VenueState) -> None:
         self.entities = state
+        self._plan_log_failure = ""
         self.tokens = state.index_tokens()
         self._has_member_tokens = any(token.participant is not None for token in self.tokens.values())
         served = {record.participant.user_partition for record in state.participants.values()}
@@ -199,6 +204,10 @@ class Monitor:
         if self._has_member_tokens and (outage := self.describe_member_outage()):
             checks = (*health.checks, Check("member API", False, False, False, 0.0, outage))
             health = Health(FAILED, checks, health.state_differences)
+        if self._plan_log_failure:
+            health = _degrade(health, "tokens", f"changes of tokens do not reach the monitor: {self._plan_log_failure}")
+        if failure := self.describe_feed_failure():
+            health = _degrade(health, "public API", f"its market data feed has failed: {failure}")
         if self.has_earlier_rules:
             reason = self.rules_reason or f"the rules of release {self.entities.rules.release} still apply"
             health = _degrade(health, "rules", reason)

@@ -77,7 +77,9 @@ async def serve_file(file: Path, request: web.Request) -> web.Response:
 async def _serve_metrics(monitor: Monitor, request: web.Request) -> web.Response:
     assert monitor.config.monitor is not None
     has_sessions = is_local_demo(monitor.config.monitor, monitor.tokens, request.headers, request.remote or "")
-    if not has_sessions and (authorization := request.headers.get("Authorization")) is not None:
+    authorization = request.headers.get("Authorization")
+    # A monitor that cannot read the tokens must still report that the venue has failed.
+    if not has_sessions and authorization is not None and monitor.tokens is not None:
         async with attempt_secret(request, read_secret(authorization)):
             token = authenticate(monitor.tokens, authorization)
         check_account(token, None)  # a token for some accounts belongs to a member

@@ -138,6 +138,7 @@ async def _serve_http(
         stack.push_async_callback(HttpListener(bind_unix(path), local, limits, None, monitor.disconnects).close)
         stack.callback(path.unlink, missing_ok=True)
         monitor.describe_member_outage = members.gateways.describe_outage
+        monitor.describe_feed_failure = lambda: source.failure
         work = [monitor.watch(), source.run(), members.run(), members.gateways.run()]
         work += (operator.complete_plans(monitor.plan_committed), operator.adopt_rules(monitor))
         work.append(operator.pay_results(monitor))

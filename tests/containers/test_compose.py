@@ -7,12 +7,13 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+import yaml
 
 from ordinal.cli import health_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir
 from tests.containers.compose_files import CLUSTER_COMPOSE, COMPOSE, IMAGE, list_ports, load_services
-from tests.kit.configs import CLEARING_DEMO, CLUSTER
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, MONITORING
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL, ordinal
 from tests.kit.running_venue import wait_until_healthy
@@ -51,13 +52,26 @@ def test_every_service_that_keeps_running_has_a_healthcheck() -> None:
 @pytest.mark.parametrize(("file", "targets"), [(COMPOSE, "network:9080"), (CLUSTER_COMPOSE, "network:908[012]")])
 def test_monitoring_profile_mounts_existing_files(file: Path, targets: str) -> None:
     mounts = {to: file.parent / source for source, to in re.findall(r"- \./(\S+):(\S+):ro", file.read_text())}
-    assert (len(mounts), [path for path in mounts.values() if not path.exists()]) == (6, [])
+    assert (len(mounts), [path for path in mounts.values() if not path.exists()]) == (7 if file == COMPOSE else 6, [])
     assert re.search(rf'targets: \[("{targets}"(, )?)+\]', mounts["/etc/prometheus/targets.yml"].read_text())
     assert (
         "path: /etc/grafana/dashboards\n"
         in (mounts["/etc/grafana/provisioning/dashboards"] / "ordinal.yml").read_text()
     )
     assert (mounts["/etc/grafana/dashboards"] / "ordinal.json").exists()
+    assert mounts["/etc/prometheus/prometheus.yml"] == MONITORING / "compose" / "prometheus.yml"
+
+
+def test_only_the_prometheus_of_the_compose_files_has_a_token() -> None:
+    own, shipped = (yaml.safe_load((MONITORING / name / "prometheus.yml").read_text()) for name in ("compose", ""))
+    assert own["scrape_configs"][0].pop("authorization") == {"credentials": "demo"}
+    assert own == shipped
+
+
+def test_prometheus_scrapes_the_ingester_of_the_compose_file() -> None:
+    targets = yaml.safe_load((MONITORING / "compose" / "dropcopy-targets.yml").read_text())
+    assert targets == [{"targets": ["dropcopy:9180"], "labels": {"demo": "true"}}]
+    assert SERVICES["dropcopy"]["command"][-2:] == ["--http", "0.0.0.0:9180"]
 
 
 @pytest.mark.long

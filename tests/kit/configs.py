@@ -17,6 +17,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 
 CONFIGS = Path(__file__).parents[2] / "config"
+MONITORING = CONFIGS / "monitoring"
 SCENARIOS = Path(__file__).parents[1] / "scenarios"
 CLEARING_DEMO = CONFIGS / "demo.toml"
 """The demo as shipped."""

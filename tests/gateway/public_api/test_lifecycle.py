@@ -65,6 +65,8 @@ async def test_monitor_outlives_its_feed_and_the_sequencer(tmp_path: Path) -> No
             status, error = await api.get("book", symbol="ALFA")
             assert (status, error["code"]) == (503, "not_ready")
             assert [await fetch_status(api, path) for path in ("/health/live", "/metrics")] == [200, 200]
+            assert venue.reasons()["public API"].startswith("its market data feed has failed: ")
             fault.unlink()
             await api.wait_for("book", lambda book: book == before, symbol="ALFA")
+            assert "public API" not in venue.reasons()
             assert venue.pids()["monitor"] == pids["monitor"]

@@ -238,6 +238,17 @@ def test_damage_is_failed_in_a_sequencer_log_and_degraded_in_a_committer_log() -
         assert check.reason.startswith("segment-00000002.log: damaged; restore the file")
 
 
+def test_a_stopped_scrub_is_degraded() -> None:
+    results = round_at(1.0)
+    results["sequencer"].status.scrub_failure = "ValueError: bad index"
+    health = HealthEvaluator(monitor_config()).evaluate(results, 1.0)
+    reason = "the log is no longer checked for damage: ValueError: bad index; restart sequencer"
+    assert (health.status, unhealthy(health)) == (
+        "degraded",
+        [Check("sequencer scrub", True, True, False, 0.0, reason)],
+    )
+
+
 def test_stalled_committer_required_for_settling_is_failed() -> None:
     assert with_committer(2, 99.0).status == "ok"
     health = with_committer(2, 4.0)

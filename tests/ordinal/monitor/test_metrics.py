@@ -8,6 +8,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from ordinal.exchange.telemetry.status import (
     CheckpointStatus,
+    DecoderHostStatus,
+    DecoderStatus,
     KillSwitchStatus,
     RejectedLogon,
     TradingStatus,
@@ -22,9 +24,9 @@ from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, roun
 
 def scrape(*rounds: dict[str, PollResult]) -> dict[str, float]:
     """Return the value of each sample after these rounds."""
-    collector = VenueCollector(monitor_config())
+    collector, evaluator = VenueCollector(monitor_config()), HealthEvaluator(monitor_config())
     for results in rounds:
-        collector.observe(results, HealthEvaluator(monitor_config()).evaluate(results, 1.0))
+        collector.observe(results, evaluator.evaluate(results, 1.0))
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)
     lines = generate_latest(registry).decode().splitlines()
@@ -54,13 +56,60 @@ def test_records_are_counted_by_writer_kind() -> None:
     }
 
 
-def test_kill_switch_counts_once_for_both_matchers() -> None:
+DEAD = PollResult(None, "is not running", None)
+KILL_SWITCH = 'ordinal_kill_switches{partition="sym-1",scope="session"}'
+HALT = 'ordinal_instrument_status{partition="sym-1",status="halted",symbol="ALFA"}'
+
+
+def market_round(*, has_faults: bool) -> dict[str, PollResult]:
+    """Return a round in which the matchers have finished their replay. The faults are a kill switch and a halt."""
     results = round_at(1.0)
+    phases = {"ALFA": "HALTED" if has_faults else "CONTINUOUS", "BETA": "CONTINUOUS"}
     for name in ("matcher-a", "matcher-b"):
-        results[name].status.kill_switches = [KillSwitchStatus("session", "ACME-1", "sym-1", "ana", "")]
-    samples = {name: value for name, value in scrape(results).items() if name.startswith("ordinal_kill_switches")}
-    assert (len(samples), sum(samples.values())) == (6, 1)
-    assert samples['ordinal_kill_switches{partition="sym-1",scope="session"}'] == 1
+        status = results[name].status
+        status.decoders[0].trading = TradingStatus(1, 0, phases, {}, {}, {})
+        status.decoders[1].trading = TradingStatus(1, 0, {}, {}, {}, {})
+        status.kill_switches = [KillSwitchStatus("session", "ACME-1", "sym-1", "ana", "")] * has_faults
+    return results
+
+
+def select(samples: dict[str, float], prefix: str) -> dict[str, float]:
+    return {name: value for name, value in samples.items() if name.startswith(prefix)}
+
+
+def test_kill_switch_counts_once_for_both_matchers() -> None:
+    samples = select(scrape(market_round(has_faults=True)), "ordinal_kill_switches")
+    assert (len(samples), sum(samples.values()), samples[KILL_SWITCH]) == (6, 1, 1)
+
+
+@pytest.mark.parametrize("matchers", [{"matcher-a": DEAD, "matcher-b": DEAD}, {}], ids=["dead", "replaying"])
+def test_only_faults_outlast_the_matchers(matchers: dict[str, PollResult]) -> None:
+    rounds = market_round(has_faults=True), round_at(1.0) | matchers
+    samples = scrape(*rounds)
+    assert select(samples, "ordinal_kill_switches") == {KILL_SWITCH: 1}
+    assert [name for name, value in select(samples, "ordinal_instrument_status").items() if value] == [HALT]
+    samples = scrape(*rounds, market_round(has_faults=False))
+    assert (samples[KILL_SWITCH], samples[HALT]) == (0, 0)
+
+
+def test_a_matcher_that_has_stopped_does_not_keep_a_kill_switch_active() -> None:
+    results = market_round(has_faults=False)
+    results["matcher-b"] = market_round(has_faults=True)["matcher-b"]
+    results["matcher-b"].status.decoders[0].trading = None
+    assert scrape(results)[KILL_SWITCH] == 0
+
+
+def test_only_a_mismatch_outlasts_the_auditor() -> None:
+    def audited(**fields: str) -> dict[str, PollResult]:
+        role = DecoderStatus(kind="auditor", partition="sym-1", tag=None, position=1, input_end=1, age_ns=0, **fields)
+        return round_at(1.0) | {"auditor": PollResult(DecoderHostStatus([role], ready=True), "", 1.0)}
+
+    def read(*rounds: dict[str, PollResult]) -> float | None:
+        return scrape(*rounds).get('ordinal_audit_difference{partition="sym-1"}')
+
+    dead, mismatch = round_at(1.0) | {"auditor": DEAD}, audited(difference="tape 7")
+    assert [read(audited()), read(audited(), dead), read(audited(stopped="another version"))] == [0, None, None]
+    assert [read(mismatch), read(mismatch, dead), read(mismatch, dead, audited())] == [1, 1, 0]
 
 
 def test_traffic_adds_no_series() -> None:
@@ -186,4 +235,7 @@ def test_states_that_differ_are_shown_by_decoder_and_partition() -> None:
     assert {name: value for name, value in scrape(results).items() if "replica_states" in name} == {
         'ordinal_replica_states_differ{decoder="matcher",partition="sym-1"}': 0.0,
         'ordinal_replica_states_differ{decoder="matcher",partition="sym-2"}': 1.0,
+    }
+    assert select(scrape(results, results | {"matcher-a": DEAD, "matcher-b": DEAD}), "ordinal_replica_states") == {
+        'ordinal_replica_states_differ{decoder="matcher",partition="sym-2"}': 1.0
     }

@@ -1,39 +1,56 @@
-"""The files in config/monitoring, checked with Debian's Prometheus against a running venue."""
+"""The files in config/monitoring, checked with Debian's Prometheus against the demo and a member's ingester."""
 
 import asyncio
 import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import Any
-from urllib.parse import urlencode
+from typing import NamedTuple
 
+import psycopg
 import pytest
 
-from tests.kit.configs import CONFIGS, write_demo
+from tests.kit.configs import MONITORING, replace_once, write_demo
+from tests.kit.fix_client import utc_now
 from tests.kit.operations import administer, edit_config
-from tests.kit.running_venue import RunningVenue, http, running_venue
+from tests.kit.postgres import BINARIES, PostgresServer
+from tests.kit.program import ORDINAL
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_for
+from tests.kit.wire import split_tags
+from tests.ordinal.dropcopy.rig import CONFIG
+from tests.ordinal.dropcopy.system.deployment import Deployment
+from tests.ordinal.monitor.prometheus_server import RULES, Prometheus, running_prometheus
 from tests.tidy.sources import ROOT
 
-MONITORING = CONFIGS / "monitoring"
-RULES = (MONITORING / "alerts.yml").read_text()
 ALERTS = re.findall(r"- alert: (\w+)", RULES)
-DASHBOARD = json.loads((MONITORING / "grafana" / "dashboards" / "ordinal.json").read_text())
+DASHBOARDS = {file.stem: json.loads(file.read_text()) for file in (MONITORING / "grafana" / "dashboards").iterdir()}
 PAGE = ROOT / "docs" / "venue" / "monitoring.md"
 PROMETHEUS_OFFSET = 90
+QUIET_WAIT_S = 8
+"""The rules' wait while nothing is broken. It lets a busy machine miss a few scrapes."""
+SHORT_WINDOWS = (
+    ("ordinal_dropcopy_ready[1m]", "ordinal_dropcopy_ready[2s]"),
+    ('"report_rejected"}[5m]', '"report_rejected"}[5s]'),
+    ("offset 5m", "offset 5s"),
+)
+GATE_CLOSED = "OrdinalIngesterGateClosed"
+LIMITS = "\n[limits]\ntick_interval_ms = 1_000\nstall_timeout_ms = 120_000\nhang_timeout_s = 120\n"
+"""The demo's own clock. The supervisor does not end a process that the test has suspended."""
+ONLY_ALFA = '[[instrument]]\nsymbol = "ALFA"\neffective = 2020-01-01T00:00:00Z\n'
 
 
 @pytest.fixture
 def installed() -> None:
-    if shutil.which("prometheus") is None or shutil.which("promtool") is None:
+    if shutil.which("prometheus") is None or shutil.which("promtool") is None or not BINARIES.exists():
         report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
-        report("Prometheus is not installed (Debian: apt-get install prometheus)")
+        report("Prometheus or PostgreSQL is not installed (Debian: apt-get install prometheus postgresql)")
 
 
 @pytest.mark.long
@@ -47,41 +64,184 @@ def test_promtool_passes(command: str) -> None:
 def test_every_alert_has_a_runbook_entry_and_a_firing_case() -> None:
     assert re.findall(r"runbook: (\S+)", RULES) == [f"{PAGE.relative_to(ROOT)}#{name.lower()}" for name in ALERTS]
     assert re.findall(r"^### (Ordinal\w+)$", PAGE.read_text(), re.MULTILINE) == ALERTS
-    assert re.findall(r"- alertname: (\w+)", (MONITORING / "alerts.test.yml").read_text()) == ALERTS
+    assert set(re.findall(r"- alertname: (\w+)", (MONITORING / "alerts.test.yml").read_text())) == set(ALERTS)
+
+
+def test_a_panel_with_a_colour_is_red_without_data() -> None:
+    unknown = {"type": "special", "options": {"match": "null", "result": {"text": "unknown", "color": "red"}}}
+    stats = [panel for dashboard in DASHBOARDS.values() for panel in dashboard["panels"] if panel["type"] == "stat"]
+    assert [it["title"] for it in stats if unknown not in it["fieldConfig"]["defaults"].get("mappings", ())] == []
+
+
+class FillPath(NamedTuple):
+    """What a fill passes on its way to ACME's books. The recorder and the consumer are separate processes."""
+
+    venue: RunningVenue
+    member: Deployment
+    postgres: PostgresServer
+
+
+# --- the untouched demo
 
 
 @contextmanager
-def running_prometheus(directory: Path, venue: RunningVenue) -> Iterator[int]:
-    """Run Prometheus on the shipped files, with the venue as its target and shorter intervals. Yield its port."""
-    shutil.copytree(MONITORING, directory)
-    for name, old, new in (("prometheus.yml", ": 5s", ": 1s"), ("targets.yml", ":9080", f":{venue.http_port}")):
-        (directory / name).write_text((directory / name).read_text().replace(old, new))
-    port = venue.port_base + PROMETHEUS_OFFSET
-    options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{port}"]
-    with subprocess.Popen(["prometheus", *options], cwd=directory) as server:
+def running_bots(venue: RunningVenue) -> Iterator[None]:
+    """Run the bots apart from the venue, so that they can be stopped. That cancels their orders."""
+    options = ["--data", venue.data, "--port-base", str(venue.port_base)]
+    with subprocess.Popen([ORDINAL, "process", venue.config, "bots", *options]) as bots:
         try:
-            wait_for(lambda: http(port, "/-/ready")[0], 200)
-            yield port
+            yield
         finally:
-            server.kill()
+            bots.terminate()
 
 
-def call(port: int, path: str, **parameters: str) -> Any:
-    status, body = http(port, f"/api/v1/{path}?{urlencode(parameters)}")
-    assert status == 200, (parameters, body)
-    return json.loads(body)["data"]
+async def end_the_day(venue: RunningVenue) -> None:
+    """Move the day end to the next few seconds, and wait until it has expired an order."""
+    acme = await venue.logged_on("ACME-1")
+    await acme.send(acme.frame("D", f"11=DAY|55=ALFA|54=1|60={utc_now()}|38=1|40=2|44=1.00|59=0|"))
+    await acme.until("|11=DAY|")
+    before, day_end = 'day_end = "00:00"', 0.0
+    while day_end < time.time():  # a time that passed before it was applied does not end this day
+        day_end = int(time.time()) + 5
+        after = time.strftime('day_end = "%H:%M:%S"', time.gmtime(day_end))
+        edit_config(venue.config, (before, after))
+        venue.output("apply")
+        before = after
+    await acme.until("|150=C|")
+    await acme.log_off()
 
 
-def query(port: int, expression: str, label: str = "symbol") -> dict[str, float]:
-    """Return the result by the values of one label."""
-    rows = call(port, "query", query=expression)["result"]
-    found = {row["metric"].get(label, ""): float(row["value"][1]) for row in rows}
-    assert len(found) == len(rows)
-    return found
+def check_demo_is_quiet(prometheus: Prometheus, venue: RunningVenue) -> None:
+    prometheus.wait_for_data("count(up) == 3")
+    prometheus.shorten_rules(QUIET_WAIT_S, *SHORT_WINDOWS)
+    with running_bots(venue):
+        prometheus.wait_for_data("ordinal_trades_total > 0")
+        asyncio.run(end_the_day(venue))
+        prometheus.wait_for_data(f"timestamp(ordinal_health) > {time.time() + QUIET_WAIT_S + 3}")
+    assert prometheus.list_past_alerts() == set()
 
 
-def has_data(port: int, expression: str) -> bool:
-    return any(row["value"][1] != "NaN" for row in call(port, "query", query=expression)["result"])
+# --- faults
+
+
+async def fill(venue: RunningVenue, seller: str, symbol: str) -> None:
+    """Sell one unit to BOLT."""
+    cl_ord_id = f"{seller}-{symbol}"
+    for session, side in ((seller, "sell"), ("BOLT-1", "buy")):
+        client = await venue.logged_on(session)
+        await client.order(cl_ord_id, f"{side} 1 {symbol} 9.90")
+        await client.until(f"|11={cl_ord_id}|")
+        await client.log_off()
+
+
+async def check_faulty_readers(prometheus: Prometheus, venue: RunningVenue) -> None:
+    """BOLT's drop copy first leaves a fill unread, and then rejects it."""
+    prometheus.shorten_rules(0, *SHORT_WINDOWS, ("unread_seconds) > 60", "unread_seconds) > 2"))
+    reader = await venue.logged_on("BOLT-DC", port=venue.drop_copy_port)
+    await fill(venue, "CRUX-1", "ALFA")
+    prometheus.wait_for_alerts("OrdinalDropCopyUnread BOLT-DC")
+    report = split_tags((await reader.until("|150=F|"))[-1])
+    await reader.send(reader.frame("3", f"45={report['34']}|372=8|373=0|"))
+    await reader.log_off()
+    wait_for(lambda: "OrdinalReportsRejected BOLT-DC" in prometheus.list_past_alerts(), True)
+    prometheus.wait_for_alerts()
+    # BOLT gets more fills, and a disabled session raises nothing.
+    administer(venue, "session", "disable", "BOLT-DC")
+
+
+def freeze(*roles: str) -> Callable[[FillPath], AbstractContextManager[None]]:
+    return lambda path: path.venue.paused(*dict.fromkeys(map(path.venue.find, roles)))
+
+
+@contextmanager
+def disable_session(path: FillPath) -> Iterator[None]:
+    administer(path.venue, "session", "disable", "ACME-DC")
+    yield
+    administer(path.venue, "session", "enable", "ACME-DC")
+
+
+@contextmanager
+def kill_process(path: FillPath, name: str) -> Iterator[None]:
+    path.member.stop(name)
+    yield
+    path.member.start(name)
+
+
+@contextmanager
+def kill_database(path: FillPath) -> Iterator[None]:
+    path.postgres.kill()
+    yield
+    path.postgres.start()
+
+
+@contextmanager
+def block_booking(path: FillPath) -> Iterator[None]:
+    with psycopg.connect(path.postgres.url) as connection:
+        connection.execute("SELECT FROM consumer_watermarks FOR UPDATE")
+        yield
+
+
+@contextmanager
+def open_hole(path: FillPath) -> Iterator[None]:
+    """Store the hole that a recorder stores when the venue no longer has the messages that it missed."""
+    path.member.stop("record", signal.SIGTERM)
+    with psycopg.connect(path.postgres.url) as connection:
+        (hole,) = connection.execute(
+            "INSERT INTO holes (position, kind, epoch, detected_at, detail)"
+            " SELECT last_position + 1, 'unrecoverable', epoch, 1, 'history removed' FROM source RETURNING id"
+        ).fetchone()
+    path.member.start("record")
+    yield
+    path.member.command("accept-loss", "--hole", str(hole), "--by", "ann", "--why", "nothing traded")
+
+
+@contextmanager
+def fill_unknown_symbol(path: FillPath) -> Iterator[None]:
+    asyncio.run(fill(path.venue, "ACME-1", "GAMA"))
+    yield
+    with (path.member.directory / "dropcopy.toml").open("a") as config:
+        config.write(ONLY_ALFA.replace("ALFA", "GAMA"))
+    path.member.stop("consume")
+    path.member.start("consume")
+
+
+def close_gate(*causes: str) -> tuple[str, ...]:
+    """Return the alerts of an ingester whose checks report these codes."""
+    return GATE_CLOSED, *(f"OrdinalIngesterFault {cause}" for cause in causes)
+
+
+VENUE_FAILED = ("OrdinalFailed", *close_gate("source STALE"))
+FAULTS: dict[str, tuple[Callable[[FillPath], AbstractContextManager[None]], tuple[str, ...]]] = {
+    "sequencer frozen": (freeze("sequencer"), VENUE_FAILED),
+    "one matcher frozen": (freeze("matcher:sym-1:b"), ("OrdinalDegraded",)),
+    "matchers and partitioners frozen": (freeze("matcher:sym-1:a", "matcher:sym-1:b"), VENUE_FAILED),
+    "gateway frozen": (freeze("gateway"), VENUE_FAILED),
+    "monitor frozen": (freeze("monitor"), ("OrdinalMonitorDown",)),
+    "session disabled": (disable_session, close_gate("source DISCONNECTED")),
+    "recorder killed": (lambda path: kill_process(path, "record"), close_gate("source NOT_RUNNING")),
+    "hole": (open_hole, close_gate("source HOLE", "trades HOLE")),
+    "database killed": (kill_database, close_gate("database DATABASE_UNAVAILABLE")),
+    "ingester killed": (lambda path: kill_process(path, "consume"), ("OrdinalIngesterDown",)),
+    "ingester frozen": (lambda path: path.member.paused("consume"), ("OrdinalIngesterDown",)),
+    "booking blocked": (block_booking, close_gate("trades NOT_RUNNING")),
+    "unbookable fill": (fill_unknown_symbol, close_gate("trades UNBOOKABLE_MESSAGE")),
+}
+
+
+def check_faults(prometheus: Prometheus, path: FillPath) -> None:
+    prometheus.shorten_rules(0, *SHORT_WINDOWS)
+    for name, (cause, alerts) in FAULTS.items():
+        print(time.strftime("%X"), name)  # shown if the test fails
+        with cause(path):
+            prometheus.wait_for_alerts(*alerts)
+        # The alerts of a short outage can clear before its consequences have.
+        path.venue.wait_until_healthy()
+        path.member.wait_until_healthy()
+        prometheus.wait_for_alerts()
+    assert [(row["symbol"], row["quantity"]) for row in path.member.positions()] == [("GAMA", "-1")]
+
+
+# --- metrics and queries
 
 
 async def trade(venue: RunningVenue, prefix: str) -> None:
@@ -94,7 +254,7 @@ async def trade(venue: RunningVenue, prefix: str) -> None:
     await acme.log_off()
 
 
-def check_trading_metrics(port: int) -> None:
+def check_trading_metrics(prometheus: Prometheus) -> None:
     for expression, label, expected in (
         ("ordinal_orders_total", "symbol", {"ALFA": 3, "BETA": 0, "GAMA": 1, "DLTA": 0}),
         ("ordinal_trades_total", "symbol", {"ALFA": 2, "BETA": 0, "GAMA": 0, "DLTA": 0}),
@@ -106,46 +266,54 @@ def check_trading_metrics(port: int) -> None:
         ('ordinal_order_latency_seconds_bucket{le="+Inf"}', "gateway", {"gateway-1": 5}),
         ("ordinal_drop_copy_lag_records", "gateway", {"gateway-1": 0}),
     ):
-        wait_for(lambda expression=expression, label=label: query(port, expression, label), expected)
+        wait_for(lambda expression=expression, label=label: prometheus.query(expression, label), expected)
 
 
-def check_dashboard(port: int) -> None:
-    (instance,) = query(port, "count by (instance) (ordinal_health)", "instance")
-    assert DASHBOARD["templating"]["list"][1]["query"] == "label_values(ordinal_health, instance)"
-    for target in (target for panel in DASHBOARD["panels"] for target in panel["targets"]):
+def check_dashboard(prometheus: Prometheus, name: str, metric: str, selector: str) -> None:
+    """Run every query on the instance that exports `metric`, which the dashboard must offer by `selector`."""
+    (instance,) = prometheus.query(f"count by (instance) ({metric})", "instance")
+    assert DASHBOARDS[name]["templating"]["list"][1]["query"] == f"label_values({selector}, instance)"
+    for target in (target for panel in DASHBOARDS[name]["panels"] for target in panel["targets"]):
         expression = target["expr"].replace("$instance", instance).replace("$__rate_interval", "1h")
-        wait_for(lambda expression=expression: (expression, has_data(port, expression)), (expression, True))
-        labels = call(port, "query", query=expression)["result"][0]["metric"]
-        assert set(re.findall(r"{{(\w+)}}", target["legendFormat"])) <= set(labels)
+        if "ordinal_dropcopy_problem" in expression:  # it had series only during the faults
+            expression = f"last_over_time({expression}[1h])"
+        prometheus.wait_for_data(expression)
+        assert set(re.findall(r"{{(\w+)}}", target["legendFormat"])) <= set(prometheus.select(expression)[0]["metric"])
 
 
-def check_alerts(port: int) -> None:
-    """Run every rule, and check that the venue exports the series that it selects."""
-    (group,) = call(port, "rules")["groups"]
-    assert [rule["name"] for rule in group["rules"]] == ALERTS
-    for rule in group["rules"]:
-        call(port, "query", query=rule["query"])
-        for selector in re.findall(r"\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"]):
-            if selector == "ordinal_server_store_fault":  # only a cluster has it; see tests/cluster/test_stores.py
-                continue
-            wait_for(lambda selector=selector: (selector, has_data(port, selector)), (selector, True))
-    halted = 'ALERTS{alertname="OrdinalInstrumentHalted"}'
-    wait_for(lambda: query(port, halted), {"BETA": 1})
+def check_rules(prometheus: Prometheus) -> None:
+    """Check that every rule runs, and that the series that it selects have been exported."""
+    rules = prometheus.list_rules()
+    assert sorted((rule["name"], rule["health"]) for rule in rules) == sorted((name, "ok") for name in ALERTS)
+    # The demo has no auditor (test_metrics.py) and no NATS servers (tests/cluster/test_stores.py).
+    absent = {"ordinal_audit_difference", "ordinal_server_store_fault"}
+    selectors = {it for rule in rules for it in re.findall(r"\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"])}
+    for selector in selectors - absent:
+        prometheus.wait_for_data(f"last_over_time({selector}[1h])")
 
 
-def check_replay_is_not_counted(port: int, venue: RunningVenue) -> None:
-    """Kill both matchers. They have no checkpoint, so they replay the first round of trading."""
+def select_since(start: float) -> str:
+    """Return a range that reaches back to about `start`."""
+    return f"[{int(time.time() - start) + 1}s]"
+
+
+def check_replay_is_not_counted(prometheus: Prometheus, venue: RunningVenue) -> None:
+    """Kill both matchers. They replay the first round of trading."""
+    start = time.time()
     venue.kill("matcher-a", "matcher-b")
-    restarted = f'count(ordinal_service_start_time_seconds{{process=~"matcher-."}} > {time.time()}) == 2'
-    wait_for(lambda: has_data(port, f"{restarted} and count(ordinal_resting_orders) == 2"), True)
+    restarted = f'count(ordinal_service_start_time_seconds{{process=~"matcher-."}} > {start}) == 2'
+    prometheus.wait_for_data(f"{restarted} and count(ordinal_resting_orders) == 2")
     asyncio.run(trade(venue, "B"))
-    wait_for(lambda: query(port, "ordinal_resting_orders", "partition"), {"sym-1": 1, "sym-2": 2})
-    wait_for(lambda: query(port, "max_over_time(ordinal_orders_total[1h]) > 0"), {"ALFA": 6, "GAMA": 2})
-    assert query(port, "ordinal_volume_total > 0") == {"ALFA": 130}
-    assert query(port, "sum(resets(ordinal_orders_total[1h]))") == {"": 0}
+    wait_for(lambda: prometheus.query("ordinal_resting_orders", "partition"), {"sym-1": 1, "sym-2": 2})
+    wait_for(
+        lambda: prometheus.query(f"max_over_time(ordinal_orders_total{select_since(start)}) > 0"),
+        {"ALFA": 6, "GAMA": 2},
+    )
+    assert prometheus.query("ordinal_volume_total > 0") == {"ALFA": 130}
+    assert prometheus.query(f"sum(resets(ordinal_orders_total{select_since(start)}))") == {"": 0}
 
 
-def check_moved_instrument(port: int, venue: RunningVenue) -> None:
+def check_moved_instrument(prometheus: Prometheus, venue: RunningVenue) -> None:
     """Move ALFA to another partition with a lot of 5, and trade there."""
     old, new = (
         f'"ALFA"\npartition = "{name}"\ntick = "0.01"\nlot = "{lot}"' for name, lot in (("sym-1", 1), ("sym-2", 5))
@@ -155,27 +323,48 @@ def check_moved_instrument(port: int, venue: RunningVenue) -> None:
     venue.output("apply")
     administer(venue, "instrument", "resume", "ALFA")
     asyncio.run(trade(venue, "C"))
-    wait_for(lambda: query(port, "ordinal_volume_total > 0", "partition"), {"sym-1": 130, "sym-2": 65})
+    wait_for(lambda: prometheus.query("ordinal_volume_total > 0", "partition"), {"sym-1": 130, "sym-2": 65})
     statuses = 'ordinal_instrument_status{symbol="ALFA"} == 1'
-    wait_for(lambda: query(port, statuses, "status"), {"delisted": 1, "continuous": 1})
-    wait_for(lambda: query(port, "ordinal_resting_orders", "partition"), {"sym-1": 0, "sym-2": 4})
+    wait_for(lambda: prometheus.query(statuses, "status"), {"delisted": 1, "continuous": 1})
+    wait_for(lambda: prometheus.query("ordinal_resting_orders", "partition"), {"sym-1": 0, "sym-2": 4})
+
+
+def check_metrics(prometheus: Prometheus, venue: RunningVenue) -> None:
+    killed_at = time.time()
+    venue.kill("gateway-1", "services")  # their counters start again
+    restarted = f'count(ordinal_service_start_time_seconds{{service=~"gateway|monitor"}} > {killed_at}) == 3'
+    prometheus.wait_for_data(f"{restarted} and count(ordinal_orders_total) == 4")
+    venue.wait_until_healthy()
+    asyncio.run(trade(venue, "A"))
+    administer(venue, "instrument", "halt", "BETA")
+    check_trading_metrics(prometheus)
+    prometheus.wait_for_alerts("OrdinalInstrumentHalted BETA")
+    check_dashboard(prometheus, "ordinal", "ordinal_health", "ordinal_health")
+    check_dashboard(prometheus, "dropcopy", "ordinal_dropcopy_ready", 'up{job=~"dropcopy.*"}')
+    check_rules(prometheus)
+    check_replay_is_not_counted(prometheus, venue)
+    check_moved_instrument(prometheus, venue)
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("installed")
-def test_prometheus_scrapes_the_venue_and_answers_every_query(tmp_path: Path) -> None:
-    added = (
-        '\n[process.auditor]\nruns = ["auditor:sym-1"]\n\n[limits]\nstall_timeout_ms = 120_000\nhang_timeout_s = 120\n'
-    )
-    config = write_demo(tmp_path, append=added, clearing=True)
-    with running_venue(tmp_path / "data", config) as venue, running_prometheus(tmp_path / "prometheus", venue) as port:
-        # A rate needs a sample from before the events.
-        for expression in ("count(ordinal_orders_total) == 4", "ordinal_order_latency_seconds_count"):
-            wait_for(lambda expression=expression: has_data(port, expression), True)
-        asyncio.run(trade(venue, "A"))
-        administer(venue, "instrument", "halt", "BETA")
-        check_trading_metrics(port)
-        check_dashboard(port)
-        check_alerts(port)
-        check_replay_is_not_counted(port, venue)
-        check_moved_instrument(port, venue)
+def test_each_fault_between_a_fill_and_the_books_raises_its_alert(tmp_path: Path) -> None:
+    sections = {"clearing": True, "market_data": True, "bots": True, "funded": True}
+    config = write_demo(tmp_path, append=LIMITS, layout="standard", **sections)
+    limits = ("staleness_limit_s = 10", "staleness_limit_s = 4"), ("[profile]\n", "[profile]\nresend_window_s = 3600\n")
+    ingestion = replace_once(CONFIG.read_text(), *limits) + ONLY_ALFA
+    with (
+        running_venue(tmp_path / "data", config) as venue,
+        PostgresServer() as postgres,
+        Deployment(tmp_path, ingestion, postgres.url, venue.drop_copy_port) as member,
+    ):
+        member.start("record")
+        member.start("consume")
+        venue.wait_until_healthy()
+        member.wait_until_healthy()
+        ports = venue.port_base + PROMETHEUS_OFFSET, venue.http_port, member.http_port
+        with running_prometheus(tmp_path / "prometheus", *ports) as prometheus:
+            check_demo_is_quiet(prometheus, venue)
+            asyncio.run(check_faulty_readers(prometheus, venue))
+            check_faults(prometheus, FillPath(venue, member, postgres))
+            check_metrics(prometheus, venue)

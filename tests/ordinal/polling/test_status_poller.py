@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from unittest.mock import create_autospec
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
@@ -10,11 +11,13 @@ from msgspec.json import encode
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.records.trading.reference_data import ResultAnnounced
+from ordinal.exchange.streams.api import LogError, StreamClient
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.public_api.server import PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.application import build_application
+from tests.kit.waiting import until
 from tests.ordinal.monitor.demo_status import hosted, monitor_config, process_status
 
 SEQUENCER = encode(hosted("sequencer", process_status("sequencer", 10)))
@@ -48,6 +51,8 @@ async def test_invalid_status_fails_health_with_a_reason(tmp_path: Path, documen
     async with TestClient(TestServer(build_application(monitor, api))) as client:
         ready, metrics, console = [await client.get(path) for path in ("/health/ready", "/metrics", "/")]
         assert (ready.status, metrics.status, console.status) == (503, 200, 200)
+        with_token = await client.get("/metrics", headers={"Authorization": "Bearer not-read-yet"})
+        assert await with_token.text() == await metrics.text()
         assert (await ready.json())["checks"][0] == {
             "name": "sym-1", "connected": False, "caught_up": False, "current": False, "age_s": 0.0, "reason": reason,
         }  # fmt: skip
@@ -72,3 +77,16 @@ async def test_the_monitor_is_not_ready_before_it_has_read_the_tokens(tmp_path: 
     assert (health.status, health.checks[-1].name, health.checks[-1].reason) == (
         "failed", "tokens", "the monitor has not read the plan log yet",
     )  # fmt: skip
+
+
+async def test_a_monitor_that_has_lost_the_plan_log_says_so(tmp_path: Path) -> None:
+    client = create_autospec(StreamClient, instance=True)
+    client.failed = asyncio.get_running_loop().create_future()
+    client.failed.set_exception(LogError("access denied"))
+    monitor = Monitor(monitor_config(), StatusClient(tmp_path), lambda: {"command": client})
+    monitor.tokens = {}
+    watching = asyncio.create_task(monitor.watch())
+    await until(lambda: monitor.health.checks[-1].name == "tokens")
+    watching.cancel()
+    await asyncio.wait([watching])
+    assert monitor.health.checks[-1].reason == "changes of tokens do not reach the monitor: LogError: access denied"

@@ -5,10 +5,12 @@ import contextlib
 from collections.abc import Callable
 from itertools import pairwise
 
+from ordinal.api.tasks import wait_for_first
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.segment import Segment
 from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import kind_and_reason
 
 _STEP_BYTES = 8 * 1024
 """Bytes verified between pauses. The scrub shares its loop with the order path."""
@@ -22,12 +24,15 @@ class Scrubber:
     def __init__(self, reader: Callable[[], LogReader], bytes_per_s: int) -> None:
         self._reader = reader
         self._bytes_per_s = bytes_per_s
+        self.failure = ""
+        """Why the scrub has stopped. Health reports it, because a log that nobody verifies looks undamaged."""
 
     async def run(self) -> None:
         """Scrub, and recheck known damage, until cancelled."""
         try:
-            await asyncio.gather(self._scrub(), self._watch())
+            await wait_for_first(self._scrub(), self._watch())
         except Exception as error:  # trading continues without the scrub
+            self.failure = kind_and_reason(error)
             log.error("log scrub stopped; restart the process to resume it", exc_info=error)
 
     async def _scrub(self) -> None:

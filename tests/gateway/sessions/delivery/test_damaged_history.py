@@ -4,6 +4,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import NoReturn
 
 import pytest
 
@@ -137,6 +138,15 @@ async def test_the_scrub_finds_damage_and_clears_it_after_a_restore(
         scrubbing.cancel()
         client = await running.logged_on()
         assert summarize(await client.frames(5)) == ORDERS
+
+
+async def test_a_scrub_that_stops_says_why() -> None:
+    def fail() -> NoReturn:
+        raise ValueError("bad index")
+
+    scrubber = Scrubber(fail, 1)
+    await scrubber.run()
+    assert scrubber.failure == "ValueError: bad index"
 
 
 async def test_history_removed_by_retention_is_not_damage() -> None:

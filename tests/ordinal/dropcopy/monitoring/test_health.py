@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from ordinal.dropcopy.endpoints import render_metrics
-from ordinal.dropcopy.health import ConsumerFacts, Facts, OpenHole, SourceFacts, assess_health
+from ordinal.dropcopy.health import ConsumerFacts, Facts, OpenHole, SourceFacts, assess_health, report_outage
 from ordinal.times import SECOND_NS
 from tests.ordinal.dropcopy.rig import NOW, make_config
 
@@ -48,13 +48,41 @@ def test_source_check(change, expected):
         ({"watermark": 8, "pending_since": NOW}, (True, True, True, None)),
         ({"watermark": 8, "pending_since": OLD}, (True, False, True, "LAGGING")),
         ({"watermark": 1, "pending_since": NOW, "current_at": OLD}, (True, True, False, "STALE")),
-        ({"updated_at": OLD}, (False, True, True, "NOT_RUNNING")),
+        ({"updated_at": OLD}, (False, False, False, "NOT_RUNNING")),
         ({"stop_code": "UNREADABLE_MESSAGE"}, (True, False, False, "UNREADABLE_MESSAGE")),
         ({"name": "other"}, (False, False, False, "NOT_RUNNING")),
     ],
 )
 def test_consumer_check(change, expected):
     assert summarize(assess(trades=replace(TRADES, **change)), 1) == expected
+
+
+def scrape(health, *names):
+    samples = (line.removeprefix("ordinal_dropcopy_") for line in render_metrics(health).decode().splitlines())
+    return [sample for sample in samples if sample.startswith(names)]
+
+
+def test_metrics_name_each_problem():
+    assert scrape(assess(), "problem") == []
+    assert scrape(assess(replace(SOURCE, connected=False)), "problem") == [
+        'problem{check="source",code="DISCONNECTED"} 1.0'
+    ]
+    assert scrape(report_outage("refused"), "problem", "watermark", "open_holes") == [
+        'problem{check="database",code="DATABASE_UNAVAILABLE"} 1.0'
+    ]
+
+
+@pytest.mark.parametrize(
+    ("trades", "expected"),
+    [
+        (TRADES, ['watermark{consumer="trades"} 9.0', 'stopped{consumer="trades"} 0.0']),
+        (replace(TRADES, updated_at=OLD), ['watermark{consumer="trades"} 9.0']),
+        (replace(TRADES, name="reporting"), ['watermark{consumer="trades"} 0.0']),
+    ],
+    ids=["running", "dead", "never ran, and another is disabled"],
+)
+def test_only_a_running_consumer_reads_as_not_stopped(trades, expected):
+    assert scrape(assess(trades=trades), "watermark", "stopped") == expected
 
 
 def test_a_hole_fails_before_a_consumer_reaches_it():

@@ -4,7 +4,8 @@ import json
 import signal
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from pyarrow import parquet
@@ -44,6 +45,15 @@ class Deployment:
         self._processes[name].send_signal(number)
         self._processes[name].wait(DEADLINE_S)
         return self._processes.pop(name).returncode
+
+    @contextmanager
+    def paused(self, name: str) -> Iterator[None]:
+        """Suspend a process with SIGSTOP."""
+        self._processes[name].send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._processes[name].send_signal(signal.SIGCONT)
 
     def command(self, name: str, *options: str, exit_code: int = 0) -> str:
         done = ordinal("dropcopy", name, *self._arguments, *options, cwd=self.directory, sources=self.sources)
