@@ -31,8 +31,8 @@ from ordinal.gateway.drop_copy.feed_state import read_client_history
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import Feed
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.journal import JournalState, recover
-from ordinal.gateway.sessions.journal_reader import tail
+from ordinal.gateway.sessions.journal import Receipts
+from ordinal.gateway.sessions.journal_reader import read_state
 from ordinal.times import MILLISECOND_NS, SECOND_NS, MonotonicNs, UtcNs
 
 MEASURE_INTERVAL_S = 2
@@ -66,7 +66,7 @@ class _StreamSearch:
 class _SessionSearch:
     """The searches of one session by user stream, and its journal as last read, up to `journal_end`."""
 
-    journal: JournalState | None = None
+    receipts: Receipts | None = None
     journal_end: int = 0
     streams: dict[str, _StreamSearch] = field(default_factory=dict)
 
@@ -142,11 +142,8 @@ class UnreadMeter:
     async def _measure_session(self, session: SessionContext, search: _SessionSearch, journal_end: int) -> None:
         if _is_exempt(session):
             return
-        if session.owned is not None:
-            journal: JournalState | None = session.owned.journal.state
-        else:
-            journal = await self._read_journal(session.entry, search, journal_end)
-        received = None if journal is None else _find_received_ends(journal)
+        receipts = await self._read_receipts(session, search, journal_end)
+        received = None if receipts is None else _find_received_ends(receipts)
         if received is None:
             return
         reader, scopes = self._create_reader(session), self._scopes_of(session.entry)
@@ -163,15 +160,12 @@ class UnreadMeter:
                 search.streams[feed.name] = _StreamSearch(feed, first)
             await self._search(search.streams[feed.name], reader, scopes)
 
-    async def _read_journal(self, session: Session, search: _SessionSearch, end: int) -> JournalState | None:
-        """Return the state of a journal, or None if there is none or it is that of the CompID's previous owner."""
-        if end != search.journal_end:
-            payloads, _ = await tail(self._client, session.comp_id, end)
-            state = recover(payloads)[0] if payloads else JournalState()
-            is_own = (state.participant, state.application) == (session.participant, session.purpose)
-            search.journal, search.journal_end = state if is_own else None, end
+    async def _read_receipts(self, session: SessionContext, search: _SessionSearch, end: int) -> Receipts | None:
+        """Return what a session's journal shows, or None if it has none."""
+        if session.owned is None and end != search.journal_end:
+            search.receipts, search.journal_end = (await read_state(self._client, session.entry, end)).receipts, end
             await self._pacer.pause()
-        return search.journal
+        return search.receipts if session.owned is None else session.owned.receipts
 
     async def _search(self, stream: _StreamSearch, reader: FeedReader, scopes: ScopeHistory) -> None:
         """Advance to the first unread report, or as far as one turn allows."""
@@ -198,15 +192,15 @@ class UnreadMeter:
 
 
 def _is_exempt(session: SessionContext) -> bool:
-    return session.disabled
+    entry = session.entry if session.pending is None else session.pending[0]  # the key applies at once
+    return session.disabled or entry.occasional_reader
 
 
-def _find_received_ends(journal: JournalState) -> dict[str, int] | None:
+def _find_received_ends(receipts: Receipts) -> dict[str, int] | None:
     """Return the end up to which the client has received each user stream, or None if it has never logged on."""
-    history, sent = read_client_history(journal.application_state), journal.read.to_dict()
-    if journal.is_fresh and not sent and not history.has_logged_on:
+    history, acked = read_client_history(receipts.application_state), receipts.acked_ends
+    if not receipts.is_used and not history.has_logged_on:
         return None
-    acked = sent if journal.last_application <= journal.acked_seq_num else journal.acked_read
     return acked | {stream: max(end, acked.get(stream, 0)) for stream, end in history.logout_ends.items()}
 
 

@@ -8,6 +8,7 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.session_journal import (
@@ -80,6 +81,15 @@ class ReadCursor:
     def rewind(self, ends: Mapping[str, int]) -> None:
         """Move back to `ends`, and to 0 in the streams that it lacks."""
         self._ends = {stream: ends.get(stream, 0) for stream in self._ends}
+
+
+class Receipts(NamedTuple):
+    """What a journal shows of its client. `acked_ends` has the end of the acknowledged reports, by user stream."""
+
+    is_used: bool
+    """Whether anything was exchanged. After a reset by the venue, only reports that were sent still show that."""
+    acked_ends: dict[str, int]
+    application_state: bytes
 
 
 @dataclass(slots=True)
@@ -181,6 +191,13 @@ class JournalState:
     def is_fresh(self) -> bool:
         """Whether nothing was received and nothing could be resent. The Logout for a failed Logon does not count."""
         return not self.last_application and not self.settled_inbound_seq_num
+
+    @property
+    def receipts(self) -> Receipts:
+        """A copy of what the client is known to have received."""
+        sent = self.read.to_dict()
+        acked = sent if self.last_application <= self.acked_seq_num else dict(self.acked_read)
+        return Receipts(bool(sent) or not self.is_fresh, acked, self.application_state)
 
     @property
     def numbers(self) -> SequenceState:

@@ -20,7 +20,7 @@ from ordinal.exchange.streams.api import HistoryRemovedError, RecordsLostError, 
 from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.clock import instant
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
-from ordinal.gateway.sessions.journal import recover
+from ordinal.gateway.sessions.journal import JournalState, recover
 from ordinal.times import UtcNs
 
 _RETRY_S = 0.02
@@ -85,15 +85,21 @@ async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes
     return [], end
 
 
-async def read_numbers(client: StreamClient, session: Session, end: int) -> tuple[int, int]:
-    """Return the (next_in, next_out) that a session's journal has at stream position `end`."""
+async def read_state(client: StreamClient, session: Session, end: int) -> JournalState:
+    """Return the state that a session's journal has at stream position `end`, or that of a new session."""
     payloads, _ = await tail(client, session.comp_id, end)
     if payloads:
         journal, stored, _ = recover(payloads)
         # Otherwise the journal is that of the CompID's previous owner.
         if (stored.participant, stored.application) == (session.participant, session.purpose):
-            return journal.settled_inbound_seq_num + 1, journal.next_out
-    return 1, 1
+            return journal
+    return JournalState()
+
+
+async def read_numbers(client: StreamClient, session: Session, end: int) -> tuple[int, int]:
+    """Return the (next_in, next_out) that a session's journal has at stream position `end`."""
+    state = await read_state(client, session, end)
+    return state.settled_inbound_seq_num + 1, state.next_out
 
 
 async def read_runs_from(

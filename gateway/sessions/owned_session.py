@@ -36,7 +36,7 @@ from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
-from ordinal.gateway.sessions.journal import Resets
+from ordinal.gateway.sessions.journal import Receipts, Resets
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
@@ -222,6 +222,11 @@ class OwnedSession:
     def sent_ends(self) -> dict[str, int]:
         """By user stream: the end up to which reports have been sent."""
         return self.journal.state.read.to_dict()
+
+    @property
+    def receipts(self) -> Receipts:
+        """What the client is known to have received."""
+        return self.journal.state.receipts
 
     def has_delivered_all(self, stream: str) -> bool:
         """Return whether every report of a user stream so far is known to have been sent and acknowledged."""

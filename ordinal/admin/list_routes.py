@@ -43,6 +43,7 @@ from ordinal.gateway.http.search import Search
 from ordinal.gateway.sessions.journal_reader import read_numbers
 
 _Entry = TypeVar("_Entry", InstrumentEntry, ParticipantEntry)
+_SessionEntry = TypeVar("_SessionEntry", SessionSettings, SessionEntry)
 
 
 class _OrdersQuery(Request, frozen=True):
@@ -75,6 +76,13 @@ def _create_entry(model: type[_Entry], entity: Instrument | Participant) -> _Ent
     return entry
 
 
+def _omit_unused_key(entry: _SessionEntry) -> _SessionEntry:
+    """Leave `occasional_reader` out of the JSON unless it is set, because clients before 1.2 reject it."""
+    if not entry.occasional_reader:
+        force_setattr(entry, "occasional_reader", UNSET)
+    return entry
+
+
 async def list_instrument_settings(context: Context, parameters: Search) -> InstrumentList:
     """List the instruments. `search` matches a symbol or a name."""
     state = await context.read_state()
@@ -102,7 +110,7 @@ async def get_participant(context: Context, parameters: ByName) -> ParticipantEn
 
 async def get_session(context: Context, parameters: ByCompId) -> SessionSettings:
     """Return all settings of a FIX session, as a PUT takes them."""
-    return SessionSettings(**asdict(find_session(await context.read_state(), parameters.comp_id)))
+    return _omit_unused_key(SessionSettings(**asdict(find_session(await context.read_state(), parameters.comp_id))))
 
 
 async def list_tokens(context: Context, parameters: Request) -> Tokens:
@@ -123,7 +131,8 @@ async def list_stored_sessions(context: Context, parameters: Search) -> Sessions
             async with asyncio.timeout(TIMEOUT_S):
                 next_in, next_out = await read_numbers(client, record.session, ends.get(name, 0))
             values = asdict(record.session)
-            entries.append(SessionEntry(**values, disabled=name in state.disabled, next_in=next_in, next_out=next_out))
+            entry = SessionEntry(**values, disabled=name in state.disabled, next_in=next_in, next_out=next_out)
+            entries.append(_omit_unused_key(entry))
     return Sessions(entries, total)
 
 

@@ -348,6 +348,8 @@ class _Planner:
         earlier_hashes = self._state.password_hashes.get(new.comp_id, [])
         if new.dialect == "quickfixn":
             self._require_rules(Rules.RELEASE_1_2, f"{key}.dialect")
+        if new.occasional_reader:
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.occasional_reader")
         if record is not None:
             for name in ("participant", "purpose", "home_partition"):
                 remedy = ", or remove the session first and then add it again"

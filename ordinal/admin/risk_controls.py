@@ -117,7 +117,7 @@ OTHER_KEYS: Mapping[type[Table], tuple[str, ...]] = {
     Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard", "display_name"),
     Session: (
         "comp_id", "participant", "purpose", "home_partition", "disconnect_grace_s", "orders_at_logon", "dialect",
-        "time_decimals", "ignored_tags", "echo_tags", "reset_notice_s", "password_change",
+        "time_decimals", "ignored_tags", "echo_tags", "reset_notice_s", "password_change", "occasional_reader",
     ),
     Token: ("name", "role", "participant"),
     Calendar: ("session_reset",),

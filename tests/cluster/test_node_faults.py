@@ -10,6 +10,7 @@ it must stay connected unless its own gateway is lost. The environment variable 
 import asyncio
 import itertools
 import os
+import re
 import shutil
 import signal
 import time
@@ -18,6 +19,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Literal
 
+import aiohttp
 import pytest
 
 from ordinal.exchange.hosting.engine import select_engine
@@ -26,8 +28,9 @@ from tests.cluster import checks
 from tests.cluster.emergencies import KILLED_SESSION, Operator
 from tests.cluster.member_api import add_member_token, check_member_api
 from tests.cluster.members import FailoverClient, OrderFlow
-from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection
+from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection, log_on
 from tests.kit.cluster import Cluster, Node, running_cluster, until_clear
+from tests.kit.fix_client import LOGON, FixClient
 from tests.kit.hosts import Loss, find_missing_feature
 from tests.kit.program import assert_audit_passes
 from tests.processes.logged_reports import expected_drop_copies, expected_reports, render_reports
@@ -83,6 +86,29 @@ async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_p
         checks.check_seq_nums(client)
     audit = await asyncio.to_thread(assert_audit_passes, cluster.config, tmp_path / "observer")
     assert "clearing transactions: " in audit
+
+
+@pytest.mark.long
+@pytest.mark.soak
+async def test_drop_copy_is_measured_after_the_loss_of_its_gateway(cluster: Cluster) -> None:
+    await cluster.wait_until_healthy()
+    lost, other = cluster.nodes["n1"], cluster.nodes["n2"]
+    copy = await FixClient.connect(lost.ports["drop_copy"], "ACME-DC", address="", host=lost.host.address)
+    await copy.log_on()
+    await copy.until("35=A|")
+    acme = await log_on(other, "ACME-1", 1, f"{LOGON}141=Y|")
+    await acme.order("A1", "buy 1 ALFA 9.00")
+    await copy.until("|11=A1|")
+    lost.kill()
+    await other.wait_for_health("degraded")
+
+    async def find_obstacle() -> object:
+        async with aiohttp.request("GET", f"{other.url('http')}/metrics") as response:
+            samples = dict(re.findall(r"^ordinal_drop_copy_(\S+) (\S+)$", await response.text(), re.MULTILINE))
+        lags = [value for name, value in samples.items() if name.startswith("lag_records")]
+        return (lags != ["1.0"] or not float(samples.get("unread_seconds", 0))) and f"the metrics are {samples}"
+
+    await until_clear(find_obstacle)
 
 
 class FaultInjector:

@@ -323,7 +323,7 @@ _KEYS_BY_PURPOSE = {
         "throttle", "default_account", "stale_after_s", "orders_at_logon", "self_trade_prevention", "echo_tags",
         "read_only",
     ),
-    "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "feed_heartbeat_s"),
+    "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "feed_heartbeat_s", "occasional_reader"),
 }  # fmt: skip
 """The keys of a session that apply to only one purpose, by purpose."""
 
@@ -372,6 +372,7 @@ class Session(Table, frozen=True, kw_only=True):
     reset_notice_s: Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400; 0: no notice")] = 0
     password_change: bool = False
     read_only: bool = False
+    occasional_reader: bool = False
 
     def find_problems(self) -> Iterator[Problem]:
         keys = list_keys(Session)

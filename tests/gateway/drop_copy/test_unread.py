@@ -126,6 +126,14 @@ async def test_session_that_was_never_used_or_is_disabled_has_nothing_unread(run
     assert await count_unread(running) == 0
 
 
+async def test_occasional_reader_is_exempt_at_once(running: Venue) -> None:
+    await running.logged_on("ACME-DC")
+    await enter_orders(running, 2)
+    for is_occasional, expected in ((False, 2), (True, 0), (False, 2)):
+        await running.configure("ACME-DC", occasional_reader=is_occasional)
+        assert await count_unread(running) == expected
+
+
 async def test_session_remains_in_use_after_a_reset_by_the_venue(running: Venue) -> None:
     copy = await running.logged_on("ACME-DC")
     await running.command("sym-1", "operator", [encode(SessionReset("ACME-DC", "ana", ""))])

@@ -337,6 +337,14 @@ def test_quickfixn_dialect_waits_until_no_process_of_release_1_1_remains(log: Lo
     assert log.change(sessions=sessions) == ['session[ACME-DC].dialect: "strict" -> "quickfixn"']
 
 
+def test_occasional_reader_waits_until_no_process_of_release_1_1_remains(log: Log) -> None:
+    sessions = (log.session("ACME-DC", occasional_reader=True),)
+    log.apply(Wanted(rules=Rules.RELEASE_1_1))
+    assert log.problems(sessions=sessions)[0].startswith("session[ACME-DC].occasional_reader: needs the rules of")
+    log.apply(Wanted(rules=Rules.RELEASE_1_2))
+    assert log.change(sessions=sessions) == ["session[ACME-DC].occasional_reader: false -> true"]
+
+
 def test_announced_result_fixes_the_closing_time_and_precedes_a_move(log: Log) -> None:
     def change(**keys: Any) -> Wanted:
         return Wanted(Entities(instruments=(instrument("RAIN", cash_settled=True, **keys),)))

@@ -372,7 +372,7 @@ def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
         "dialect": "strict", "addresses": (), "versions": (), "time_decimals": None, "ignored_tags": (),
         "echo_tags": (),
         "sequence_reset": True, "reset_notice_s": 0, "password_change": False, "stale_after_s": 30, "read_only": False,
-        "orders_at_logon": False, "default_account": None, "self_trade_prevention": None,
+        "orders_at_logon": False, "default_account": None, "self_trade_prevention": None, "occasional_reader": False,
     }  # fmt: skip
     keys = (
         "committed = 1\ncancel_on_disconnect = true\ndisconnect_grace_s = 5\ncancel_good_till_cancel = true\n"

@@ -5,7 +5,7 @@ from io import StringIO
 from rich.console import Console
 
 from ordinal.exchange.telemetry.status import HaltedInstrument, Health, RejectedLogon
-from ordinal.monitor.status import DecoderRow, RetentionRow, VenueStatus, print_status
+from ordinal.monitor.status import DecoderRow, RetentionRow, SessionSummary, VenueStatus, print_status
 
 
 def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
@@ -44,4 +44,19 @@ def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
         "last                         times  session       reason",
         "2023-11-14T22:13:21.000000Z  1      -             NO ([/x])",
         r"2023-11-14T22:13:23.000000Z  3      [red]\x1b[2J  NO ([/x])",
+    ]
+
+
+def test_status_names_a_drop_copy_with_an_overdue_report_once() -> None:
+    sessions = [
+        SessionSummary(gateway, name, "ACME", False, 2, 2, 0, unread_ms=unread_ms)
+        for gateway in ("gateway-1", "gateway-2")
+        for name, unread_ms in (("ACME-1", None), ("ACME-DC", 95_400), ("BOLT-DC", 19_000))
+    ]
+    out = StringIO()
+    print_status(VenueStatus([], [], [], {}, [], sessions, [], [], [], Health("ok", ())), Console(file=out, width=100))
+    assert out.getvalue().splitlines()[:3] == [
+        "health: ok",
+        "drop copy ACME-DC: a report has been unread for 95 s",
+        "sessions",
     ]
