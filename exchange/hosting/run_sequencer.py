@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from ordinal.api.tasks import spawn, start_awaited
 from ordinal.exchange.hosting.local_storage import locate_sequencer
+from ordinal.exchange.hosting.pending_commands import PendingCommands
+from ordinal.exchange.hosting.pending_feed import PendingFeed
 from ordinal.exchange.hosting.process_config import ProcessConfig, build_retention
 from ordinal.exchange.hosting.service import Service, exit_code_for
 from ordinal.exchange.operating_system import listen_unix
@@ -66,6 +68,13 @@ async def run_sequencer(
         if isinstance(error, OSError) and error.errno == ENOSPC:
             await service.wait_for_free_space(disk, log_directory(_find_directory(config)), limits.log_free_bytes)
         return exit_code_for(error)
+    feed = PendingFeed(sequencer, PendingCommands(Path(config.data_dir)), wall_clock)
+    try:
+        feed.start()
+    except OSError as error:  # orders must not trade while a kill switch may be pending
+        log.error("pending commands cannot be read", reason=reason_of(error))
+        sequencer.close()
+        return 1
     servers = await _listen(sequencer, config.sequencers[config.name])
     if memory is not None:
         memory.listen(lambda: Peer(sequencer))
@@ -79,6 +88,7 @@ async def run_sequencer(
         memory.close()
     for server in servers:
         server.close()
+    feed.close()
     retaining.cancel()
     scrubbing.cancel()
     sequencer.close()

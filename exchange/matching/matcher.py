@@ -313,7 +313,7 @@ class Matcher:
         elif isinstance(command, SuspendBudgets | ResetBudgets):
             self._on_budget_command(command)
         else:
-            self._operator.on_command(command)
+            self._operator.on_command(command, stream == operator_commands.PENDING_STREAM)
 
     def _on_budget_command(self, command: SuspendBudgets | ResetBudgets) -> None:
         participant = command.participant

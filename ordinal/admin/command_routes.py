@@ -25,6 +25,7 @@ from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.loss import check_local_engine
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import check_amendment, guard_overdrafts
+from ordinal.admin.pending import lift_command
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
 from ordinal.admin.replays import FindDamage, FindTradePrice
 from ordinal.api.errors import ApiError
@@ -103,12 +104,17 @@ async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) ->
 
 
 async def resume_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:
-    """Resume a halted instrument, in the scheduled phase."""
+    """Resume a halted instrument, in the scheduled phase. A halt that is still pending is removed."""
     symbol = parameters.symbol
-    async with context.connect() as peer:
-        partition = find_partition(await context.writer.log.update(peer), symbol)
-        location = await _send_to_matcher(peer, partition, InstrumentResumed(symbol, context.who, body.why))
-    return Result(f"{symbol} resumed: {location}")
+    command = InstrumentResumed(symbol, context.who, body.why)
+    encode_checked(command)  # an invalid command must not remove a pending halt
+
+    async def resume() -> str:
+        async with context.connect() as peer:
+            partition = find_partition(await context.writer.log.update(peer), symbol)
+            return f"{symbol} resumed: {await _send_to_matcher(peer, partition, command)}"
+
+    return Result(await lift_command(context.deployment, InstrumentHalted(symbol, context.who, body.why), resume))
 
 
 async def set_phase(context: Context, parameters: Request, body: SetPhase) -> Result:

@@ -1,16 +1,18 @@
 """Sends kill switches and halts on the emergency streams (decisions 81 and 122).
 
 No step waits for all partitions, for another writer or for a status, so a fault of any of them does not delay it.
+A command that a partition does not take promptly is also made pending (ordinal.admin.pending).
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import partial
 
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.operator_peer import TIMEOUT_S, Confirmation, OperatorPeer
+from ordinal.admin.pending import CommandKeeper, lift_command
 from ordinal.admin.stream_summary import StreamSummary
 from ordinal.api.tasks import start_awaited
 from ordinal.config.deployment import Deployment
@@ -21,6 +23,7 @@ from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.operator_commands import (
+    EmergencyCommand,
     InstrumentHalted,
     KillScope,
     KillSwitchSet,
@@ -38,7 +41,6 @@ from ordinal.exchange.streams.api import (
 from ordinal.history.venue_log import explain_stop, name_venue
 from ordinal.polling import PartitionPoller
 
-EmergencyCommand = KillSwitchSet | InstrumentHalted
 _Outcome = Confirmation | CommandError
 
 _SESSION = "order-entry session"
@@ -51,6 +53,11 @@ _CONNECTING_S = 0.25
 """How long a command tries to connect before it also checks whether the venue is stopped."""
 _LISTING_S = 1.0
 """How long the reply to a kill switch, which is in effect by then, waits for the list of partitions."""
+_UNCONNECTED_S, _UNSETTLED_S = 1.0, 3.0
+"""When a command becomes pending in a partition that is not connected, and in one that has not settled it.
+
+It does not wait for its timeouts, because the venue may return before then, with orders that would get ahead of it.
+"""
 
 
 @dataclass(slots=True)
@@ -80,23 +87,83 @@ class PartitionNames(StreamSummary[_Names]):
             self.state.sessions[record.session.comp_id] = None
 
 
+class _Delivery:
+    """How far one command has got. Each partition has its own connection, so that its failure affects no other."""
+
+    def __init__(self, deployment: Deployment) -> None:
+        self.partitions = deployment.venue.symbol_partitions
+        """Those that need the command. For a halt, that is only one, once it is known."""
+        self.peers = {name: OperatorPeer(deployment.venue, deployment.data_dir) for name in self.partitions}
+        self.is_name_checked = False
+        self.may_be_repeat = False
+        """Whether a sequencer may have taken the command from the pending ones first."""
+        self.is_settled: dict[str, Callable[[], bool]] = {}
+
+    def list_unconnected(self) -> list[str]:
+        return [name for name in self.partitions if self.peers[name].client(name).epoch(name) is None]
+
+    def list_unsettled(self) -> list[str]:
+        return [name for name in self.partitions if name not in self.is_settled or not self.is_settled[name]()]
+
+
 async def run_emergency_command(
     deployment: Deployment, command: EmergencyCommand, names: dict[str, PartitionNames] | None = None
 ) -> str:
     """Send a kill switch to every partition, or a halt to the instrument's, and return a summary.
 
-    Raises CommandError unless every partition has confirmed it. Repeating a command is safe. A caller that sends
-    many keeps `names` between them, which starts empty, so that each reads only the new reference data.
+    Raises CommandError unless every partition has confirmed it, and then says whether it is pending. Repeating a
+    command is safe. A caller that sends many keeps `names` between them, which starts empty, so that each reads only
+    the new reference data.
     """
     venue = deployment.venue
     if not venue.symbol_partitions:
         raise UsageError(f"{venue.file}: has no symbol partition, and so no orders to block")
-    # Each partition gets its own connection, so that the failure of one cannot affect the others.
-    peers = {name: OperatorPeer(venue, deployment.data_dir) for name in venue.symbol_partitions}
+    encode_checked(command)  # an invalid command must neither become pending nor remove one that is
+    delivery = _Delivery(deployment)
     names = {} if names is None else names
-    names |= {name: PartitionNames(name) for name in peers if name not in names}
-    sending = start_awaited(_send_to_partitions(peers, names, command))
-    watching = start_awaited(_wait_for_stop(deployment, peers))
+    names |= {name: PartitionNames(name) for name in venue.symbol_partitions if name not in names}
+    deliver = partial(_deliver, deployment, command, names, delivery)
+    if isinstance(command, KillSwitchSet) and not command.active:
+        return await lift_command(deployment, command, deliver)
+    return await _deliver_or_keep(start_awaited(deliver()), delivery, CommandKeeper(deployment, command))
+
+
+async def _deliver_or_keep(delivering: asyncio.Future[str], delivery: _Delivery, keeper: CommandKeeper) -> str:
+    async def keep(partitions: list[str]) -> None:
+        delivery.may_be_repeat |= bool(partitions) and keeper.has_store
+        await keeper.keep(partitions)
+
+    try:
+        await asyncio.wait((delivering,), timeout=_UNCONNECTED_S)
+        if not delivering.done():
+            await keep(delivery.list_unconnected())
+            await asyncio.wait((delivering,), timeout=_UNSETTLED_S - _UNCONNECTED_S)
+        if not delivering.done():
+            await keep(delivery.list_unsettled())
+        summary = await delivering
+    except (UnknownNameError, RejectedError) as error:
+        if not keeper.has_kept:
+            raise
+        note = "the command was pending meanwhile, and may have taken effect that way; see ordinal status"
+        raise type(error)([*error.lines, note, *await keeper.discard()]) from error
+    except (CheckFailedError, UnreachableError) as error:
+        if not (unsettled := delivery.list_unsettled()):
+            raise type(error)([*error.lines, *await keeper.discard()]) from error
+        await keeper.keep(unsettled)
+        raise type(error)([*error.lines, *await keeper.explain(delivery.is_name_checked)]) from error
+    finally:
+        delivering.cancel()
+        await asyncio.gather(delivering, return_exceptions=True)
+    notes = ["  it was pending meanwhile; what it did then is not counted here"] if keeper.has_kept else []
+    return "\n".join((summary, *notes, *await keeper.discard()))
+
+
+async def _deliver(
+    deployment: Deployment, command: EmergencyCommand, names: Mapping[str, PartitionNames], delivery: _Delivery
+) -> str:
+    venue = deployment.venue
+    sending = start_awaited(_send_to_partitions(delivery, names, command))
+    watching = start_awaited(_wait_for_stop(deployment, delivery.peers))
     listing = start_awaited(_list_running_partitions(deployment, command))
     try:
         await asyncio.wait((sending, watching), return_when=asyncio.FIRST_COMPLETED)
@@ -113,12 +180,17 @@ async def run_emergency_command(
         (outcome,) = outcomes.values()
         if isinstance(outcome, CommandError):
             raise outcome
-        if outcome.rejection:
+        if outcome.rejection and not (delivery.may_be_repeat and _has_no_effect(outcome)):
             raise RejectedError(outcome.rejection)
         return f"{command.symbol} halted: {outcome.location}"
     for name in PartitionKind.SYMBOL.select(running):
         outcomes.setdefault(name, UnreachableError(f"{name}: is running, but missing from {venue.file}; restore it"))
     return _summarize_kill_switch(command, outcomes)
+
+
+def _has_no_effect(confirmation: Confirmation) -> bool:
+    response = confirmation.response
+    return isinstance(response, CommandRejected) and response.reject_reason is RejectReason.NOTHING_TO_DO
 
 
 async def _wait_for_stop(deployment: Deployment, peers: Mapping[str, OperatorPeer]) -> str:
@@ -146,25 +218,29 @@ async def _list_running_partitions(deployment: Deployment, command: EmergencyCom
 
 
 async def _send_to_partitions(
-    peers: Mapping[str, OperatorPeer], names: Mapping[str, PartitionNames], command: EmergencyCommand
+    delivery: _Delivery, names: Mapping[str, PartitionNames], command: EmergencyCommand
 ) -> dict[str, _Outcome]:
-    payload, partitions = encode_checked(command), tuple(peers)
+    payload, peers = encode_checked(command), delivery.peers
     async with AsyncExitStack() as stack:
         for name, peer in peers.items():
             peer.start([name])
             stack.push_async_callback(peer.close)
         if isinstance(command, InstrumentHalted):
-            partitions = (await _find_name(peers, names, command),)
+            delivery.partitions = (await _find_name(peers, names, command),)
         elif command.active and command.scope is not KillScope.VENUE:  # a switch can outlive its session
             await _find_name(peers, names, command)
-        outcomes = await asyncio.gather(*(_send(peers[name], name, payload) for name in partitions))
-    return dict(zip(partitions, outcomes, strict=True))
+        delivery.is_name_checked = True
+        outcomes = await asyncio.gather(*(_send(delivery, name, payload) for name in delivery.partitions))
+    return dict(zip(delivery.partitions, outcomes, strict=True))
 
 
-async def _send(peer: OperatorPeer, partition: str, payload: bytes) -> _Outcome:
+async def _send(delivery: _Delivery, partition: str, payload: bytes) -> _Outcome:
+    peer = delivery.peers[partition]
     try:
         with peer.convert_errors(partition):
             stream = await peer.open(partition, _STREAM, _SPARE_STREAMS)
+            position = peer.end(partition, stream)
+            delivery.is_settled[partition] = lambda: peer.settled_end(partition, stream) > position
             return await peer.publish(partition, stream, [payload], await_matcher=True, repeatable=True)
     except CommandError as error:
         return error
@@ -185,7 +261,7 @@ def _summarize_kill_switch(command: KillSwitchSet, outcomes: Mapping[str, _Outco
             case Confirmation(response=KillSwitchChanged(orders=orders)):
                 lines.append(f"  {outcome.location}: {describe(orders)}")
                 canceled.append(orders)
-            case Confirmation(response=CommandRejected(reject_reason=RejectReason.NOTHING_TO_DO)):
+            case Confirmation() if _has_no_effect(outcome):
                 lines.append(f"  {partition}: already {state}")
             case _:
                 lines.append(f"  {outcome.rejection if isinstance(outcome, Confirmation) else outcome}")

@@ -284,6 +284,10 @@ class OperatorPeer:
         """Return the end of an open stream, including the records that this peer has published."""
         return self._writers[partition, stream].next
 
+    def settled_end(self, partition: str, stream: str) -> int:
+        """Return the settled end of an open stream."""
+        return self._writers[partition, stream].settled
+
     async def publish(
         self,
         partition: str,

@@ -2,7 +2,7 @@
 
 import json
 import tomllib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
 
@@ -12,6 +12,7 @@ from msgspec import structs
 
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.loss import accept_loss
+from ordinal.api.errors import ApiError
 from ordinal.cli import completion
 from ordinal.cli.admin_target import AllowOverdraft, By, Confirm, Why, api_command
 from ordinal.cli.parameters import All, Config, Data, read_password
@@ -159,14 +160,14 @@ async def change_instrument(
 async def halt_instrument(admin: AdminClient, symbol: Symbol, why: _PublicWhy = "", by: _PrivateBy = "") -> Result:
     """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled.
 
-    Needs no valid config, only the data directory.
+    Needs no valid config, only the data directory. On a single host, a halt that cannot be sequenced stays pending.
     """
-    return await admin.halt(symbol, why, by)
+    return await _send_emergency_command(admin.halt(symbol, why, by))
 
 
 @api_command(_instrument, "resume", "ALFA")
 async def resume_instrument(admin: AdminClient, symbol: Symbol, why: Why = "") -> Result:
-    """Resume a halted instrument, in the scheduled phase."""
+    """Resume a halted instrument, in the scheduled phase. Removes a pending halt, even while the venue is down."""
     return await admin.resume(symbol, why)
 
 
@@ -416,15 +417,18 @@ async def kill(admin: AdminClient, scope: Scope, name: ScopeName = "", why: Why 
     """Cancel all orders of a session, a participant or the venue, and reject its new orders and replaces.
 
     The kill switch stays active until `unkill`. Repeating the command is safe. Needs no valid config, only the data
-    directory.
+    directory. On a single host, a switch that cannot be sequenced stays pending.
     """
     _check_scope(scope, name)
-    return await admin.set_kill_switch(scope, name, True, why)
+    return await _send_emergency_command(admin.set_kill_switch(scope, name, True, why))
 
 
 @api_command(admin_app, "unkill", 'participant ACME --why "algorithm stopped"', is_direct=True)
 async def unkill(admin: AdminClient, scope: Scope, name: ScopeName = "", why: Why = "") -> Result:
-    """Lift a kill switch. Other switches stay active, and canceled orders are not restored."""
+    """Lift a kill switch. Other switches stay active, and canceled orders are not restored.
+
+    Removes a pending switch, even while the venue is down.
+    """
     _check_scope(scope, name)
     return await admin.set_kill_switch(scope, name, False, why)
 
@@ -673,6 +677,17 @@ async def close_joining(admin: AdminClient, why: Why = "") -> Result:
 async def show_joining(admin: AdminClient) -> Joining:
     """Show whether joining is open, with its code and the places that are taken."""
     return await admin.get_joining()
+
+
+async def _send_emergency_command(request: Awaitable[Result]) -> Result:
+    """Return the response to a kill switch or a halt. Only the venue's host can make one pending, not `--url`."""
+    try:
+        return await request
+    except ApiError as error:
+        if error.code != "unreachable":
+            raise
+        advice = "NOT KEPT: with --url, nothing is pending. Run the command on the venue's host, without --url"
+        raise ApiError(error.code, f"{error.message}\n{advice}") from error
 
 
 def _check_scope(scope: str, name: str) -> None:

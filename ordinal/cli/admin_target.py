@@ -15,6 +15,7 @@ import typer
 import uvloop
 
 from ordinal.admin.attribution import build_attribution
+from ordinal.admin.pending import is_pending_halt
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.cli.deployment_target import find_deployment
@@ -130,7 +131,8 @@ class AdminTarget:
                         raise
             if needs_monitor:
                 raise UnreachableError(f"{name_venue(venue, data_dir)}: no monitor responds; see ordinal status")
-            if reason := await explain_stop(venue, data_dir):
+            removes_halt = call.path.endswith("/resume") and is_pending_halt(data_dir, call.parameters["symbol"])
+            if not removes_halt and (reason := await explain_stop(venue, data_dir)):
                 raise UnreachableError(f"{name_venue(venue, data_dir)}: {reason}; nothing was published")
         return await OperatorService(deployment).call(name_unix_user(os.geteuid()), call)
 

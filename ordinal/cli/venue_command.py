@@ -20,6 +20,7 @@ from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
 from ordinal.fix_tools.bots.plan import plan_bots
+from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.supervisor.data_directory import check_node, prepare_data_dir, replace_sign_in_code
 from ordinal.supervisor.node import run_venue
 
@@ -51,10 +52,12 @@ def run(
         data_dir = prepare_data_dir(venue, data, node)
         bot_plan = plan_bots(venue, data_dir, node) if bots else None
         name = venue.name if node is None else f"node {node} of {venue.name}"
+        pending = list_pending_commands(data_dir)  # now, because the start removes them
 
         def announce(is_new: bool) -> None:
             lines = [*list_endpoints(venue, node, bots), *offer_sign_in(venue, node, data_dir)]
-            print_banner(name, [*lines, *describe_data(venue, data_dir, is_new)])
+            lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
+            print_banner(name, lines)
 
         hide_routine_events(True)
         set_up_logging(NODE if node is None else f"{NODE}-{node}")
@@ -106,6 +109,17 @@ def describe_data(venue: Venue, data_dir: Path, is_new: bool) -> list[str]:
     source = "the log in this directory" if venue.jetstream is None else "the cluster's log"
     history = "NEW VENUE: no earlier log was found, so IDs start again" if is_new else f"continued from {source}"
     return [f"  data             {data_dir.resolve()}", f"  history          {history}"]
+
+
+def describe_pending(rows: list[PendingRow], data_dir: Path) -> list[str]:
+    """Return the banner's lines for the commands that were pending before the start."""
+    remaining = {row.name for row in list_pending_commands(data_dir) if row.command == "halt"} if rows else set()
+    return [
+        f"  STILL PENDING    {row}; no such instrument is listed, so remove it with instrument resume"
+        if row.command == "halt" and row.name in remaining
+        else f"  now in force     {row}"
+        for row in rows
+    ]
 
 
 def print_banner(name: str, lines: list[str]) -> None:

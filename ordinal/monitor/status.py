@@ -4,14 +4,14 @@ from collections.abc import Mapping, Sequence
 from typing import Literal
 
 from msgspec import Struct
-from msgspec.structs import asdict, astuple
+from msgspec.structs import asdict, astuple, replace
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
 from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Process
-from ordinal.errors import UnreachableError
+from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import name_supervisor
@@ -46,6 +46,7 @@ from ordinal.exchange.telemetry.status import (
     select_unread,
 )
 from ordinal.history.venue_log import connect_status, read_log
+from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.polling import (
     PollResult,
     StatusPoller,
@@ -157,6 +158,7 @@ class VenueStatus(Struct):
     ledgers: list[LedgerRow] = []
     kill_switches: list[KillSwitchStatus] = []
     phases: list[PhaseRow] = []
+    pending_commands: list[PendingRow] = []
 
 
 class NodeSummary(Struct):
@@ -183,9 +185,13 @@ async def venue_status(deployment: Deployment) -> VenueStatus:
         poller = StatusPoller(client, (*deployment.venue.processes, *list_supervisors(config)))
         await poller.poll_once()
     indexer = select_indexer(config, poller.latest)
-    status = _combine(deployment, config, poller.latest, indexer)
     if not select_engine(config).is_clustered:
-        return status
+        pending = list_pending_commands(deployment.data_dir)
+        try:
+            return replace(_combine(deployment, config, poller.latest, indexer), pending_commands=pending)
+        except CommandError as error:  # the log is lost or damaged
+            raise type(error)([*error.lines, *(f"pending: {row}" for row in pending)]) from error
+    status = _combine(deployment, config, poller.latest, indexer)
     monitors = select_statuses(poller.latest, MonitorStatus)
     health = {deployment.venue.processes[name].node: monitor.health.status for name, monitor in monitors.items()}
     nodes = [
@@ -389,7 +395,12 @@ def _list_tables(status: VenueStatus) -> list[_Table]:
         (time_text(logon.time), times, logon.session, logon.reason)
         for logon, times in group_rejected_logons(status.rejected_logons)
     ]
+    pending = [
+        (row.command, row.scope, row.name, " ".join(row.partitions) or None, row.age, row.who, row.why)
+        for row in status.pending_commands
+    ]
     return [
+        ("pending commands", ("command", "scope", "name", "partitions", "age", "by", "why"), pending),
         *(_list_cluster_tables(status) if isinstance(status, ClusterStatus) else ()),
         ("processes", ("name", "pid", "state", "deaths", "last death", "roles"), processes),
         ("partitions", ("name", "epoch", *levels), partitions),

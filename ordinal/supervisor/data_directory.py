@@ -17,6 +17,7 @@ from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.local_storage import find_log_directories
+from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.address import JETSTREAM
@@ -143,10 +144,15 @@ def _check_file_system(data_dir: Path) -> None:
 
 
 def write_deployment(venue: Venue, data_dir: Path) -> None:
-    """Store the deployment that is being started. The file is private, because it has a cluster's passwords."""
+    """Store the deployment that is being started, and reserve room for pending commands: an emergency needs both.
+
+    The deployment's file is private, because it has a cluster's passwords.
+    """
     deployment = resolve_deployment(replace(venue, file=Path(printable(str(venue.file.absolute())))), data_dir)
     make_directory(data_dir)
     write_private_file(deployment_path(data_dir), encode_deployment(deployment))
+    if not venue.nodes:
+        PendingCommands(data_dir).reserve()
 
 
 def replace_sign_in_code(data_dir: Path, code: str | None) -> None:

@@ -43,11 +43,11 @@ class OperatorHandler:
         self._live = live
         self._phases = phases
 
-    def on_command(self, command: OperatorCommand) -> None:
+    def on_command(self, command: OperatorCommand, was_pending: bool) -> None:
         """Apply or reject a command. A command for the gateways has no output."""
         match command:
             case InstrumentHalted() | InstrumentResumed() | PhaseSet():
-                self._change_phase(command)
+                self._change_phase(command, was_pending)
             case CancelOnBehalf():
                 self._cancel(command.order_position)
             case KillSwitchSet():
@@ -65,7 +65,7 @@ class OperatorHandler:
         for order in list(self._market.live_orders()):
             self._live.cancel(order, CancelReason.DATA_LOST, ends_event=True)
 
-    def _change_phase(self, command: InstrumentHalted | InstrumentResumed | PhaseSet) -> None:
+    def _change_phase(self, command: InstrumentHalted | InstrumentResumed | PhaseSet, was_pending: bool) -> None:
         symbol = command.symbol
         if symbol is None:
             assert isinstance(command, PhaseSet)
@@ -83,7 +83,7 @@ class OperatorHandler:
             if instrument.phase is TradingPhase.HALTED:
                 self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} is halted already")
             else:
-                self._phases.halt(instrument)
+                self._phases.halt(instrument, was_pending)
         elif instrument.phase is TradingPhase.HALTED:
             self._phases.resume(instrument)
         else:

@@ -67,9 +67,10 @@ class PhaseHandler:
         for instrument in instruments:
             self._change(instrument, phase, end)
 
-    def halt(self, instrument: TradedInstrument) -> None:
-        """Halt a listed instrument."""
-        self.apply_deadlines()
+    def halt(self, instrument: TradedInstrument, was_pending: bool) -> None:
+        """Halt a listed instrument. A halt that was given during an outage precedes what fell due during it."""
+        if not was_pending:
+            self.apply_deadlines()
         self._change(instrument, TradingPhase.HALTED)
 
     def resume(self, instrument: TradedInstrument) -> None:

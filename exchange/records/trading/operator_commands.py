@@ -20,6 +20,8 @@ EMERGENCY_STREAMS = "emergency/"
 """The prefix of the streams for kill switches and halts. Each writer has its own, and so waits for no other."""
 NEWS_STREAM = f"{EMERGENCY_STREAMS}operator/news"
 """Holds news, and no commands. Servers that release 1.0 has configured let the operator write only such new streams."""
+PENDING_STREAM = f"{EMERGENCY_STREAMS}pending"
+"""The commands that were given during an outage. A sequencer writes them, with that time as their event time."""
 
 DECIMAL_PATTERN = r"\A[0-9]{1,40}(\.[0-9]{1,40})?\Z"
 _DecimalText = Annotated[str, msgspec.Meta(pattern=DECIMAL_PATTERN)]
@@ -158,6 +160,7 @@ class ResetBudgets(Payload, frozen=True, tag=Kind.RESET_BUDGETS.value):
     why: str
 
 
+EmergencyCommand = KillSwitchSet | InstrumentHalted
 OperatorCommand = (
     AmendTrade
     | RecordsLost

@@ -231,6 +231,8 @@ class PeerWriter:
             raise ProtocolError(f"PUBLISH for epoch {epoch} received in epoch {appender.epoch}")
         if sequencer.failed is not None:
             return
+        if sequencer.before_publish is not None:
+            sequencer.before_publish()
         self.publish_count += 1
         limit = sequencer.limits.record_bytes
         may_be_too_long = isinstance(body, PassedRuns) or len(body) > limit

@@ -114,6 +114,8 @@ class Sequencer:
         self.rejected_peers = 0
         self.rejected_requests = 0
         self.failed: str | None = None
+        self.before_publish: Callable[[], None] | None = None
+        """Called before a peer's records are appended. It may put others first, with `append_record`."""
         self.stopped: asyncio.Future[int] = self._loop.create_future()
         self._unsynced: deque[tuple[int, Appender, SealedBlock]] = deque()
         self._unsettled: deque[tuple[int, Appender, SealedBlock]] = deque()
@@ -160,7 +162,7 @@ class Sequencer:
                 self._record_loss(appender, loss)
             if name in ticking and appender.end:
                 # Decoders that count clock ticks must know about the outage, during which none were appended.
-                self._append_epoch_record(
+                self.append_record(
                     appender, self.now(), encode(epochs.EpochBegan(name, appender.epoch, appender.end, ()))
                 )
         self._awaited = True
@@ -172,9 +174,9 @@ class Sequencer:
         if command is None:
             return
         for payload in epoch_payloads(self.appenders.values(), self.limits.record_bytes):
-            self._append_epoch_record(command, self.now(), payload)
+            self.append_record(command, self.now(), payload)
         if loss is not None:
-            self._append_epoch_record(command, loss.at, encode(epochs.LossAccepted(loss.who, loss.why)))
+            self.append_record(command, loss.at, encode(epochs.LossAccepted(loss.who, loss.why)))
 
     def _record_loss(self, appender: Appender, loss: AcceptedLoss) -> None:
         """Append a partition's RecordsLost. It is the first record of the epoch, so no order can precede it."""
@@ -184,9 +186,9 @@ class Sequencer:
             (table.end, self._unused_id),
         )
         record = epochs.RecordsLost(loss.who, loss.why, first, table.sequencing_time, next_id)
-        self._append_epoch_record(appender, loss.at, encode(record), epochs.LOSS_STREAM)
+        self.append_record(appender, loss.at, encode(record), epochs.LOSS_STREAM)
 
-    def _append_epoch_record(
+    def append_record(
         self, appender: Appender, event_time: LogTimeNs, payload: bytes, stream_name: str = epochs.STREAM
     ) -> None:
         """Append one of the sequencer's own records."""

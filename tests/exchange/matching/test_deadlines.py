@@ -133,6 +133,16 @@ def test_halt_at_the_time_limit_follows_the_uncross(venue: Venue) -> None:
     assert tape == ["AuctionTrade b/A 1@100", "CONTINUOUS", "HALTED"]
 
 
+def test_pending_halt_precedes_an_uncross_that_fell_due_during_the_outage(venue: Venue) -> None:
+    venue.set_time(12)
+    venue.set_phase("REOPENING_AUCTION", HOUR)
+    venue.order("A", SELL, 1, 100)
+    venue.order("b", BUY, 1, 100)
+    venue.set_time(13)
+    assert venue.send("emergency/pending", InstrumentHalted("ALFA", "ana", "")) == ["HALTED"]
+    assert venue.tick_at(13.1) == []
+
+
 def test_earlier_day_end_applies_without_a_tick(venue: Venue) -> None:
     venue.order("A", SELL, 1, 100)
     venue.send("refdata", calendar_set(12 * HOUR))

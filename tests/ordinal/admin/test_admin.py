@@ -335,4 +335,10 @@ def test_invalid_command_prints_one_line_and_publishes_nothing(
 
 def test_admin_fails_when_the_venue_is_not_running(tmp_path: Path) -> None:
     done = ordinal("admin", str(DEMO), "instrument", "halt", "ALFA", "--data", str(tmp_path))
-    assert (done.returncode, done.stdout, done.stderr) == (3, "", f"{tmp_path}: the venue is not running\n")
+    assert (done.returncode, done.stdout, done.stderr) == (
+        3,
+        "",
+        f"{tmp_path}: the venue is not running\n"
+        f"NOT KEPT: the halt of ALFA is not pending: no venue has run in {tmp_path}; pass the venue's data directory "
+        "with --data\nOrders can trade as soon as the venue returns. Repeat the command until it succeeds\n",
+    )

@@ -27,7 +27,7 @@ from tests.kit.configs import DISTANT_DAY_END, SYM_3, write_demo
 from tests.kit.fix_client import summarize_reports
 from tests.kit.operations import USER, admin
 from tests.kit.running_venue import RunningVenue, running_venue
-from tests.kit.waiting import DEADLINE_S
+from tests.kit.waiting import DEADLINE_S, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -57,10 +57,13 @@ async def test_unconfirmed_partition_fails_the_command(venue: RunningVenue, monk
     with venue.paused("sequencer-2"), monkeypatch.context() as patch, pytest.raises(CheckFailedError) as raised:
         patch.setattr(peers, "TIMEOUT_S", 3.0)
         await run_emergency_command(deployment, KillSwitchSet(KillScope.PARTICIPANT, "BOLT", True, "ana", ""))
-    heading, confirmed, stalled = raised.value.lines
+    heading, confirmed, stalled, pending, name, _ = raised.value.lines
     assert heading == "kill switch of participant BOLT NOT CONFIRMED in sym-2; repeat the command"
     assert re.fullmatch(r"  sym-1 position \d+: active, canceled orders: 0", confirmed)
     assert stalled.startswith("  sym-2: the sequencer is not responding")
+    assert pending.startswith("PENDING: the kill switch of participant BOLT is kept on this host")
+    assert name == "The name BOLT was checked"
+    wait_for(lambda: [switch["partition"] for switch in list_switches(venue)], ["sym-1", "sym-2"])
     assert admin(venue, "unkill", "participant", "BOLT")[0] == 0
 
 
@@ -74,6 +77,7 @@ async def test_silent_venue_is_not_called_stopped(venue: RunningVenue, monkeypat
         with pytest.raises(UnreachableError, match=": no sequencer responds; repeat this once the venue runs"):
             await accept_clock(deployment.venue, venue.data, Attribution("ana", ""))
     assert raised.value.lines[0] == "kill switch of the venue NOT CONFIRMED in sym-1, sym-2; repeat the command"
+    assert admin(venue, "unkill", "venue")[0] == 0
 
 
 async def test_retry_with_the_same_key_completes_a_kill_switch(

@@ -142,7 +142,8 @@ def test_copied_data_directory_does_not_lead_to_the_original(venue: RunningVenue
     (tmp_path / "run").mkdir()
     shutil.copy(venue.data / "run" / "deployment", tmp_path / "run")
     done = ordinal("admin", "kill", "venue", "--data", str(tmp_path))
-    assert (done.returncode, done.stderr) == (3, f"{tmp_path}: the venue is not running\n")
+    assert (done.returncode, done.stderr.splitlines()[0]) == (3, f"{tmp_path}: the venue is not running")
+    assert venue.report("status")["pending_commands"] == []
 
 
 def test_user_without_a_name_is_identified_by_its_uid() -> None:

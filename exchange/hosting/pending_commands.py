@@ -1,0 +1,276 @@
+"""Keeps the kill switches and halts that could not be sequenced, until a sequencer has them (decision 224).
+
+A command is kept when things have already gone wrong, so the store assumes little:
+
+- The disk may be full. A start therefore fills the file with zeros, and a command only overwrites some of them.
+- Power may fail during a write. Each command has a slot with a checksum, so a torn write harms no other command.
+- The disk may be read-only, broken or stalled. A spare file on another file system then takes the command, and nobody
+  waits for a disk without a time limit.
+
+The first slot holds a random stamp, which changes with every new command. A sequencer reads only that until it does.
+"""
+
+import asyncio
+import errno
+import fcntl
+import hashlib
+import os
+import stat
+import threading
+import zlib
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+from msgspec import structs
+
+from ordinal.exchange.records.trading.operator_commands import EmergencyCommand, InstrumentHalted
+from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.files import sync_directory, sync_file
+from ordinal.times import SECOND_NS, UtcNs
+
+FILE_NAME = "pending-commands"
+SPARE_DIRECTORY = Path("/var/tmp")
+"""Survives a reboot, and is rarely on the data directory's file system."""
+DISK_TIMEOUT_S = 2.0
+_SLOT_BYTES = 1024
+_RESERVED_SLOTS = 256
+_MAX_SLOTS = 4096
+_HEADER_BYTES = 4
+"""The CRC-32 of the rest of the slot, which is JSON and then zeros."""
+_STAMP_BYTES = 16
+_EMPTY_SLOT = bytes(_SLOT_BYTES)
+
+_Result = TypeVar("_Result")
+
+
+class PendingCommand(msgspec.Struct, frozen=True):
+    """A command that a partition lacks. `partition` is None for a halt, which is for whichever lists its instrument."""
+
+    command: EmergencyCommand
+    partition: str | None
+    given_at: UtcNs
+
+    @property
+    def subject(self) -> str:
+        """See `name_command`."""
+        return name_command(self.command)
+
+    def measure_age_s(self, now: UtcNs) -> int:
+        """Return the whole seconds since the operator gave the command."""
+        return max(0, now - self.given_at) // SECOND_NS
+
+
+class NotKeptError(Exception):
+    """No file could take a command. The text has the reason for each."""
+
+
+def name_command(command: EmergencyCommand) -> str:
+    """Return `halt of ALFA` or `kill switch of participant ACME`. Commands with one name have the same effect."""
+    return f"halt of {command.symbol}" if isinstance(command, InstrumentHalted) else f"kill switch of {command.target}"
+
+
+class PendingCommands:
+    """The pending commands of one data directory. Any number of processes may use them at once."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self.path = data_dir / FILE_NAME
+        digest = hashlib.sha256(os.fsencode(data_dir.resolve())).hexdigest()[:16]
+        self.spare_path = SPARE_DIRECTORY / f"ordinal-{digest}.{FILE_NAME}"
+        self._run_dir = data_dir / "run"
+
+    def reserve(self) -> None:
+        """Make room for commands while the disk has some. Raises OSError."""
+        with self._open_for_adding(self.path) as descriptor:
+            size = os.fstat(descriptor).st_size
+            if (missing := _RESERVED_SLOTS * _SLOT_BYTES - size) > 0:
+                os.pwrite(descriptor, bytes(missing), size)
+                sync_file(descriptor)
+                sync_directory(self.path.parent)
+
+    def is_reserved(self) -> bool:
+        """Return False if no release that reads pending commands has started in the data directory."""
+        try:
+            return self.path.stat().st_size >= _RESERVED_SLOTS * _SLOT_BYTES
+        except OSError as error:
+            return not isinstance(error, FileNotFoundError)
+
+    def read_stamp(self) -> bytes:
+        """Return a value that changes whenever a command is added. Raises OSError."""
+        return self._read(self.path, _STAMP_BYTES) + self._read(self.spare_path, _STAMP_BYTES)
+
+    def read(self) -> list[PendingCommand]:
+        """Return the commands, oldest first. Raises OSError."""
+        slots = (slot for path in (self.path, self.spare_path) for slot in _split(self._read(path)).values())
+        return sorted(dict.fromkeys(filter(None, map(_decode, slots))), key=lambda pending: pending.given_at)
+
+    async def add(self, commands: Sequence[PendingCommand]) -> list[str]:
+        """Store commands durably, except for repeats. Raises NotKeptError.
+
+        Return why the data directory could not take them, if they are in the spare file.
+        """
+        problems: list[str] = []
+        for path in (self.path, self.spare_path):
+            try:
+                await call_with_timeout(partial(self._add, path, commands))
+            except OSError as error:
+                problems.append(f"{path}: {system_reason_of(error)}")
+            else:
+                return problems
+        raise NotKeptError("; ".join(problems))
+
+    async def remove(self, is_selected: Callable[[PendingCommand], bool]) -> list[PendingCommand]:
+        """Remove commands durably, and return them. Raises OSError if any may remain."""
+        removed: list[PendingCommand] = []
+        for path in (self.spare_path, self.path):
+            removed += await call_with_timeout(partial(self._remove, path, is_selected))
+        return removed
+
+    def _add(self, path: Path, commands: Sequence[PendingCommand]) -> None:
+        with self._open_for_adding(path) as descriptor:
+            held = {offset: it for offset, slot in _split(_read_all(descriptor)).items() if (it := _decode(slot))}
+            known = {(it.subject, it.partition) for it in held.values()}
+            new = [_encode(it) for it in commands if (it.subject, it.partition) not in known]
+            free = [at for at in range(_SLOT_BYTES, _MAX_SLOTS * _SLOT_BYTES, _SLOT_BYTES) if at not in held]
+            if len(new) > len(free):
+                raise OSError(f"it has {len(held)} commands, and room for {_MAX_SLOTS - 1}")
+            for offset, slot in zip(free, new, strict=False):
+                _write(descriptor, slot, offset)
+            _write(descriptor, os.urandom(_STAMP_BYTES), 0)
+            sync_file(descriptor)
+        sync_directory(path.parent)
+
+    def _remove(self, path: Path, is_selected: Callable[[PendingCommand], bool]) -> list[PendingCommand]:
+        # The lock waits for a stalled write, which would bring its command back. Reading works on a read-only disk.
+        with self._open_for_reading(path) as reading:
+            if reading is None:
+                return []
+            fcntl.flock(reading, fcntl.LOCK_EX)
+            slots = _split(_read_all(reading))
+            found = {offset: it for offset, slot in slots.items() if (it := _decode(slot)) and is_selected(it)}
+            if found:
+                with _open(path, os.O_WRONLY) as writing:
+                    for offset in found:
+                        _write(writing, _EMPTY_SLOT, offset)
+                    sync_file(writing)
+            return list(found.values())
+
+    def _read(self, path: Path, size: int = _MAX_SLOTS * _SLOT_BYTES) -> bytes:
+        with self._open_for_reading(path) as descriptor:
+            return b"" if descriptor is None else os.pread(descriptor, size, 0)
+
+    @contextmanager
+    def _open_for_reading(self, path: Path) -> Iterator[int | None]:
+        """Yield None if the file does not exist, or is a spare file that another user may have written."""
+        try:
+            # Only its owner can replace a file in a sticky directory, so it stays the one that was checked.
+            exists = self._is_trusted(path, path.lstat())
+        except (FileNotFoundError, NotADirectoryError):
+            exists = False
+        except OSError:
+            if path == self.path:
+                raise
+            exists = False  # the venue must run without access to the spare directory
+        if exists:
+            with _open(path, os.O_RDONLY) as descriptor:
+                yield descriptor
+        else:
+            yield None
+
+    @contextmanager
+    def _open_for_adding(self, path: Path) -> Iterator[int]:
+        """Create the file if necessary, and lock it."""
+        with suppress(FileExistsError), _open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as created:
+            if os.geteuid() == 0:  # the venue must be able to read it
+                os.fchown(created, self._find_owner(), -1)
+        with _open(path, os.O_RDWR) as descriptor:
+            if not self._is_trusted(path, os.fstat(descriptor)):
+                raise PermissionError("it is not a private file of the venue's user")
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield descriptor
+
+    def _is_trusted(self, path: Path, file: os.stat_result) -> bool:
+        """Whoever can write to the data directory is trusted, but anyone can create a file in the spare's directory."""
+        if path == self.path:
+            return True
+        is_private = not file.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+        return stat.S_ISREG(file.st_mode) and file.st_nlink == 1 and is_private and file.st_uid == self._find_owner()
+
+    def _find_owner(self) -> int:
+        """Return the venue's Unix user, who has created the run directory. The data directory may be root's."""
+        try:
+            return self._run_dir.stat().st_uid
+        except OSError:
+            return os.geteuid()
+
+
+async def call_with_timeout(function: Callable[[], _Result], timeout_s: float = DISK_TIMEOUT_S) -> _Result:
+    """Call a function that uses a disk. Raise TimeoutError if it takes too long, although it may still complete.
+
+    It has a thread of its own, because the loop joins those of its executor when it ends.
+    """
+    outcome: Future[_Result] = Future()
+    outcome.set_running_or_notify_cancel()
+
+    def call() -> None:
+        try:
+            outcome.set_result(function())
+        except Exception as error:
+            outcome.set_exception(error)
+
+    threading.Thread(target=call, name="pending-commands", daemon=True).start()
+    try:
+        return await asyncio.wait_for(asyncio.wrap_future(outcome), timeout_s)
+    except TimeoutError:
+        raise TimeoutError(f"the disk did not respond in {timeout_s:g} s") from None
+
+
+@contextmanager
+def _open(path: Path, flags: int) -> Iterator[int]:
+    descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _read_all(descriptor: int) -> bytes:
+    return os.pread(descriptor, _MAX_SLOTS * _SLOT_BYTES, 0)
+
+
+def _write(descriptor: int, data: bytes, offset: int) -> None:
+    if os.pwrite(descriptor, data, offset) < len(data):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+
+def _split(data: bytes) -> dict[int, bytes]:
+    """Return the slots for commands, by their offsets."""
+    return {offset: data[offset : offset + _SLOT_BYTES] for offset in range(_SLOT_BYTES, len(data), _SLOT_BYTES)}
+
+
+def _encode(pending: PendingCommand) -> bytes:
+    """Return a slot. A reason that does not fit is cut, and after it the author: the command matters more."""
+    room = _SLOT_BYTES - _HEADER_BYTES
+    while len(text := msgspec.json.encode(pending)) > room:
+        command = pending.command
+        if command.why:
+            command = structs.replace(command, why=command.why[: min(room, len(command.why) - 1)])
+        elif command.who:
+            command = structs.replace(command, who=command.who[: min(room, len(command.who) - 1)])
+        else:
+            raise OSError("the name is too long")
+        pending = structs.replace(pending, command=command)
+    body = text.ljust(room, b"\0")
+    return zlib.crc32(body).to_bytes(_HEADER_BYTES, "little") + body
+
+
+def _decode(slot: bytes) -> PendingCommand | None:
+    """Return None for a slot that is empty, or whose write was interrupted and so has not been reported as done."""
+    checksum, body = int.from_bytes(slot[:_HEADER_BYTES], "little"), slot[_HEADER_BYTES:]
+    if slot == _EMPTY_SLOT or len(slot) < _SLOT_BYTES or checksum != zlib.crc32(body):
+        return None
+    return msgspec.json.decode(body.rstrip(b"\0"), type=PendingCommand)

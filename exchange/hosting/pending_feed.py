@@ -1,0 +1,141 @@
+"""Puts the operator's pending commands into a sequencer's log, ahead of every later order (decision 224).
+
+An outage need not end with a start. A sequencer that was frozen, or whose disk stalled, simply goes on with the orders
+that have queued up. So the feed does not depend on how the outage ends: the sequencer appends nothing for a peer unless
+the feed has looked at the pending commands within the last CHECK_INTERVAL_NS. A command waits that long before it says
+that it is pending.
+
+A command stays pending until its record is settled. After a crash in between, it is appended again, and the matcher
+rejects the repeat. This cannot undo an `unkill` or a `resume`, because those remove the pending command first.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+from ordinal.api.tasks import log_failure, spawn
+from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.positions import End, StreamPosition
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.operator_commands import PENDING_STREAM, InstrumentHalted
+from ordinal.exchange.records.trading.reference_data import decode_reference_data
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.local.appender import Appender
+from ordinal.exchange.streams.local.sequencer import Sequencer
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import MILLISECOND_NS, LogTimeNs, UtcNs
+
+CHECK_INTERVAL_NS = 100 * MILLISECOND_NS
+_POLL_S = 0.01
+log = logger()
+
+
+class _Listings:
+    """The instruments of a partition. Its reference data is read only while a halt is pending."""
+
+    def __init__(self, sequencer: Sequencer, partition: str) -> None:
+        self._reader = sequencer.log.reader
+        self._appender = sequencer.appenders[partition]
+        self._state = VenueState()
+        self._next = StreamPosition(0)
+
+    def may_include(self, symbol: str) -> bool:
+        stream = self._appender.stream(reference_data.STREAM)
+        try:
+            if stream is not None and stream.end > self._next:
+                for record in self._reader.stream_records(self._appender.name, stream.name, self._next):
+                    self._state.apply(decode_reference_data(record.payload))
+                    self._next = StreamPosition(record.stream_position + 1)
+        except (LogError, OSError):
+            return True  # the matcher decides
+        return symbol in self._state.instruments
+
+
+class PendingFeed:
+    """Feeds one sequencer. Call `start` before it serves a peer."""
+
+    def __init__(self, sequencer: Sequencer, commands: PendingCommands, wall_clock: Callable[[], UtcNs]) -> None:
+        self._sequencer = sequencer
+        self._commands = commands
+        self._wall_clock = wall_clock
+        self._listings = {name: _Listings(sequencer, name) for name in PartitionKind.SYMBOL.select(sequencer.appenders)}
+        self._checked_at = 0
+        self._stamp = b""
+        self._problem = ""
+        self._waiting: list[PendingCommand] = []
+        """The commands for other sequencers, and the halts of instruments that no partition lists."""
+        self._appended: set[PendingCommand] = set()
+        self._removals: set[asyncio.Task[None]] = set()
+
+    def start(self) -> None:
+        """Append what is pending now, and have the sequencer ask for more. Raises OSError if that is unknown."""
+        if self._listings:
+            self._read()
+            self._append_waiting()
+            self._sequencer.before_publish = self._check
+
+    def close(self) -> None:
+        """Stop. Whatever has not been removed yet stays pending for the next start."""
+        self._sequencer.before_publish = None
+        for task in self._removals:
+            task.cancel()
+
+    def _check(self) -> None:
+        now = self._wall_clock()
+        if 0 <= now - self._checked_at < CHECK_INTERVAL_NS:
+            return
+        self._checked_at = now
+        try:
+            # A halt that waits for its instrument may have been removed, which does not change the stamp.
+            if self._waiting or self._commands.read_stamp() != self._stamp:
+                self._read()
+            self._problem = ""
+        except OSError as error:
+            if self._problem != reason_of(error):
+                self._problem = reason_of(error)
+                log.error("pending commands cannot be read", reason=self._problem)
+        else:
+            self._append_waiting()
+
+    def _read(self) -> None:
+        stamp = self._commands.read_stamp()
+        found = self._commands.read()
+        self._stamp = stamp
+        self._appended.intersection_update(found)
+        self._waiting = [pending for pending in found if pending not in self._appended]
+
+    def _append_waiting(self) -> None:
+        ends: dict[Appender, End] = {}
+        appended: set[PendingCommand] = set()
+        for pending in self._waiting:
+            for partition in self._find_partitions(pending):
+                appender, command = self._sequencer.appenders[partition], pending.command
+                self._sequencer.append_record(appender, LogTimeNs(pending.given_at), encode(command), PENDING_STREAM)
+                ends[appender] = appender.end
+                appended.add(pending)
+                log.warning(
+                    "pending command sequenced", command=pending.subject, partition=partition,
+                    age_s=pending.measure_age_s(self._wall_clock()), who=command.who, why=command.why,
+                )  # fmt: skip
+        if appended:
+            self._appended |= appended
+            self._waiting = [pending for pending in self._waiting if pending not in appended]
+            task = spawn(self._remove_when_settled(appended, ends), log_failure)
+            self._removals.add(task)
+            task.add_done_callback(self._removals.discard)
+
+    def _find_partitions(self, pending: PendingCommand) -> list[str]:
+        if isinstance(pending.command, InstrumentHalted):
+            return [name for name, listings in self._listings.items() if listings.may_include(pending.command.symbol)]
+        return [name for name in self._listings if name == pending.partition]
+
+    async def _remove_when_settled(self, appended: set[PendingCommand], ends: dict[Appender, End]) -> None:
+        while any(appender.settled < end for appender, end in ends.items()):  # noqa: ASYNC110 - no order pays for this
+            await asyncio.sleep(_POLL_S)
+        try:
+            await self._commands.remove(appended.__contains__)
+        except OSError as error:
+            log.error("sequenced command is still listed as pending", reason=reason_of(error))

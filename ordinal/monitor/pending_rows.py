@@ -1,0 +1,57 @@
+"""The pending commands, as `ordinal status` and a start show them."""
+
+import time
+from datetime import timedelta
+from pathlib import Path
+from typing import Literal
+
+from msgspec import Struct
+
+from ordinal.errors import CheckFailedError
+from ordinal.exchange.hosting.pending_commands import PendingCommands
+from ordinal.exchange.record_text import printable
+from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
+from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.times import UtcNs
+
+
+class PendingRow(Struct):
+    """A kill switch or a halt that is not in the log yet. A halt has no `partitions`, and the scope `instrument`."""
+
+    command: Literal["kill", "halt"]
+    scope: str
+    name: str
+    partitions: list[str]
+    who: str
+    why: str
+    given_at: UtcNs
+    age_s: int
+
+    def __str__(self) -> str:
+        return printable(f"{self.command} {self.scope} {self.name}".rstrip() + f", given {self.age} ago by {self.who}")
+
+    @property
+    def age(self) -> str:
+        """The age as text, such as `0:02:05`."""
+        return str(timedelta(seconds=self.age_s))
+
+
+def list_pending_commands(data_dir: Path) -> list[PendingRow]:
+    """Return the pending commands, oldest first. Raises CheckFailedError."""
+    store, now = PendingCommands(data_dir), time.time_ns()
+    try:
+        found = store.read()
+    except OSError as error:
+        raise CheckFailedError(f"{error.filename or store.path}: {system_reason_of(error)}") from error
+    rows: dict[str, PendingRow] = {}
+    for pending in found:
+        command = pending.command
+        details = command.who, command.why, pending.given_at, pending.measure_age_s(now)
+        if isinstance(command, InstrumentHalted):
+            row = PendingRow("halt", "instrument", command.symbol, [], *details)
+        else:
+            row = PendingRow("kill", command.scope.name.lower(), command.name, [], *details)
+        row = rows.setdefault(pending.subject, row)
+        if pending.partition is not None and pending.partition not in row.partitions:
+            row.partitions.append(pending.partition)
+    return list(rows.values())
