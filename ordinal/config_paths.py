@@ -112,8 +112,8 @@ def _may_exist(path: Path) -> bool:
 
 
 def _is_unused_directory(path: Path) -> bool:
-    """Return whether a directory is empty, or has only the locks that a refused start leaves in `run`."""
+    """Return whether a directory is empty, or has only what a refused start leaves."""
     try:
-        return all(entry.name == "run" for entry in path.iterdir())
+        return all(entry.name in ("run", "pending-commands") for entry in path.iterdir())
     except OSError:
         return False

@@ -74,6 +74,9 @@ class Sequencer:
     clock ticks. `memory` serves the clients in this process, if there are any. Flushes then run in its queue.
     """
 
+    before_publish: Callable[[], None] | None = None
+    """Called before a peer's records are appended. It may put others first, with `append_record`."""
+
     def __init__(
         self,
         repaired: Log,
@@ -114,8 +117,6 @@ class Sequencer:
         self.rejected_peers = 0
         self.rejected_requests = 0
         self.failed: str | None = None
-        self.before_publish: Callable[[], None] | None = None
-        """Called before a peer's records are appended. It may put others first, with `append_record`."""
         self.stopped: asyncio.Future[int] = self._loop.create_future()
         self._unsynced: deque[tuple[int, Appender, SealedBlock]] = deque()
         self._unsettled: deque[tuple[int, Appender, SealedBlock]] = deque()
