@@ -279,9 +279,9 @@ class SimulatedVenue:
             and self._is_ledger_at(ends[CLEARING])
             and all(driver.status().position == ends[driver.partition] for driver in drivers)
             and all(
-                dispatcher.position == ends[name]
+                dispatcher.status().position == ends[name]
                 for gateway in gateways
-                for name, dispatcher in gateway.status().user_partitions.items()
+                for name, dispatcher in gateway._dispatchers.items()  # the whole status needs a process's clock
             )
             and all(self._is_feed_at(each.decoder) for each in drivers if isinstance(each.decoder, MarketDataDecoder))
             and not any(writer.retained for writer in published)
