@@ -24,6 +24,11 @@ class PlanLogReader:
         self._on_change = on_change
         client.subscribe(COMMAND, self, SETTLED, Position(0), (plans.STREAM,))
 
+    @property
+    def is_in_safe_mode(self) -> bool:
+        """Whether the plans that have been read leave the venue in safe mode."""
+        return self._state.safe_mode is not None
+
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Note how far to read before any state is reported. An earlier state may have a token that is revoked."""
         self._initial_end = ends.get(plans.STREAM, 0)

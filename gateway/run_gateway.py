@@ -137,7 +137,18 @@ class Gateway:
         registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses, messages_per_s)
         passwords = Passwords(self._clients[SESSION])
         message_log = self._message_log if self._entry.message_log else None
-        return FixPort(self._entry.comp_id, registry, passwords, self._limits, message_log, self._is_upgrading)
+        return FixPort(
+            self._entry.comp_id,
+            registry,
+            passwords,
+            self._limits,
+            message_log,
+            self._is_upgrading,
+            self._is_in_safe_mode,
+        )
+
+    def _is_in_safe_mode(self) -> bool:
+        return any(reader.state.safe_mode is not None for reader in self._references.values())
 
     def _is_upgrading(self) -> bool:
         """Return whether a monitor may still run release 1.0. The rules change once no process does (decision 157)."""

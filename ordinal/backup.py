@@ -30,6 +30,7 @@ from ordinal.exchange.hosting.local_storage import (
     sync_directories,
     verify_logs,
 )
+from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
@@ -234,8 +235,8 @@ async def _describe_unsettled(venue: Venue, data_dir: Path, copied: History) -> 
 def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attribution) -> Manifest:
     """Restore a backup into a data directory that has no log, or whose restore was interrupted. Return its manifest.
 
-    The next start records the loss. Raises UsageError if nothing may be restored, and CheckFailedError if the backup is
-    damaged or cannot be copied.
+    The next start records the loss, and enters safe mode. Raises UsageError if nothing may be restored, and
+    CheckFailedError if the backup is damaged or cannot be copied.
     """
     check_local_engine(venue, "restore", _USE_NATS)
     manifest = load_backup(backup)
@@ -257,6 +258,7 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
             marker.touch()
             sync_directories(data_dir)
             _copy_logs(backup, manifest, data_dir)
+            save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
             save_accepted_losses(sequencers, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
             sync_directories(data_dir)
             marker.unlink()

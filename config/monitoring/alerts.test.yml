@@ -349,6 +349,23 @@ tests:
               summary: "A kill switch with the scope venue is active."
               runbook: docs/venue/monitoring.md#ordinalkillswitchactive
 
+  - name: safe mode alerts once for all monitors
+    interval: 1m
+    input_series:
+      - series: 'ordinal_safe_mode{job="ordinal",instance="m"}'
+        values: '0 1'
+      - series: 'ordinal_safe_mode{job="ordinal",instance="n"}'
+        values: '0 1'
+    alert_rule_test:
+      - {alertname: OrdinalSafeMode, eval_time: 0m, exp_alerts: []}
+      - alertname: OrdinalSafeMode
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: critical}
+            exp_annotations:
+              summary: "The venue is in safe mode: nothing trades until the operator leaves it."
+              runbook: docs/venue/monitoring.md#ordinalsafemode
+
   - name: an unread report gives one alert, with the session's name if the scrape has a token
     interval: 15s
     input_series:

@@ -132,6 +132,13 @@ groups:
           summary: "A kill switch with the scope {{ $labels.scope }} is active."
           runbook: docs/venue/monitoring.md#ordinalkillswitchactive
 
+      - alert: OrdinalSafeMode
+        expr: max by (job) (ordinal_safe_mode) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The venue is in safe mode: nothing trades until the operator leaves it."
+          runbook: docs/venue/monitoring.md#ordinalsafemode
+
       # A scrape without a token has no series by session. The second line then gives one alert without a name.
       # The wait lets a client that has just logged on acknowledge an old backlog.
       - alert: OrdinalDropCopyUnread

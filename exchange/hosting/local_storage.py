@@ -56,8 +56,8 @@ def find_log_directories(data_dir: Path) -> list[Path]:
     return found
 
 
-def accept_lost_logs(sequencer_dirs: Sequence[Path], at: LogTimeNs, who: str, why: str) -> None:
-    """Store the operator's acceptance of the loss of all sequencers' logs, for the next start.
+def check_logs_lost(sequencer_dirs: Sequence[Path]) -> None:
+    """Check that the operator may accept the loss of the sequencers' logs.
 
     Raises NotApplicableError if any sequencer still has its log: records derived from the lost ones would keep their
     stream positions, so new reports could not be published there.
@@ -69,7 +69,6 @@ def accept_lost_logs(sequencer_dirs: Sequence[Path], at: LogTimeNs, who: str, wh
     if intact:
         lost_logs = ", ".join(str(log_directory(directory)) for directory in lost)
         raise NotApplicableError(f"{lost_logs}: lost, but {intact} has records derived from it; move that log away too")
-    save_accepted_losses(lost, at, who, why)
 
 
 def has_log(directory: Path) -> bool:

@@ -82,6 +82,11 @@ def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, exec
     return None if outcome is None else outcome.price
 
 
+def is_crossed(instrument: TradedInstrument) -> bool:
+    """Return whether an uncross would trade."""
+    return _find_outcome(instrument) is not None
+
+
 def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, live: LiveOrders) -> bool:
     """Cancel the market buys that their participants cannot pay for at `price`. Return whether there were any."""
     funds, unfunded = market.funds, []

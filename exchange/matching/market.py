@@ -147,6 +147,9 @@ class Market:
         """By participant, for those with credit checks."""
         self.kill_switches: dict[str, KillSwitchSet] = {}
         """The commands that activated them, by target, in order of activation."""
+        self.is_in_safe_mode = False
+        self.missed_transitions: dict[str, None] = {}
+        """The symbols that are to enter the scheduled phase when safe mode ends."""
         self.limits: dict[str, ParticipantLimits] = {}
         """By participant, for those with a limit."""
         self.self_trade_modes: dict[str, SelfTradeMode] = {}
@@ -290,7 +293,8 @@ class Market:
         times = [self.day.find_end(now), self.day.next_end, self.expire_times.earliest, *self.closing_times.values()]
         if self.schedule is not None:
             times.append(self.schedule[1].end)
-        times += (each.auction.end for each in self.instruments.values() if each.auction is not None)
+        if not self.is_in_safe_mode:
+            times += (each.auction.end for each in self.instruments.values() if each.auction is not None)
         return min(time for time in times if time is not None)
 
     def pop_expired_orders(self, now: UtcNs) -> list[Order]:

@@ -79,13 +79,14 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     ResultAnnounced,
+    SafeModeSet,
     decode_reference_data,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.times import UtcNs
 
-VERSION = 12
+VERSION = 13
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
@@ -272,6 +273,8 @@ class Matcher:
                 self._market.trades.window.set_limit(record.value)
             elif isinstance(record, CalendarSet):
                 self._phases.on_schedule(record.schedule)
+            elif isinstance(record, SafeModeSet):
+                self._phases.set_safe_mode(record.active)
             self._market.apply_reference_data(record, now)
             if self._market.positions.since is None and self._market.rules >= Rules.RELEASE_1_1:
                 self._market.positions.start(self._tape.cause, self._market.instruments)

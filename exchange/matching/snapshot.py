@@ -125,6 +125,8 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     self_trade_modes: dict[str, SelfTradeMode] = {}
     announced: dict[str, ResultAnnounced] = {}
     latest_released: int = NO_ORDER
+    is_in_safe_mode: bool = False
+    missed_transitions: list[str] = []
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -155,6 +157,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
     market.schedule, market.rules, market.announced = state.schedule, state.rules, state.announced
     market.latest_released = state.latest_released
+    market.is_in_safe_mode, market.missed_transitions = state.is_in_safe_mode, dict.fromkeys(state.missed_transitions)
     market.limits, market.fees.overrides = state.limits, state.fees.overrides
     market.fees.carried = state.fees.carried
     market.self_trade_modes.update(state.self_trade_modes)
@@ -195,6 +198,8 @@ def _encode_state(market: Market) -> bytes:
         positions=market.positions.state(),
         announced=market.announced,
         latest_released=market.latest_released,
+        is_in_safe_mode=market.is_in_safe_mode,
+        missed_transitions=list(market.missed_transitions),
         limits=market.limits,
         self_trade_modes=market.self_trade_modes,
         fees=market.fees,

@@ -20,6 +20,7 @@ from ordinal.exchange.records.trading.reference_data import (
     RefdataRecord,
     ResultAnnounced,
     RulesSet,
+    SafeModeSet,
     SessionDisabled,
     SessionRemoved,
     SessionSet,
@@ -83,6 +84,10 @@ class VenueState:
         """The terms on which anyone with the code can join. None while joining is closed."""
         self.joined: set[str] = set()
         """The participants that have joined with a code."""
+        self.safe_mode: SafeModeSet | None = None
+        """The record that has entered safe mode. None outside safe mode."""
+        self.safe_mode_end = SafeModeSet(False)
+        """The record that has last left it."""
         for record in records:
             self.apply(record)
 
@@ -160,6 +165,10 @@ class VenueState:
                 self.joining = None
             case ParticipantJoined() if record.participant in self.participants:
                 self.joined.add(record.participant)
+            case SafeModeSet(active=True):
+                self.safe_mode = record
+            case SafeModeSet():
+                self.safe_mode, self.safe_mode_end = None, record
 
     def _set_participant(self, record: ParticipantSet) -> None:
         name, display_name = record.participant.name, record.participant.display_name

@@ -539,10 +539,43 @@ class Health(Struct, frozen=True):
     state_differences: tuple[StateDifference, ...] = ()
 
 
+class ValidToken(Struct, frozen=True):
+    """A token that has not been revoked."""
+
+    name: str
+    role: str
+    participant: str | None
+
+
+class AnnouncedResult(Struct, frozen=True):
+    """A result that has not been paid yet."""
+
+    symbol: str
+    price: str
+    settles_at: UtcNs
+    who: str
+
+
+class SafeModeStatus(Struct, frozen=True):
+    """Who has entered safe mode, and what takes effect again when it ends. The lists may be shorter than the counts."""
+
+    who: str
+    why: str
+    tokens: list[ValidToken]
+    """The most powerful first."""
+    token_count: int
+    joining_opened_by: str | None
+    """None while joining is closed."""
+    results: list[AnnouncedResult]
+    """The earliest first."""
+    result_count: int
+
+
 class MonitorStatus(HttpServerStatus, tag="monitor"):
     """The status of the monitor."""
 
     health: Health
+    safe_mode: SafeModeStatus | None = None
 
 
 ServiceStatus = (

@@ -34,13 +34,19 @@ Identify = Callable[[web.Request], Token]
 
 _CHUNK_BYTES = 64 * 1024
 _WRONG_TOKENS = web.AppKey("wrong_tokens", WrongTokens)
+_IS_IN_SAFE_MODE = web.AppKey[Callable[[], bool]]("is_in_safe_mode")
+_SAFE_MODE = (
+    "the venue is in safe mode, so this request had no effect. Until the operator ends that, only the command line on"
+    " the venue's host can make this request"
+)
 
 
 class Defences(NamedTuple):
-    """What protects a TCP port against other web sites, and against the guessing of tokens."""
+    """What protects a TCP port against other web sites, the guessing of tokens and, in safe mode, stolen tokens."""
 
     site: Site
     wrong_tokens: WrongTokens
+    is_in_safe_mode: Callable[[], bool]
 
 
 def create_application(
@@ -77,6 +83,7 @@ def create_application(
     if defences is not None:
         protect_site(application, defences.site)
         application[_WRONG_TOKENS] = defences.wrong_tokens
+        application[_IS_IN_SAFE_MODE] = defences.is_in_safe_mode
     application.router.add_get(openapi_path, serve_document)
     return application
 
@@ -86,7 +93,19 @@ def add_open_routes(application: web.Application, routes: Sequence[Route], serve
     for route in routes:
         if route.needs_token:
             raise ValueError(f"{route.method} {route.path} has the role {route.role}; add it with a TokenGuard")
-    _add_routes(application, routes, serve, allow_head=True)
+
+    async def serve_checked(route: Route, request: web.Request) -> web.StreamResponse:
+        _check_safe_mode(route, request)
+        return await serve(route, request)
+
+    _add_routes(application, routes, serve_checked, allow_head=True)
+
+
+def _check_safe_mode(route: Route, request: web.Request) -> None:
+    """Raise ApiError if safe mode closes the route. It closes none on the operator's Unix socket."""
+    is_in_safe_mode = request.app.get(_IS_IN_SAFE_MODE)
+    if is_in_safe_mode is not None and not route.is_served_in_safe_mode and is_in_safe_mode():
+        raise ApiError("safe_mode", _SAFE_MODE)
 
 
 def serve_with_context(context: object, timeout_ms: int) -> Serve:
@@ -199,6 +218,7 @@ def authorize(route: Route, request: web.Request, identify: Identify) -> Token:
     check_role(token, route.role)
     if not route.scoped:
         check_account(token, None)
+    _check_safe_mode(route, request)
     return token
 
 

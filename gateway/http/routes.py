@@ -53,6 +53,9 @@ class Route:
     `role` is what a TokenGuard requires, or ANYONE. It has no default, so that no route is public by omission. Tokens
     that are limited to some accounts may use a route only if it is `scoped`, which means that its handler enforces the
     limit. `table` documents a body that the handler validates itself.
+
+    In safe mode a TCP port serves only GET routes, unless `in_safe_mode` says otherwise. Set it only if a stolen token
+    could not use the route to trade, move money, lift a restriction or gain access.
     """
 
     method: str
@@ -62,6 +65,12 @@ class Route:
     scoped: bool = False
     remedies: Remedies = field(default_factory=dict)
     table: type | None = None
+    in_safe_mode: bool | None = None
+
+    @property
+    def is_served_in_safe_mode(self) -> bool:
+        """Whether a TCP port serves the route in safe mode."""
+        return self.method == "GET" if self.in_safe_mode is None else self.in_safe_mode
 
     @property
     def needs_token(self) -> bool:

@@ -287,6 +287,7 @@ ERROR_CODES = (
     "reference_conflict",
     "not_final",
     "upgrade_incomplete",
+    "safe_mode",
     "history_removed",
     "too_large",
     "overloaded",

@@ -5,7 +5,7 @@ It serves the ledger API over TCP, on the operator's Unix socket and, in a clust
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack, suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -19,6 +19,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.tasks import start_awaited
 from ordinal.exchange.hosting.engine import Relay, select_engine
 from ordinal.exchange.hosting.process_config import LedgerServiceEntry, ProcessConfig, SupervisionLimits
+from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.hosting.service import Service, sequencer_status
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
 from ordinal.exchange.ledger.service.service import LedgerService
@@ -76,11 +77,12 @@ class ApiServer:
         """Replace the valid tokens. The change applies to the next request, also on open connections."""
         self._tokens = tokens
 
-    def listen_tcp(self, entry: LedgerServiceEntry) -> int:
+    def listen_tcp(self, entry: LedgerServiceEntry, is_in_safe_mode: Callable[[], bool]) -> int:
         """Serve clients that have a token, and return the port. Raise OSError if it cannot be bound."""
         site = Site(list_hosts((entry.host, *entry.http_hosts), entry.tls), entry.cors_origins)
         listening = bind_tcp(entry.host, entry.port, self._limits)
-        application = self._create_application(self._authenticate, Defences(site, self.wrong_tokens))
+        defences = Defences(site, self.wrong_tokens, is_in_safe_mode)
+        application = self._create_application(self._authenticate, defences)
         application.on_response_prepare.append(_close_if_anonymous)
         context = None if entry.tls is None else server_context(entry.tls)
         listener = HttpListener(listening, application, self._limits, context, self.disconnects, lambda: self._tokens)
@@ -172,7 +174,7 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
             stack.push_async_callback(client.close)
         stack.push_async_callback(api.close)
         try:
-            api.listen_tcp(config.ledger)
+            api.listen_tcp(config.ledger, lambda: plan_log.is_in_safe_mode or has_request(Path(config.data_dir)))
         except OSError as error:
             log.error("cannot listen on port", port=config.ledger.port, reason=error.strerror)
             return 1

@@ -79,6 +79,10 @@ class GatewayRejectReason(RejectCode):
         LOGOUT, NO_REASON, "the session may not change its password with NewPassword(925)",
         "Log on without 925, or ask the operator for `password_change`.",
     )  # fmt: skip
+    PASSWORD_CHANGE_IN_SAFE_MODE = (
+        LOGOUT, NO_REASON, "NewPassword(925) is not accepted while the venue is in safe mode",
+        "Log on without 925. The old password remains valid, and the operator can set a new one.",
+    )  # fmt: skip
     PASSWORD_TOO_SHORT = (
         LOGOUT, NO_REASON, "NewPassword(925) needs at least {} bytes",
         "Choose a longer password. The old password remains valid.",
@@ -241,6 +245,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER,
         "the operator has blocked order entry",
         "Contact the operator. Cancels and status requests are accepted while a kill switch is active.",
+    ),
+    RejectReason.SAFE_MODE: RejectMapping(
+        OTHER,
+        OTHER,
+        "the venue is in safe mode, and nothing trades until its operator ends that; cancels are accepted",
+        "Resting orders can trade again as soon as safe mode ends, so cancel those that are no longer wanted.",
     ),
     # CxlRejReason 0 or 1 would make clients treat the order as closed, but it may be open under its correct symbol.
     RejectReason.SCRIPTED: RejectMapping(

@@ -314,17 +314,17 @@ Repeating one does no harm, so they run even if their idempotency key cannot be 
 """
 
 COMMAND_ROUTES = (
-    Route("POST", f"{PREFIX}/instruments/{{symbol}}/halt", halt_instrument, "market_operator"),
+    Route("POST", f"{PREFIX}/instruments/{{symbol}}/halt", halt_instrument, "market_operator", in_safe_mode=True),
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/resume", resume_instrument, "market_operator"),
     Route("POST", f"{PREFIX}/phase", set_phase, "market_operator"),
-    Route("POST", f"{PREFIX}/orders/{{order_id}}/cancel", cancel_order, "market_operator"),
+    Route("POST", f"{PREFIX}/orders/{{order_id}}/cancel", cancel_order, "market_operator", in_safe_mode=True),
     Route("POST", f"{PREFIX}/trades/{{trade_id}}/bust", bust_trade, "market_operator"),
     Route("POST", f"{PREFIX}/trades/{{trade_id}}/correct", correct_trade, "market_operator"),
-    Route("POST", f"{PREFIX}/sessions/{{comp_id}}/kill", kill_session, "market_operator"),
+    Route("POST", f"{PREFIX}/sessions/{{comp_id}}/kill", kill_session, "market_operator", in_safe_mode=True),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/unkill", unkill_session, "market_operator"),
-    Route("POST", f"{PREFIX}/participants/{{name}}/kill", kill_participant, "market_operator"),
+    Route("POST", f"{PREFIX}/participants/{{name}}/kill", kill_participant, "market_operator", in_safe_mode=True),
     Route("POST", f"{PREFIX}/participants/{{name}}/unkill", unkill_participant, "market_operator"),
-    Route("POST", f"{PREFIX}/venue/kill", kill_venue, "market_operator"),
+    Route("POST", f"{PREFIX}/venue/kill", kill_venue, "market_operator", in_safe_mode=True),
     Route("POST", f"{PREFIX}/venue/unkill", unkill_venue, "market_operator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/reset", reset_session, "market_operator"),
     Route("POST", f"{PREFIX}/quarantine", quarantine_record, "administrator"),

@@ -455,8 +455,11 @@ async def pay_due_results(context: Context) -> list[str]:
     """Settle the contracts whose announced result is due, in the name of whoever announced it. Return their symbols.
 
     A replacement needs the same claim, so the plan log alone decides which of the two comes first (decision 184).
+    The same holds for safe mode, in which nothing is paid.
     """
     async with claim_venue(context) as peer:
+        if context.writer.log.state.safe_mode is not None:
+            return []
         now = await fetch_venue_time(context.venue, context.data_dir)
         due = [result for result in context.writer.log.state.announced.values() if result.settles_at <= now]
         records: list[RefdataRecord] = []
@@ -738,9 +741,9 @@ ENTITY_ROUTES = (
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/settle", settle_instrument, "market_operator", remedies=_PRICE),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/password", change_password, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/remove", remove_session, "administrator"),
-    Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator"),
+    Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator", in_safe_mode=True),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/enable", enable_session, "market_operator"),
-    Route("POST", f"{PREFIX}/tokens/{{name}}/revoke", revoke_token, "administrator"),
+    Route("POST", f"{PREFIX}/tokens/{{name}}/revoke", revoke_token, "administrator", in_safe_mode=True),
     Route("POST", f"{PREFIX}/member-tokens", add_member_tokens, "administrator"),
     Route("POST", f"{PREFIX}/leaderboard", set_leaderboard, "administrator"),
     Route("POST", f"{PREFIX}/apply", apply_entities, "administrator"),

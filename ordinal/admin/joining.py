@@ -82,6 +82,8 @@ def check_code(state: VenueState, code: str) -> JoiningOpened:
     """Return the terms of joining. Raise ApiError unless it is open with this code."""
     if state.joining is None:
         raise ApiError("forbidden", "Joining is closed. Ask the organizer to open it.")
+    if state.safe_mode is not None:  # it may have begun while the join waited
+        raise ApiError("safe_mode", "The venue is in safe mode. Try again when the organizer has ended that.")
     if not hmac.compare_digest(code.encode(), state.joining.join_code.encode()):
         raise ApiError("unauthorized", WRONG_CODE)
     return state.joining
@@ -231,7 +233,8 @@ async def get_joining(context: Context, parameters: Request) -> Joining:
 
 
 JOINING_ROUTES = (
-    Route("GET", f"{PREFIX}/joining", get_joining, "administrator"),
+    # The code would outlast the revocation of a stolen token.
+    Route("GET", f"{PREFIX}/joining", get_joining, "administrator", in_safe_mode=False),
     Route("POST", f"{PREFIX}/joining/open", open_joining, "administrator"),
-    Route("POST", f"{PREFIX}/joining/close", close_joining, "administrator"),
+    Route("POST", f"{PREFIX}/joining/close", close_joining, "administrator", in_safe_mode=True),
 )

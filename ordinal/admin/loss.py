@@ -7,7 +7,8 @@ from ordinal.admin.attribution import Attribution
 from ordinal.config.process_plan import run_dir, sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError, UsageError
-from ordinal.exchange.hosting.local_storage import NotApplicableError, accept_lost_logs
+from ordinal.exchange.hosting.local_storage import NotApplicableError, check_logs_lost, save_accepted_losses
+from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from ordinal.history.venue_log import DATA_DIR_HINT
 from ordinal.times import LogTimeNs
 
@@ -31,7 +32,9 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
         raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {DATA_DIR_HINT}")
     directories = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_running("sequencer")]
     try:
-        accept_lost_logs(directories, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
+        check_logs_lost(directories)
     except NotApplicableError as error:
         raise UsageError(str(error)) from error
-    return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log"
+    save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))  # first, so that no loss is without it
+    save_accepted_losses(directories, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
+    return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log, in safe mode"

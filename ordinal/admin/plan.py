@@ -521,7 +521,9 @@ def find_missing_records(
 
     listings = {name: it for name, it in select(venue.instruments).items() if it.instrument.partition == partition}
     sessions = {name: it for name, it in select(venue.sessions).items() if it.session.home_partition == partition}
-    records: list[RefdataRecord] = [*_find_missing_limits(venue, held, _MATCHER_LIMITS)]
+    # Safe mode begins first and ends last, because a calendar or a participant can make a matcher uncross an auction.
+    records: list[RefdataRecord] = [venue.safe_mode] if venue.safe_mode and not held.safe_mode else []
+    records += _find_missing_limits(venue, held, _MATCHER_LIMITS)
     if (venue.calendar.calendar, venue.calendar.zone) != (held.calendar.calendar, held.calendar.zone):
         is_initial = held.calendar is DEFAULT_CALENDAR and not held.last_settings
         records.append(structs.replace(venue.calendar, initial=is_initial))
@@ -547,6 +549,8 @@ def find_missing_records(
             records.append(session)
         if (name in venue.disabled) != (name in held.disabled):
             records.append(venue.disabled.get(name, SessionDisabled(name, False)))
+    if held.safe_mode and not venue.safe_mode:
+        records.append(venue.safe_mode_end)
     return records
 
 

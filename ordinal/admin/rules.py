@@ -54,9 +54,14 @@ async def _list_missing_steps(peer: OperatorPeer) -> list[str]:
         installed = venue.decoders[kind].factory(partition).version
         if decisions_about(kind, partition, decisions).version != installed:
             steps.append(f"activate {kind} {partition} --version {installed}")
-    readers = [name for name, process in venue.processes.items() if not _STORAGE_SERVICES.issuperset(process.services)]
+    return [*steps, *await list_outdated_processes(peer)]
+
+
+async def list_outdated_processes(peer: OperatorPeer) -> list[str]:
+    """Return what to do about each process that reads records, and may be running an earlier release."""
+    readers = [name for name, it in peer.venue.processes.items() if not _STORAGE_SERVICES.issuperset(it.services)]
     restarts = await asyncio.gather(*(_find_step_for_process(peer.statuses, name) for name in readers))
-    return [*steps, *dict.fromkeys(filter(None, restarts))]
+    return [*dict.fromkeys(filter(None, restarts))]
 
 
 async def _find_step_for_process(client: StatusClient, name: str) -> str:

@@ -8,21 +8,24 @@ from pathlib import Path
 
 from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
-from ordinal.admin.entity_routes import ENTITY_ROUTES, add_known_token, pay_due_results
+from ordinal.admin.entity_routes import ENTITY_ROUTES, add_known_token, claim_venue, pay_due_results
 from ordinal.admin.idempotency import RequestJournal, check_key
 from ordinal.admin.joining import JOINING, JOINING_ROUTES, Applicant, admit
+from ordinal.admin.leave_safe_mode import leave_safe_mode
 from ordinal.admin.list_routes import LIST_ROUTES
 from ordinal.admin.log_queries import create_queries
 from ordinal.admin.news import NewsPublisher
 from ordinal.admin.news_routes import NEWS_ROUTES, publish_news
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.rules import adopt_latest_rules
+from ordinal.admin.safe_mode import enter_if_requested
 from ordinal.admin.writer import VenueWriter
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import AdminCall
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
 from ordinal.exchange.fair_queue import FairQueue
+from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.records.trading.entities import Token
@@ -102,6 +105,20 @@ class OperatorService:
         """Create a sandbox's token, whose secret its client has chosen. Raises CommandError or InvalidKeysError."""
         await add_known_token(replace(self._context, who=who), token, secret, why)
 
+    async def leave_safe_mode(self, who: str, why: str, confirm: bool) -> list[str]:
+        """See `leave_safe_mode` in ordinal.admin.leave_safe_mode. Only the command line may call this."""
+        return await leave_safe_mode(replace(self._context, who=who), why, confirm)
+
+    async def record_requested_safe_mode(self) -> None:
+        """Enter safe mode after a loss that no start has followed, as when only the sequencer was restarted."""
+        while True:
+            await asyncio.sleep(_RULES_INTERVAL_S)
+            if has_request(self.data_dir):
+                with suppress(CommandError, ForeignRecordsError, LogError, OSError):  # health reports it meanwhile
+                    async with claim_venue(self._context) as peer:
+                        await enter_if_requested(peer, self._writer)
+                        await self._writer.reconcile(peer)
+
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""
         return await self._context.read_state()
@@ -164,7 +181,7 @@ class OperatorService:
         while True:
             await asyncio.sleep(_RESULTS_INTERVAL_S)
             times = [result.settles_at for result in monitor.entities.announced.values()]
-            if not times or monitor.venue_time < min(times):
+            if not times or monitor.venue_time < min(times) or monitor.is_in_safe_mode():
                 continue
             try:
                 for symbol in await pay_due_results(self._context):

@@ -4,8 +4,10 @@ import time
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from ordinal.admin.attribution import Attribution
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.plan import Wanted, list_absent, plan_changes
+from ordinal.admin.safe_mode import enter_if_requested, enter_safe_mode
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.demo_credentials import check_stored_credentials
 from ordinal.config.entity_checks import Entities, check_entities, list_names
@@ -37,8 +39,12 @@ def select_decoder_limits(venue: Venue) -> dict[str, int]:
     return limits
 
 
-async def publish_reference_data(venue: Venue, data_dir: Path, warns: bool = True) -> bool:
+async def publish_reference_data(
+    venue: Venue, data_dir: Path, warns: bool = True, safe_mode: Attribution | None = None
+) -> bool:
     """Commit what a start may change, complete any interrupted plan, and if `warns` log the config's other differences.
+
+    First enter safe mode, if `safe_mode` is given or the data directory has a request for it.
 
     Return whether the venue is new: its log had no plan. Raises ConfigError if the deployment does not fit the venue's
     entities, and UnreachableError if the sequencer does not respond.
@@ -46,6 +52,9 @@ async def publish_reference_data(venue: Venue, data_dir: Path, warns: bool = Tru
     writer, errors = VenueWriter(venue, data_dir), ConfigErrors(venue.file)
     async with operator_peer(venue, data_dir) as peer:
         state = await writer.claim(peer)
+        await enter_if_requested(peer, writer)
+        if safe_mode is not None:
+            await enter_safe_mode(peer, writer, safe_mode)
         is_new = state.is_new
         if is_new:
             check_self_contained(venue)

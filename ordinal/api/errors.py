@@ -28,6 +28,7 @@ HTTP_STATUSES = {
     "reference_conflict": 409,
     "not_final": 409,
     "upgrade_incomplete": 409,
+    "safe_mode": 409,
     "conflict": 409,
     "confirmation_required": 409,
     "overdraft_not_allowed": 409,

@@ -14,8 +14,8 @@ from ordinal.admin.attribution import build_attribution
 from ordinal.admin.loss import accept_loss
 from ordinal.api.errors import ApiError
 from ordinal.cli import completion
-from ordinal.cli.admin_target import AllowOverdraft, By, Confirm, Why, api_command
-from ordinal.cli.parameters import All, Config, Data, read_password
+from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Why, api_command
+from ordinal.cli.parameters import All, Config, Data, PortBase, read_password
 from ordinal.client.admin import AdminClient
 from ordinal.client.admin_messages import (
     DEFAULT_MAX_JOINED,
@@ -476,6 +476,25 @@ async def accept_system_clock(admin: AdminClient, why: Why) -> Result:
     return await admin.accept_clock(why)
 
 
+@admin_app.command("leave-safe-mode")
+def leave_safe_mode(
+    context: typer.Context,
+    why: Why = "",
+    confirm: Annotated[bool, typer.Option("--confirm", help="Also pay the announced results that are due.")] = False,
+    data: Data = None,
+    port_base: PortBase = None,
+    by: By = None,
+    url: Annotated[str | None, typer.Option("--url", hidden=True)] = None,
+) -> None:
+    """End safe mode. Orders trade, results are paid and tokens work again. Halts and kill switches stay.
+
+    First review what `ordinal status` lists. This works only on a host of the venue.
+
+    Example: ordinal admin config/demo.toml leave-safe-mode --why "tokens checked"
+    """
+    AdminTarget(context.obj, data, port_base, url).leave_safe_mode(build_attribution(by, why), confirm)
+
+
 @admin_app.command("accept-loss")
 def accept_loss_of_log(
     context: typer.Context,
@@ -485,7 +504,8 @@ def accept_loss_of_log(
 ) -> None:
     """Accept the loss of the log, and start from the longest remaining committer log or from an empty one.
 
-    Use this when the venue is stopped or its sequencer refuses to start. Records that no committer has are lost.
+    Use this when the venue is stopped or its sequencer refuses to start. Records that no committer has are lost, and
+    the venue opens in safe mode.
 
     Example: ordinal admin config/demo.toml accept-loss --why "log disk failed"
     """

@@ -14,7 +14,7 @@ import msgspec
 import typer
 import uvloop
 
-from ordinal.admin.attribution import build_attribution
+from ordinal.admin.attribution import Attribution, build_attribution
 from ordinal.admin.pending import is_pending_halt
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
@@ -106,6 +106,22 @@ class AdminTarget:
             raise _ERRORS.get(error.code, UsageError)(prefix + it for it in error.message.split("\n")) from error
         except UnicodeEncodeError as error:
             raise UsageError(f"{error.object!a}: invalid encoding; use UTF-8") from error
+
+    def leave_safe_mode(self, attribution: Attribution, confirm: bool) -> None:
+        """End safe mode from this process, and print the outcome. Raises CommandError."""
+        if self.url is not None:
+            remedy = "run the command on a host of the venue, without --url"
+            raise UsageError(f"--url: not allowed, because no token or HTTP route can end safe mode; {remedy}")
+        set_up_logging("admin", "critical")
+        deployment = find_deployment(self.config, self.data, self.port_base)
+        venue, data_dir = deployment.venue, deployment.data_dir
+
+        async def leave() -> list[str]:
+            if reason := await explain_stop(venue, data_dir):
+                raise UnreachableError(f"{name_venue(venue, data_dir)}: {reason}; nothing was published")
+            return await OperatorService(deployment).leave_safe_mode(attribution.who, attribution.why, confirm)
+
+        print(*map(printable, uvloop.run(leave())), sep="\n")
 
     async def _send(self, is_direct: bool, call: AdminCall) -> bytes:
         if self.url is not None:

@@ -15,6 +15,7 @@ import typer
 import uvloop
 
 from ordinal.admin.activation import activate_installed
+from ordinal.admin.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
 from ordinal.cli import completion
 from ordinal.cli.admin_commands import admin_app
@@ -38,6 +39,7 @@ from ordinal.cli.parameters import (
     Json,
     PlainTcp,
     PortBase,
+    SafeMode,
     console,
     print_notice,
     progress_bars,
@@ -45,7 +47,7 @@ from ordinal.cli.parameters import (
 )
 from ordinal.cli.reporting_commands import export, messages, surveillance
 from ordinal.cli.sandbox_commands import sandbox_app
-from ordinal.cli.venue_command import describe_data, run
+from ordinal.cli.venue_command import attribute_safe_mode, describe_data, run
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes
@@ -63,6 +65,7 @@ from ordinal.history.order_search import find_orders
 from ordinal.history.tail import TailQuery, tail_partition
 from ordinal.history.trace import print_trace, trace_order
 from ordinal.history.venue_log import read_settled_log
+from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.monitor.status import print_status, venue_status
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import make_run_dir, prepare_data_dir, write_deployment
@@ -103,6 +106,7 @@ def process(
     host: Host = None,
     plain_tcp: PlainTcp = False,
     allow_demo_credentials: AllowDemoCredentials = False,
+    safe_mode: SafeMode = False,
 ) -> None:
     """Run a single process of the venue in the foreground (for containers).
 
@@ -119,10 +123,15 @@ def process(
     if name == OPERATOR:
         warn_of_readable_secrets(venue)
         set_up_logging(OPERATOR)
-        is_new = uvloop.run(publish_reference_data(venue, data_dir))
+        is_new = uvloop.run(publish_reference_data(venue, data_dir, safe_mode=attribute_safe_mode(safe_mode)))
+        in_force = describe_safe_mode(uvloop.run(fetch_safe_mode(venue, data_dir)))
         uvloop.run(activate_installed(venue, data_dir))
-        print(*describe_data(venue, data_dir, is_new), sep="\n")
+        print(*describe_data(venue, data_dir, is_new), *in_force, sep="\n")
         return
+    if safe_mode:
+        raise UsageError(
+            f"--safe-mode: not allowed for {name}; give it to {OPERATOR}, before any clock or gateway runs"
+        )
     names = (*venue.processes, *([BOTS] if venue.bots else []), OPERATOR)
     if name not in names:
         raise UsageError(f"{config}: no process {name}; allowed: {', '.join(names)}")

@@ -43,7 +43,8 @@ def restore(
 ) -> None:
     """Restore a backup into a data directory that has no log. Everything after the backup is recorded as lost.
 
-    The next start halts every instrument, cancels every order and resets every session. No id is issued again.
+    The next start halts every instrument, cancels every order, resets every session and enters safe mode. No id is
+    issued again.
 
     Example: ordinal restore config/demo.toml /backups/monday --why "disk failure"
     """
@@ -52,6 +53,7 @@ def restore(
     manifest = restore_backup(venue, directory, data_dir, attribution)
     print(f"{data_dir}: restored up to {time_text(manifest.last_time)}; later records are lost")
     print("The next start halts every instrument, cancels every order and resets every session.")
+    print(f"The venue opens in safe mode. Once you have repaired it: ordinal admin {config} leave-safe-mode")
     print(f"To reopen an instrument: ordinal admin {config} instrument resume SYMBOL")
     changed = list_changed_files(venue, manifest)
     for file in changed:

@@ -5,14 +5,16 @@ from dataclasses import replace
 
 import uvloop
 
-from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase
+from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase, SafeMode
 from ordinal.cli.venue_command import describe_data, list_endpoints, offer_sign_in, print_banner
 from ordinal.config.demo_credentials import check_demo_credentials
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import join_address, nats_store_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
+from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.local_cluster import (
     RESTART_DELAY_S,
@@ -23,7 +25,9 @@ from ordinal.supervisor.local_cluster import (
 from ordinal.supervisor.nats_server import find_server, write_server_config
 
 
-def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, bots: Bots = False) -> None:
+def run_cluster(
+    config: Config, data: Data = None, port_base: PortBase = None, bots: Bots = False, safe_mode: SafeMode = False
+) -> None:
     """Try a JetStream venue on this machine: start all its NATS servers and nodes, and stop them in order on Ctrl-C.
 
     A node or server that is killed is restarted after a delay, so that you can watch the failover.
@@ -37,7 +41,7 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
     bot_plan = plan_bots(venue, data_dir) if bots else None
     is_new = not any(any(nats_store_dir(data_dir / node).glob("*")) for node in venue.server_nodes)
 
-    def announce(pids: Mapping[str, int]) -> None:
+    def announce(pids: Mapping[str, int], in_force: SafeModeStatus | None) -> None:
         lines = list_endpoints(venue, None, bots)
         for monitor in list(venue.processes_running("monitor"))[:1]:  # a code is valid only on its own node
             lines += offer_sign_in(venue, monitor.node, data_dir / str(monitor.node))
@@ -47,13 +51,17 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
                 lines[-1] += (
                     f", NATS server pid {pids[server_process_name(name)]} on {join_address(node.host, node.nats_port)}"
                 )
-        lines += [f"  NATS             {program}", *describe_data(venue, data_dir, is_new)]
+        lines += [
+            f"  NATS             {program}",
+            *describe_data(venue, data_dir, is_new),
+            *describe_safe_mode(in_force),
+        ]
         lines += [f"To watch a failover, kill -9 a node, its server or both. They restart after {RESTART_DELAY_S} s."]
         print_banner(venue.name, lines)
 
     hide_routine_events(True)
     set_up_logging("cluster")
-    uvloop.run(run_local_cluster(venue, data_dir, program, announce, bot_plan))
+    uvloop.run(run_local_cluster(venue, data_dir, program, announce, bot_plan, safe_mode))
 
 
 def nats_config(

@@ -20,7 +20,9 @@ from ordinal.config_paths import link_data_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.files import make_output_private
+from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.supervisor.data_directory import check_outside_backups
 from ordinal.supervisor.node import lock_data_dir, run_venue
 
@@ -55,9 +57,10 @@ def game(
     name = socket.gethostname().lower()
     venue = replace(venue, refuses_demo_credentials=True, http_hosts=(name, f"{name}.local"))
 
-    def announce(is_new: bool) -> None:
+    def announce(is_new: bool, in_force: SafeModeStatus | None) -> None:
         make_output_private()
-        print_banner("the game", [*_list_links(venue, directory), *_describe_game(loaded, directory, data_dir, is_new)])
+        lines = [*_list_links(venue, directory), *_describe_game(loaded, directory, data_dir, is_new)]
+        print_banner("the game", [*lines, *describe_safe_mode(in_force)])
 
     hide_routine_events(True)
     set_up_logging(NODE)

@@ -44,6 +44,9 @@ AllowDemoCredentials = Annotated[
 ]
 Node = Annotated[str | None, typer.Option("--node", metavar="NAME", help="A node of a JetStream venue, such as n1.")]
 Bots = Annotated[bool, typer.Option("--bots", help="Also start the config's trading bots.")]
+SafeMode = Annotated[
+    bool, typer.Option("--safe-mode", help="Let nothing trade or be paid until `ordinal admin leave-safe-mode`.")
+]
 All = Annotated[bool, typer.Option("--all", help="Show everything, whatever the limit.")]
 Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 

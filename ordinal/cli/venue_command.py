@@ -8,8 +8,9 @@ from pathlib import Path
 
 import uvloop
 
+from ordinal.admin.attribution import Attribution, build_attribution
 from ordinal.cli.invocation import discard_stdout, invoke_alone
-from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase
+from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase, SafeMode
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import FIX_PORTS
@@ -19,8 +20,10 @@ from ordinal.errors import CommandError
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
+from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.supervisor.data_directory import check_node, prepare_data_dir, replace_sign_in_code
 from ordinal.supervisor.node import run_venue
 
@@ -34,6 +37,7 @@ def run(
     allow_demo_credentials: AllowDemoCredentials = False,
     bots: Bots = False,
     node: Node = None,
+    safe_mode: SafeMode = False,
 ) -> None:
     """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
 
@@ -54,18 +58,23 @@ def run(
         name = venue.name if node is None else f"node {node} of {venue.name}"
         pending = list_pending_commands(data_dir)  # now, because the start removes them
 
-        def announce(is_new: bool) -> None:
+        def announce(is_new: bool, in_force: SafeModeStatus | None) -> None:
             lines = [*list_endpoints(venue, node, bots), *offer_sign_in(venue, node, data_dir)]
             lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
-            print_banner(name, lines)
+            print_banner(name, [*lines, *describe_safe_mode(in_force)])
 
         hide_routine_events(True)
         set_up_logging(NODE if node is None else f"{NODE}-{node}")
-        uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node))
+        uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node, safe_mode=attribute_safe_mode(safe_mode)))
     except CommandError as error:
         if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
             print("\n".join(map(printable, error.lines)))
         raise
+
+
+def attribute_safe_mode(has_option: bool) -> Attribution | None:
+    """Return the author and the reason of the option --safe-mode, or None if it was not given."""
+    return build_attribution(None, "started with --safe-mode") if has_option else None
 
 
 def list_endpoints(venue: Venue, node: str | None, bots: bool) -> list[str]:

@@ -100,6 +100,8 @@ class VenueCollector(Collector):
 
     def __init__(self, config: ProcessConfig) -> None:
         self.config = config
+        self.is_in_safe_mode: bool | None = None
+        """None until the monitor has read the plan log."""
         self._polled: Mapping[str, PollResult] = {}
         self._health: Health | None = None
         self._trading: dict[str, PartitionTotals] = {}
@@ -146,6 +148,7 @@ class VenueCollector(Collector):
         yield _audit_metric(hosts, self._faults.audit_mismatches)
         yield from _trading_metrics(self._trading, self._named_symbols)
         yield from _market_metrics(self._trading, self._faults, self._named_symbols)
+        yield _gauge("safe_mode", "1 while the venue is in safe mode.", (), [((), self.is_in_safe_mode)])
         gateways = select_statuses(self._polled, GatewayStatus)
         yield from _gateway_metrics(gateways)
         yield from _delivery_metrics(gateways)

@@ -7,10 +7,12 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
+from pathlib import Path
 
 from prometheus_client import CollectorRegistry, generate_latest
 
 from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.partitions import COMMAND, PartitionKind
@@ -29,6 +31,7 @@ from ordinal.exchange.telemetry.status import (
     IndexerStatus,
     MonitorStatus,
     NodeStatus,
+    SafeModeStatus,
     SequencerStatus,
 )
 from ordinal.gateway.http.disconnects import Disconnects
@@ -36,6 +39,7 @@ from ordinal.gateway.http.tokens import Tokens
 from ordinal.gateway.http.wrong_tokens import WrongTokens
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.plan_log_reader import PlanLogReader
+from ordinal.monitor import safe_mode
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
@@ -104,6 +108,7 @@ class Monitor:
         """Called when a participant joins, or uses the member API, with the client's address. A game sets it."""
         self._has_member_tokens = False
         self._overdue = ""
+        self._safe_mode: SafeModeStatus | None = None
         self.on_tokens: list[Callable[[], None]] = []
         """Called whenever `tokens` may have changed."""
         self.plan_committed = asyncio.Event()
@@ -157,6 +162,7 @@ class Monitor:
         self.entities = state
         self._plan_log_failure = ""
         self.tokens = state.index_tokens()
+        self._safe_mode = safe_mode.summarize_safe_mode(state)
         self._has_member_tokens = any(token.participant is not None for token in self.tokens.values())
         served = {record.participant.user_partition for record in state.participants.values()}
         self._without_participants = set(self._user_partitions) - served
@@ -173,6 +179,7 @@ class Monitor:
         now = time.monotonic()
         self._evaluated = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
         self._overdue = _describe_overdue(self.entities, self.venue_time)
+        self._collector.is_in_safe_mode = None if self.tokens is None else self.is_in_safe_mode()
         health = self.health
         supervisors = select_statuses(self.polled, NodeStatus)
         self._health_log.observe(health, {name for name, status in supervisors.items() if not status.open}, now)
@@ -195,6 +202,10 @@ class Monitor:
         """Whether the venue still follows the rules of an earlier release."""
         return not self.entities.is_new and self.entities.rules < LATEST_RULES
 
+    def is_in_safe_mode(self) -> bool:
+        """Return whether the venue is in safe mode, or has yet to record a request for it."""
+        return self.entities.safe_mode is not None or has_request(Path(self.config.data_dir))
+
     @property
     def health(self) -> Health:
         """The latest health result. It is `failed` until the plan log has been read, as every token is rejected."""
@@ -211,7 +222,9 @@ class Monitor:
         if self.has_earlier_rules:
             reason = self.rules_reason or f"the rules of release {self.entities.rules.release} still apply"
             health = _degrade(health, "rules", reason)
-        if self._overdue:
+        if self.is_in_safe_mode():
+            health = _degrade(health, safe_mode.CHECK, safe_mode.REASON)
+        elif self._overdue:
             health = _degrade(health, "settlements", self._overdue)
         return health
 
@@ -226,6 +239,7 @@ class Monitor:
         return MonitorStatus(
             ready=True,
             health=self.health,
+            safe_mode=self._safe_mode,
             plan_log=end,
             http_disconnects=self.disconnects.counts,
             wrong_tokens=self.wrong_tokens.count + self.wrong_codes.count,

@@ -41,12 +41,14 @@ from ordinal.exchange.telemetry.status import (
     ProcessStatus,
     RejectedLogon,
     ReplicationStatus,
+    SafeModeStatus,
     SequencerStatus,
     select_latest_sessions,
     select_unread,
 )
 from ordinal.history.venue_log import connect_status, read_log
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
+from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.polling import (
     PollResult,
     StatusPoller,
@@ -159,6 +161,7 @@ class VenueStatus(Struct):
     kill_switches: list[KillSwitchStatus] = []
     phases: list[PhaseRow] = []
     pending_commands: list[PendingRow] = []
+    safe_mode: SafeModeStatus | None = None
 
 
 class NodeSummary(Struct):
@@ -213,6 +216,7 @@ def _combine(
     halted = {instrument for host in hosts for instrument in host.halted}  # both matcher replicas report them
     latest = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
     unread = select_unread(row for gateway in gateways for row in gateway.sessions)
+    monitors = list_statuses(polled, MonitorStatus)
     return VenueStatus(
         processes=_processes(deployment, polled),
         partitions=partitions or _partitions_of_log(_log(config, any_running)),
@@ -240,6 +244,7 @@ def _combine(
         ],
         halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
         phases=_list_phases(roles),
+        safe_mode=max(monitors, key=lambda monitor: monitor.plan_log).safe_mode if monitors else None,
         kill_switches=sorted({switch for host in hosts for switch in host.kill_switches}, key=astuple),
         history=[
             RetentionRow(name, retention.history, retention.free_point, retention.segments)
@@ -336,6 +341,8 @@ def print_status(status: VenueStatus, console: Console) -> None:
     for check in health.checks:
         if check.reason:
             console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False)
+    for line in describe_safe_mode(status.safe_mode):
+        console.print(line, highlight=False, markup=False, soft_wrap=True)
     for name, age_ms in {row.name: row.unread_ms or 0 for row in status.sessions}.items():
         if age_ms > OVERDUE_MS:
             text = f"drop copy {name}: a report has been unread for {age_ms // 1000} s"

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
+from ordinal.admin.safe_mode import fetch_safe_mode
 from ordinal.api.tasks import spawn, wait_for_first, watch_process
 from ordinal.config.checks import is_loopback
 from ordinal.config.process_plan import run_dir
@@ -16,7 +17,7 @@ from ordinal.exchange.hosting.process_config import SupervisionLimits
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.hosting.termination import handle_hangup
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import NodeStatus
+from ordinal.exchange.telemetry.status import NodeStatus, SafeModeStatus
 from ordinal.exchange.telemetry.status_socket import fetch_status
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
@@ -35,8 +36,11 @@ _ORDINAL = (sys.executable, "-P", "-m", "ordinal.cli.console_script")
 
 log = logger()
 
-Announcer = Callable[[Mapping[str, int]], None]
-"""Receives the pids by name: `NODE` for a node's supervisor, and `nats-NODE` for its server."""
+Announcer = Callable[[Mapping[str, int], SafeModeStatus | None], None]
+"""Receives the pids by name: `NODE` for a node's supervisor, and `nats-NODE` for its server.
+
+It also receives what is in force if the venue is in safe mode.
+"""
 
 
 def server_process_name(node: str) -> str:
@@ -58,7 +62,12 @@ def check_local_cluster(venue: Venue) -> None:
 
 
 async def run_local_cluster(
-    venue: Venue, data_dir: Path, program: ServerProgram, announce: Announcer, bots: BotPlan | None
+    venue: Venue,
+    data_dir: Path,
+    program: ServerProgram,
+    announce: Announcer,
+    bots: BotPlan | None,
+    safe_mode: bool = False,
 ) -> None:
     """Run the cluster until SIGTERM, SIGINT or SIGHUP. Each node has a subdirectory of `data_dir`.
 
@@ -70,7 +79,7 @@ async def run_local_cluster(
                 unused.enter_context(lock_data_dir(prepare_data_dir(venue, data_dir / node)))
         check_ports_free(venue, servers=True)
         write_deployment(venue, data_dir)
-        await _LocalCluster(venue, data_dir.resolve(), program, bots).run(announce)
+        await _LocalCluster(venue, data_dir.resolve(), program, bots).run(announce, safe_mode)
 
 
 class _LocalCluster:
@@ -92,14 +101,14 @@ class _LocalCluster:
         self._exits: dict[str, asyncio.Future[int]] = {}
         self._stop_requested = asyncio.Event()
 
-    async def run(self, announce: Announcer) -> None:
+    async def run(self, announce: Announcer, safe_mode: bool) -> None:
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, self._on_signal)
         handle_hangup(self._stop_requested.set)
         failure = watch_process()
         failure.add_done_callback(lambda _: self._stop_requested.set())
         try:
-            await wait_for_first(self._keep_running(announce), self._stop_requested.wait())
+            await wait_for_first(self._keep_running(announce, safe_mode), self._stop_requested.wait())
         finally:
             await self._stop()
         if failure.done():
@@ -111,19 +120,20 @@ class _LocalCluster:
                 child.kill()
         self._stop_requested.set()
 
-    async def _keep_running(self, announce: Announcer) -> None:
-        for name in self._commands:
-            self._start(name)
+    async def _keep_running(self, announce: Announcer, safe_mode: bool) -> None:
+        for name in self._commands:  # a restart lacks the option, because the operator may have left safe mode by then
+            self._start(name, *(["--safe-mode"] if safe_mode and name in self._venue.nodes else []))
         for node in self._venue.nodes:
             await self._wait_until_open(node)
-        announce({name: child.pid for name, child in self._children.items()})
+        in_force = await fetch_safe_mode(self._venue, self._data_dir)
+        announce({name: child.pid for name, child in self._children.items()}, in_force)
         if self._bots is not None:
             self._commands[BOTS] = command_line(BOTS_MODULE, write_plan(self._bots))
             self._start(BOTS)
         await asyncio.gather(*map(self._restart_on_exit, self._commands))
 
-    def _start(self, name: str) -> None:
-        child = self._children[name] = ChildProcess(self._commands[name], discard_stdout=True)
+    def _start(self, name: str, *options: str) -> None:
+        child = self._children[name] = ChildProcess([*self._commands[name], *options], discard_stdout=True)
         self._exits[name] = spawn(child.exited())
         log.info("process started", child=name, pid=child.pid)
 

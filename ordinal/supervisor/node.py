@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ordinal.admin.activation import activate_installed
+from ordinal.admin.attribution import Attribution
+from ordinal.admin.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
 from ordinal.api.tasks import spawn, wait_for_first, watch_process
 from ordinal.config.ports import PORTS
@@ -38,7 +40,7 @@ from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.streams.api import ForeignRecordsError
 from ordinal.exchange.telemetry.log import hide_routine_events, logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.exchange.telemetry.status import NodeStatus, ProcessState
+from ordinal.exchange.telemetry.status import NodeStatus, ProcessState, SafeModeStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.files import write_private_file
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
@@ -51,18 +53,22 @@ from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
 
 _RETRY_S = 0.25
 
+Announcer = Callable[[bool, SafeModeStatus | None], None]
+"""Receives whether the start has created the venue, and what is in force if it is in safe mode."""
+
 
 async def run_venue(
     venue: Venue,
     data_dir: Path,
-    announce: Callable[[bool], None],
+    announce: Announcer,
     bots: BotPlan | None = None,
     node: str | None = None,
     host_module: str = HOST_MODULE,
+    safe_mode: Attribution | None = None,
 ) -> None:
     """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
 
-    `announce` receives whether this start has created the venue. Each process runs `host_module`.
+    Each process runs `host_module`. With `safe_mode`, the venue enters safe mode before anything can trade.
 
     On JetStream, run only the processes of `node`. Raises UsageError if `data_dir`, a port or `node` is in use or the
     config does not fit the published entities, CheckFailedError if a process fails during start-up or the supervision
@@ -78,7 +84,7 @@ async def run_venue(
         write_deployment(venue, data_dir)
         for config in plan.values():
             write_process_config(config)
-        supervisor = _Node(venue, data_dir, plan, bots, host_module)
+        supervisor = _Node(venue, data_dir, plan, bots, host_module, safe_mode)
         async with relay_statuses(peer_config(venue, data_dir, OPERATOR, node), node, plan):
             await supervisor.run(announce)
 
@@ -158,13 +164,22 @@ class _Node:
     """Starts and stops the venue's processes in dependency order."""
 
     def __init__(
-        self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig], bots: BotPlan | None, host_module: str
+        self,
+        venue: Venue,
+        data_dir: Path,
+        plan: dict[str, ProcessConfig],
+        bots: BotPlan | None,
+        host_module: str,
+        safe_mode: Attribution | None,
     ) -> None:
         self._venue = venue
         self._data_dir = data_dir
         self._log = logger(venue=venue.name)
         self._configs = plan
         self._host_module = host_module
+        self._enters_safe_mode = safe_mode
+        self._safe_mode: SafeModeStatus | None = None
+        """As of the start."""
         self._processes = {name: self._supervise(config) for name, config in plan.items()}
         # The bots are clients: they are not in the node's status, so their failure does not affect health.
         self._bots = None if bots is None else self._supervise_bots(bots)
@@ -188,7 +203,7 @@ class _Node:
         policy, reason_path = RestartPolicy(limits.crashes_per_minute), plan.status_path.with_suffix(".reason")
         return SupervisedProcess(BOTS, command, plan.status_path, reason_path, policy, limits.hang_timeout_s)
 
-    async def run(self, announce: Callable[[bool], None]) -> None:
+    async def run(self, announce: Announcer) -> None:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)
@@ -230,7 +245,7 @@ class _Node:
             self._force_stop.set()  # a second signal skips the grace period
         self._stop_requested.set()
 
-    async def _open(self, announce: Callable[[bool], None]) -> None:
+    async def _open(self, announce: Announcer) -> None:
         self._start_lock = await take_start_lock(run_dir(self._data_dir))
         is_new = False
         for service in SERVICES:
@@ -245,14 +260,19 @@ class _Node:
                 # The config of a program with its own host, such as a game, is not meant to list the entities.
                 warns = self._host_module == HOST_MODULE
                 with waiting_for("the sequencer to store the reference data"):
-                    is_new |= await publish_reference_data(self._venue, self._data_dir, warns)
+                    is_new |= await self._publish_reference_data(warns)
                     await activate_installed(self._venue, self._data_dir)
         self._is_open = True
         self._log.info("venue open", data=str(self._data_dir), new=is_new)
         hide_routine_events(False)
         if self._bots is not None:
             self._tasks.append(spawn(self._bots.keep_running()))
-        announce(is_new)
+        announce(is_new, self._safe_mode)
+
+    async def _publish_reference_data(self, warns: bool) -> bool:
+        is_new = await publish_reference_data(self._venue, self._data_dir, warns, self._enters_safe_mode)
+        self._safe_mode = await fetch_safe_mode(self._venue, self._data_dir)
+        return is_new
 
     async def _join_cluster(self, indexer: SupervisedProcess) -> bool:
         """Wait for the logs, then publish the reference data and the activations that no other node has published.
@@ -273,7 +293,7 @@ class _Node:
             try:
                 with waiting_for("the NATS cluster to store the reference data"):
                     # Both steps claim their streams before reading them, so concurrent nodes take turns.
-                    is_new |= await publish_reference_data(self._venue, self._data_dir)
+                    is_new |= await self._publish_reference_data(warns=True)
                     # A restarted node must not replace the version that the replicas on other nodes are running.
                     await activate_installed(self._venue, self._data_dir, only_new=True)
             except (UnreachableError, CheckFailedError) as error:

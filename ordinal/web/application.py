@@ -52,7 +52,7 @@ def _create_application(monitor: Monitor, build_openapi: Callable[[], object]) -
     assert entry is not None
     hosts = list_hosts((entry.host, entry.public_host or entry.host, *entry.http_hosts), entry.tls)
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
-    defences = Defences(Site(hosts, entry.cors_origins), monitor.wrong_tokens)
+    defences = Defences(Site(hosts, entry.cors_origins), monitor.wrong_tokens, monitor.is_in_safe_mode)
     application = create_application(OPENAPI_PATH, build_openapi, timeout_ms, defences)
     add_client_routes(application, timeout_ms)
     return application

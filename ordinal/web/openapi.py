@@ -43,6 +43,7 @@ _ERROR_CODES = (
     "conflict",
     "confirmation_required",
     "overdraft_not_allowed",
+    "safe_mode",
     "already_exists",
     "too_large",
     "rejected",

@@ -37,4 +37,5 @@ async def sign_in(service: OperatorService, parameters: _Code) -> TokenResult:
     return await admin.set_token(_TOKEN, why="sign-in link", only_new=True)
 
 
-SIGN_IN_ROUTE = Route("POST", "/api/v1/sign-in", sign_in, ANYONE)
+SIGN_IN_ROUTE = Route("POST", "/api/v1/sign-in", sign_in, ANYONE, in_safe_mode=True)
+"""Safe mode allows it, because only the operator's terminal has seen the code of this start."""

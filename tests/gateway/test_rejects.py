@@ -344,6 +344,7 @@ def test_every_reject_reason_is_tested() -> None:
         "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO", "TRADE_TOO_OLD", "UNKNOWN_TRADE", "TRADE_BUSTED",
         "KILL_SWITCH",  # tests/gateway/order_entry/test_kill_switch.py
         "INSTRUMENT_DELISTED", "UNITS_CHANGED", "ORDER_MOVED",  # tests/gateway/order_entry/test_instrument_changes.py
+        "SAFE_MODE",  # tests/ordinal/backup/test_safe_mode.py
         "SCRIPTED",  # tests/ordinal/sandbox
         "LATE_ORDER",  # tests/processes/test_stalls.py
         "CLOCK_NOT_ACCEPTED",  # tests/processes/test_wrong_clock.py
@@ -369,6 +370,7 @@ def test_every_reject_reason_is_tested() -> None:
         "RESET_NOT_ALLOWED",
         "LOGON_REJECTED",
         "PASSWORD_CHANGE_NOT_ALLOWED",
+        "PASSWORD_CHANGE_IN_SAFE_MODE",
         "PASSWORD_TOO_SHORT",
         "VENUE_STOPS",
         "SESSION_RESET",

@@ -49,6 +49,7 @@ def generate_inputs() -> Inputs:
         "full-page": orders,
         "listings": listing_program(SEED, 120),
         "rulebook": rulebook_program(RULEBOOK_SEED, 56),
+        "safe-mode": rulebook_program(RULEBOOK_SEED, 180),
         "news": news_program(SEED, 24),
         "script": script_program(SEED, 80),
         "amendments": [record for record in amendment_program(RULEBOOK_SEED, 56) if record.stream != "transactions"],

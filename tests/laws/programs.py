@@ -52,7 +52,7 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionDisconnected,
 )
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, SafeModeSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set, session_set
@@ -200,6 +200,8 @@ def rulebook_program(seed: int, length: int) -> list[Record]:
         elif number % 100 == 53:
             schedule = Schedule(600, 3600, 80_000, 86_000, ZoneOffsets("UTC"), tuple(range(7)))
             sequence.put("refdata", encode(calendar_set(86_000, schedule=schedule if number % 200 == 53 else None)))
+        elif number % 150 in (145, 22) and number > 22:  # from an auction that ends meanwhile, until after the next
+            sequence.put("refdata", encode(SafeModeSet(number % 150 == 145)))
         elif step % 8 == 1:
             sequence.put("clock", b"")
         elif step % 8 == 7 and sequence.trades:

@@ -98,6 +98,7 @@ def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
     left.rename(tmp_path / "left")
     assert run_admin(venue, *command).returncode == 0
     with running_venue(data, config) as venue:
+        assert run_admin(venue, "leave-safe-mode").stdout.startswith("safe mode left; ")
         venue.wait_until_healthy()
 
 

@@ -119,8 +119,11 @@ async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) ->
         ):
             pass
     config = config_with_committer(scratch, settle_level=1)
-    assert accept().stdout == (f"loss accepted: the next start on {data} will use the longest remaining log\n")
+    assert accept().stdout == (
+        f"loss accepted: the next start on {data} will use the longest remaining log, in safe mode\n"
+    )
     with running_venue(data, config) as venue:
+        assert administer(venue, "leave-safe-mode").startswith("safe mode left; ")
         administer(venue, "instrument", "resume", "ALFA")
         member = await FixClient.connect(venue.order_entry_port, "CRUX-2")
         await member.log_on(f"98=0|108=30|141=Y|554={PASSWORD}|")

@@ -73,6 +73,7 @@ _MIN_DELAY_NS = -MAX_CLOCK_STEP_NS
 _REQUESTED = CancelReason.REQUESTED
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _DELISTED = TradingPhase.DELISTED
+_SAFE_MODE = Reject(RejectReason.SAFE_MODE)
 _PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL})
 
 _TYPES_BEFORE_TRIGGER = {MARKET: STOP, LIMIT: STOP_LIMIT}
@@ -189,7 +190,7 @@ class OrderHandler:
     def release(self, participant: str, credit: Credit, block: BlockOrders | None = None) -> None:
         """Handle a participant's parked stops and requests again, oldest first, until one still has to wait.
 
-        The requests to which a `block` of the ledger applies are rejected.
+        The requests to which a `block` of the ledger applies are rejected, and in safe mode all of them.
         """
         self._stops.release(participant, credit)
         ids = self._market.participants[participant]
@@ -198,7 +199,11 @@ class OrderHandler:
             source, request = OrderSource(participant, parked.session, ids), parked.request
             if isinstance(request, NewOrder):
                 self._live.unpark(ids.live_positions[parked.position])
-            if reject := self._credit.check_release(credit, parked, block):
+            if (
+                reject := _SAFE_MODE
+                if self._market.is_in_safe_mode
+                else self._credit.check_release(credit, parked, block)
+            ):
                 self.reject(source, request, reject, parked)
             elif isinstance(request, NewOrder):
                 self.on_new_order(source, request, 0, parked=parked)
@@ -341,6 +346,8 @@ class OrderHandler:
             return Reject(RejectReason.STALE_ORDER)
         if self._market.kill_switches and not is_cancel and (switch := self._market.find_kill_switch(source)):
             return Reject(RejectReason.KILL_SWITCH, switch.target)
+        if self._market.is_in_safe_mode and not is_cancel:
+            return _SAFE_MODE
         return None
 
     def _validate_order(

@@ -1,9 +1,10 @@
 """Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 89).
 
 It also applies the other deadlines, the expiry of orders and closing times, because their order matters (decision 95).
+In safe mode, orders expire and contracts close as usual, but transitions and time limits wait, as they do in an outage.
 """
 
-from ordinal.exchange.matching.auctions import cancel_collected, uncross
+from ordinal.exchange.matching.auctions import cancel_collected, is_crossed, uncross
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
@@ -40,7 +41,19 @@ class PhaseHandler:
         previous = market.scheduled_phase
         market.schedule = None if schedule is None else (schedule, find_period(schedule, self._tape.now))
         if market.scheduled_phase is not previous:
-            self._enter_scheduled_phase()
+            self._enter_scheduled_phase(self._list_active())
+
+    def set_safe_mode(self, active: bool) -> None:
+        """Enter safe mode, even before what is due. Or leave it, and then apply what has waited."""
+        market = self._market
+        if active:
+            market.is_in_safe_mode = True
+            return
+        self.apply_deadlines()  # still in safe mode, so that each instrument goes straight to the current phase
+        market.is_in_safe_mode = False
+        missed, market.missed_transitions = market.missed_transitions, {}
+        self._enter_scheduled_phase([each for each in self._list_active() if each.symbol in missed])
+        self.apply_deadlines()
 
     def set_back(self, step_ns: int) -> None:
         """Follow venue time back by `step_ns` nanoseconds. Auctions keep the time that they had left."""
@@ -58,14 +71,16 @@ class PhaseHandler:
         instruments = [
             each
             for each in (self._list_active() if named is None else [named])
-            if each.phase is not phase or command.duration_s or _find_time_limit(each) is not None
+            if each.phase is not phase
+            or command.duration_s
+            or _find_time_limit(each) is not None
+            or each.symbol in self._market.missed_transitions
         ]
         if not instruments:
             subject = "every instrument that is not halted" if named is None else named.symbol
             self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{subject} is in this phase already")
         end = self._tape.now + command.duration_s * SECOND_NS if command.duration_s else None
-        for instrument in instruments:
-            self._change(instrument, phase, end)
+        self._change_on_command(instruments, phase, end)
 
     def halt(self, instrument: TradedInstrument, was_pending: bool) -> None:
         """Halt a listed instrument. A halt that was given during an outage precedes what fell due during it."""
@@ -76,7 +91,7 @@ class PhaseHandler:
     def resume(self, instrument: TradedInstrument) -> None:
         """Take a halted instrument to the scheduled phase."""
         self.apply_deadlines()
-        self._change(instrument, self._market.scheduled_phase)
+        self._change_on_command([instrument], self._market.scheduled_phase)
 
     def follow_terms(self, instrument: TradedInstrument) -> None:
         """End trading if the instrument's terms forbid it now, or halt the instrument if they no longer do.
@@ -113,11 +128,27 @@ class PhaseHandler:
         if market.schedule is not None and market.schedule[1].end <= now:
             schedule, _ = market.schedule
             market.schedule = schedule, find_period(schedule, now)
-            self._enter_scheduled_phase()
+            self._enter_scheduled_phase(self._list_active())
+        if market.is_in_safe_mode:
+            return
         for instrument in market.instruments.values():
             if (end := _find_time_limit(instrument)) is not None and end <= now:
                 closes = instrument.phase is TradingPhase.CLOSING_AUCTION
                 self._change(instrument, TradingPhase.CLOSED if closes else TradingPhase.CONTINUOUS)
+
+    def _change_on_command(
+        self, instruments: list[TradedInstrument], phase: TradingPhase, end: UtcNs | None = None
+    ) -> None:
+        """Change the phase of all the instruments, or of none if that would trade in safe mode."""
+        if self._market.is_in_safe_mode:
+            for instrument in instruments:
+                if _needs_uncross(instrument, phase) and is_crossed(instrument):
+                    detail = f"the uncross of {instrument.symbol} would trade; leave safe mode first"
+                    self._tape.write_command_rejected(RejectReason.SAFE_MODE, detail)
+                    return
+        for instrument in instruments:
+            self._market.missed_transitions.pop(instrument.symbol, None)
+            self._change(instrument, phase, end)
 
     def _change(self, instrument: TradedInstrument, phase: TradingPhase, end: UtcNs | None = None) -> None:
         """Take an instrument to a phase, with any uncross. `end` is an auction's time limit."""
@@ -125,7 +156,7 @@ class PhaseHandler:
         if instrument.phase is TradingPhase.HALTED:
             # Otherwise one outlier trade would block orders at the true price (docs/reference/rules.md, halts).
             instrument.lift_band(self._tape.cause)
-        if phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction):
+        if _needs_uncross(instrument, phase):
             price = uncross(self._market, instrument, self._live, self._executor)
         elif phase.is_auction:
             is_closing = phase is TradingPhase.CLOSING_AUCTION
@@ -148,16 +179,22 @@ class PhaseHandler:
                 waiting.trigger(price)
             self._stops.run(instrument)
 
-    def _enter_scheduled_phase(self) -> None:
+    def _enter_scheduled_phase(self, instruments: list[TradedInstrument]) -> None:
         phase = self._market.scheduled_phase
-        for instrument in self._list_active():
-            if instrument.phase is not phase:
+        for instrument in instruments:
+            if self._market.is_in_safe_mode:
+                self._market.missed_transitions[instrument.symbol] = None
+            elif instrument.phase is not phase:
                 self._change(instrument, phase)
             elif instrument.auction is not None:
                 instrument.auction.end = None
 
     def _list_active(self) -> list[TradedInstrument]:
         return [it for it in self._market.instruments.values() if it.phase not in _SUSPENDED and not it.has_ended]
+
+
+def _needs_uncross(instrument: TradedInstrument, phase: TradingPhase) -> bool:
+    return phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction)
 
 
 def _find_time_limit(instrument: TradedInstrument) -> UtcNs | None:

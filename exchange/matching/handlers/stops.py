@@ -46,7 +46,7 @@ class StopHandler:
 
     def run(self, instrument: TradedInstrument) -> None:
         """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""
-        if instrument.phase is not _CONTINUOUS and instrument.auction is None:
+        if (instrument.phase is not _CONTINUOUS and instrument.auction is None) or self._market.is_in_safe_mode:
             return
         while self._may_execute() and (order := instrument.waiting.triggered.first()) is not None:
             if self._credit.must_park_stop(order, self._tape.cause):
@@ -64,7 +64,7 @@ class StopHandler:
             position, parked = next(iter(credit.parked_stops.items()))
             order = self._market.participants[participant].live_positions[position]
             instrument = self._market.instruments[order.attributes.symbol]
-            if instrument.phase is not _CONTINUOUS or not self._may_execute():
+            if instrument.phase is not _CONTINUOUS or self._market.is_in_safe_mode or not self._may_execute():
                 self._live.move(order, instrument.waiting.triggered)
                 instrument.has_stops = True
             elif self._credit.check_wait(parked.time) is None and self._credit.must_park_stop(order, parked.position):

@@ -263,6 +263,17 @@ class ParticipantJoined(Payload, frozen=True, tag=Kind.PARTICIPANT_JOINED.value)
     why: str = ""
 
 
+class SafeModeSet(Payload, frozen=True, tag=Kind.SAFE_MODE_SET.value):
+    """Enters or leaves safe mode, in which nothing trades, no announced result is paid and tokens can only restrict.
+
+    A release that does not know this record refuses to start the venue, as it does for a RulesSet.
+    """
+
+    active: bool
+    who: str = CONFIG
+    why: str = ""
+
+
 RefdataRecord = (
     InstrumentSet
     | InstrumentDelisted
@@ -281,6 +292,7 @@ RefdataRecord = (
     | JoiningOpened
     | JoiningClosed
     | ParticipantJoined
+    | SafeModeSet
 )
 """Any record of this module. Symbol partitions receive no assets, no tokens, no RulesSet and nothing about joining."""
 

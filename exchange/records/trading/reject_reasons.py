@@ -31,6 +31,8 @@ class RejectReason(IntEnum):
     """The request was resent too long after it was first sent, or after a cancel on disconnect."""
     KILL_SWITCH = 65
     """The kill switch of the session, of its participant or of the venue is active."""
+    SAFE_MODE = 220
+    """The venue is in safe mode, in which nothing trades."""
     SCRIPTED = 200
     """A rule or a command of the sandbox rejected the request. The detail holds FIX fields for the report."""
     UNKNOWN_SYMBOL = 3

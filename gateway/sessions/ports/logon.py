@@ -49,8 +49,10 @@ class LogonHandler:
         rejected: RejectedLogons,
         limits: GatewayLimits,
         is_upgrading: Callable[[], bool],
+        is_in_safe_mode: Callable[[], bool],
     ) -> None:
         self._is_upgrading = is_upgrading
+        self._is_in_safe_mode = is_in_safe_mode
         self._connection = connection
         self._comp_id = comp_id
         self._registry = registry
@@ -181,6 +183,8 @@ class LogonHandler:
             return reason
         if not session.entry.password_change:
             return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format()
+        if self._is_in_safe_mode():  # a restore may have brought back a stolen password
+            return GatewayRejectReason.PASSWORD_CHANGE_IN_SAFE_MODE.format()
         if len(logon.fields[Tag.NEW_PASSWORD]) < NEW_PASSWORD_BYTES:
             return GatewayRejectReason.PASSWORD_TOO_SHORT.format(NEW_PASSWORD_BYTES)
         return None

@@ -34,6 +34,7 @@ class FixPort:
         limits: GatewayLimits,
         message_log: MessageLog | None,
         is_upgrading: Callable[[], bool],
+        is_in_safe_mode: Callable[[], bool],
     ) -> None:
         self.registry = registry
         self.rejected_logons = RejectedLogons()
@@ -41,7 +42,17 @@ class FixPort:
         rejected = self.rejected_logons
 
         def create_handler(kind: type[LogonHandler], connection: FixConnection) -> LogonHandler:
-            return kind(connection, comp_id, registry, self.authenticator, passwords, rejected, limits, is_upgrading)
+            return kind(
+                connection,
+                comp_id,
+                registry,
+                self.authenticator,
+                passwords,
+                rejected,
+                limits,
+                is_upgrading,
+                is_in_safe_mode,
+            )
 
         self.acceptor = Acceptor(limits, rejected, partial(create_handler, LogonHandler), message_log)
         self.hop = HopAcceptor(limits, rejected, partial(create_handler, HopLogonHandler), message_log)

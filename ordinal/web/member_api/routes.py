@@ -193,12 +193,15 @@ async def list_demo_tokens(tokens: Tokens, parameters: Request) -> DemoTokens:
 
 MEMBER_ROUTES = (
     Route("GET", "/api/v1/member", get_member, "viewer", scoped=True),
-    Route("POST", "/api/v1/orders", enter_order, "trader", scoped=True, remedies=REMEDIES),
+    # In safe mode the matcher rejects an order or a replace, and records that as it does for FIX.
+    Route("POST", "/api/v1/orders", enter_order, "trader", scoped=True, remedies=REMEDIES, in_safe_mode=True),
     Route("GET", "/api/v1/orders", list_own_orders, "viewer", scoped=True),
-    Route("DELETE", "/api/v1/orders", cancel_own_orders, "trader", scoped=True),
+    Route("DELETE", "/api/v1/orders", cancel_own_orders, "trader", scoped=True, in_safe_mode=True),
     Route("GET", "/api/v1/orders/{order_id}", get_order, "viewer", scoped=True),
-    Route("PATCH", "/api/v1/orders/{order_id}", replace_order, "trader", scoped=True, remedies=REMEDIES),
-    Route("DELETE", "/api/v1/orders/{order_id}", cancel_own_order, "trader", scoped=True),
+    Route(
+        "PATCH", "/api/v1/orders/{order_id}", replace_order, "trader", scoped=True, remedies=REMEDIES, in_safe_mode=True
+    ),
+    Route("DELETE", "/api/v1/orders/{order_id}", cancel_own_order, "trader", scoped=True, in_safe_mode=True),
     Route("GET", "/api/v1/fills", list_fills, "viewer", scoped=True),
     Route("GET", "/api/v1/balances", get_own_balances, "viewer", scoped=True),
     Route("GET", "/api/v1/positions", get_own_positions, "viewer", scoped=True),

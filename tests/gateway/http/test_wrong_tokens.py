@@ -37,7 +37,7 @@ class Server:
         self._stack = stack
         self.wrong_tokens = WrongTokens(3)
         self.arrived = 0
-        application = create_application("/openapi.json", dict, 10_000, Defences(Site(()), self.wrong_tokens))
+        application = create_application("/openapi.json", dict, 10_000, Defences(Site(()), self.wrong_tokens, bool))
         application.middlewares.append(aiohttp.web.middleware(lambda request, handler: self._count(handler(request))))
         TokenGuard(lambda *_: None, RequestLimits(1, 1_000_000, 10_000)).add_routes(
             application,

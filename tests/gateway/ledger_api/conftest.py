@@ -53,7 +53,7 @@ class Api:
         self.server = ApiServer(self.venue.service, config_path, LedgerApiLimits(**limits), WrongTokens(30))
         self._stack.push_async_callback(self.server.close)
         self.server.set_tokens(TOKENS)
-        self.port = self.server.listen_tcp(LedgerServiceEntry("127.0.0.1", port, tls))
+        self.port = self.server.listen_tcp(LedgerServiceEntry("127.0.0.1", port, tls), bool)
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.port}"
 
     async def connect(self, token: str = "admin", **options: Any) -> LedgerClient:

@@ -121,7 +121,7 @@ async def test_connections_with_a_token_cannot_fill_the_port(api: Api) -> None:
 
 
 async def test_listed_origin_may_use_a_token(api: Api) -> None:
-    api.port = api.server.listen_tcp(LedgerServiceEntry("127.0.0.1", 0, cors_origins=("https://app.test",)))
+    api.port = api.server.listen_tcp(LedgerServiceEntry("127.0.0.1", 0, cors_origins=("https://app.test",)), bool)
     allowed = b"Access-Control-Allow-Origin: https://app.test\r\n"
     preflight = b"OPTIONS /v1/operations HTTP/1.1\r\nHost: localhost\r\nAccess-Control-Request-Method: POST\r\n"
     for request, origin, status, is_allowed in (
@@ -141,7 +141,7 @@ async def test_other_sites_cannot_use_the_port(api: Api) -> None:
 
 
 async def test_operation_is_executed_only_under_a_listed_name(api: Api) -> None:
-    api.port = api.server.listen_tcp(LedgerServiceEntry("127.0.0.1", 0, http_hosts=("ledger.test",)))
+    api.port = api.server.listen_tcp(LedgerServiceEntry("127.0.0.1", 0, http_hosts=("ledger.test",)), bool)
     body = b'{"operation":{"type":"withdrawal","account":"alice","amount":"1","asset":"USD"}}'
     for host, status, balance in ((b"evil.test", b"403", "100.00"), (b"ledger.test:9070", b"200", "99.00")):
         reader, _ = await api.send(POST.replace(b"localhost", host) + b"Content-Length: %d\r\n\r\n" % len(body) + body)

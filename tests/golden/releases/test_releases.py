@@ -134,6 +134,10 @@ def test_the_backup_is_restored(release: Path) -> None:
         restored = ordinal("restore", str(config), str(release / "backup"), "--data", str(release / "data"))
     assert (restored.returncode, restored.stderr) == (0, "")
     assert ": restored up to 2031-03-05T" in restored.stdout
+    with using(clock), running_venue(release / "data", config) as venue:
+        assert "SAFE MODE " in venue.printed
+        assert venue.output("admin", "leave-safe-mode", "--confirm").startswith("safe mode left; ")
+    assert venue.list_role_failures() == []
 
 
 @pytest.mark.long

@@ -14,9 +14,11 @@ from msgspec import structs
 
 from ordinal.admin import operator_peer as peers
 from ordinal.admin import start as starts
+from ordinal.admin.attribution import Attribution
 from ordinal.admin.operator_peer import Confirmation, OperatorPeer, operator_peer
 from ordinal.admin.plan import Wanted
 from ordinal.admin.rules import adopt_latest_rules
+from ordinal.admin.safe_mode import fetch_safe_mode
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
 from ordinal.admin.writer import VenueWriter
@@ -24,12 +26,13 @@ from ordinal.client import AdminClient, ApiError, Apply
 from ordinal.config.deployment import resolve_deployment
 from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OPERATOR, access_table, peer_config
-from ordinal.errors import CheckFailedError, ConfigError, UnreachableError
+from ordinal.errors import CheckFailedError, ConfigError, UnreachableError, UsageError
+from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, has_request, save_request
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
-from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantSet, decode_reference_data
+from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantSet, SafeModeSet, decode_reference_data
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import HostStatus
@@ -384,3 +387,36 @@ async def test_start_that_requires_the_credit_check_names_who_lacks_it(
             ConfigError, match=r"require_credit_check: .* have no credit check: ACME, BOLT, CRUX; start"
         ):
             await publish_reference_data(replace(VENUE, require_credit_check=True), tmp_path)
+
+
+async def test_requested_safe_mode_reaches_each_partition_before_all_that_the_start_changes(
+    engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save_request(tmp_path, SafeModeRequest("user:ana", "it burnt"))
+    async with running(engine, tmp_path, monkeypatch), operator_peer(VENUE, tmp_path) as peer:
+        assert await publish_reference_data(VENUE, tmp_path)
+        assert not has_request(tmp_path)
+        await publish_reference_data(VENUE, tmp_path, safe_mode=Attribution("user:bo", "again"))
+        for partition in ("sym-1", "sym-2"):
+            first, *others = map(decode_reference_data, await peer.read(partition, "refdata"))
+            assert (first, SafeModeSet in map(type, others)) == (SafeModeSet(True, "user:ana", "it burnt"), False)
+
+
+async def test_safe_mode_is_refused_while_a_process_of_an_earlier_release_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    enter = partial(publish_reference_data, VENUE, tmp_path, safe_mode=Attribution("user:ana", ""))
+    (tmp_path / "run").mkdir(exist_ok=True)
+    async with running("local", tmp_path, monkeypatch):
+        with monkeypatch.context() as patch:
+            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_1)
+            await publish_reference_data(VENUE, tmp_path)
+        old_status = partial(HostStatus, ready=True, services={}, known_rules=2)
+        with (
+            closing(await serve_status(tmp_path / "run" / "gateway-1.sock", "gateway-1", old_status)),
+            pytest.raises(UsageError, match=r"earlier release would ignore it; first restart gateway-1\."),
+        ):
+            await enter()
+        assert await fetch_safe_mode(VENUE, tmp_path) is None
+        await enter()
+        assert await fetch_safe_mode(VENUE, tmp_path) is not None

@@ -85,6 +85,7 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         await continue_session(venue, crux)
         assert "|58=sym-1 lost positions " in news
         assert values((await acme.until("|58=DATA_LOST: "))[-1:], 11) == ["resting"]
+        assert admin(venue, "leave-safe-mode")[0] == 0
         await acme.order("halted", "sell 1 ALFA 10.00")
         assert "HALTED" in (await acme.until("|11=halted|"))[-1]
         assert "instrument[LATE] halted after a data loss" in venue.output("apply")

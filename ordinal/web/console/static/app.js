@@ -85,6 +85,7 @@ function promptForToken({ detail: error }) {
 function showConnection(badge, isOffline) {
   patch(document.getElementById("health"), badge);
   document.getElementById("offline").hidden = !isOffline;
+  if (isOffline) document.getElementById("safe-mode").hidden = true; // the two notices have the same place
   main.classList.toggle("outdated", isOffline);
 }
 
@@ -93,6 +94,7 @@ async function refreshHeader() {
   patch(document.getElementById("venue"), pipeline.venue);
   const link = document.querySelector('nav a[href="#/sandbox"]');
   if (pipeline.venue.split(".")[0] === "sandbox" && link.hidden) link.hidden = !(await fetch("api/v1/sandbox")).ok;
+  document.getElementById("safe-mode").hidden = !pipeline.problems["safe mode"];
   showConnection(healthStatus(pipeline.health), false);
 }
 

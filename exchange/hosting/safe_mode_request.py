@@ -1,0 +1,47 @@
+"""A file in the data directory that makes the venue open in safe mode (docs/venue/safe-mode.md).
+
+`restore` and `accept-loss` cannot write to the plan log, because no sequencer runs. They leave this file, and the next
+start removes it once the log has the record. A process that no supervisor has held back may run before that, so the
+HTTP servers and the payment of results treat the file like the record.
+"""
+
+from pathlib import Path
+
+import msgspec
+
+from ordinal.files import sync_directory, write_private_file
+
+_NAME = "safe-mode.json"
+
+
+class SafeModeRequest(msgspec.Struct, frozen=True):
+    """The author and the reason to record."""
+
+    who: str
+    why: str
+
+
+def save_request(data_dir: Path, request: SafeModeRequest) -> None:
+    """Store a request durably. Raises OSError."""
+    write_private_file(data_dir / _NAME, msgspec.json.encode(request).decode())
+
+
+def has_request(data_dir: Path) -> bool:
+    """Return whether a request has yet to be recorded."""
+    return (data_dir / _NAME).exists()
+
+
+def load_request(data_dir: Path) -> SafeModeRequest | None:
+    """Return the stored request, if there is one. A damaged file counts too."""
+    try:
+        return msgspec.json.decode((data_dir / _NAME).read_bytes(), type=SafeModeRequest)
+    except FileNotFoundError:
+        return None
+    except (OSError, msgspec.DecodeError):
+        return SafeModeRequest("config", f"{_NAME} exists, but cannot be read")
+
+
+def remove_request(data_dir: Path) -> None:
+    """Remove the request durably, so that a crash cannot bring safe mode back. Raises OSError."""
+    (data_dir / _NAME).unlink(missing_ok=True)
+    sync_directory(data_dir)

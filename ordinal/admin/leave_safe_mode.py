@@ -1,0 +1,45 @@
+"""`ordinal admin leave-safe-mode`. It has no route, so that no token can end safe mode."""
+
+from ordinal.admin.attribution import encode_checked
+from ordinal.admin.clock import estimate_venue_time
+from ordinal.admin.context import Context, wait_for_tokens
+from ordinal.admin.entity_routes import claim_venue, publish_plan
+from ordinal.admin.safe_mode import enter_if_requested
+from ordinal.errors import UsageError
+from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.trading.reference_data import SafeModeSet
+
+_REMEDY = (
+    "safe mode stays on, because leaving it would pay for good; to replace a result, run `instrument settle SYMBOL"
+    " --price PRICE --after SECONDS`. If all are right, repeat the command with --confirm"
+)
+
+
+async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str]:
+    """End safe mode, and return the lines to print. Repeating this completes an attempt that was interrupted.
+
+    Raises UsageError if an announced result is due, unless `confirm` is set, and another CommandError on failure.
+    """
+    record = SafeModeSet(False, context.who, why)
+    encode_checked(record)
+    async with claim_venue(context) as peer:
+        await enter_if_requested(peer, context.writer)
+        state = context.writer.log.state
+        if state.safe_mode is None:
+            return ["the venue is not in safe mode; nothing to change"]
+        now = await estimate_venue_time(context.venue, context.data_dir)
+        results = sorted(state.announced.values(), key=lambda result: result.settles_at)
+        due = [
+            f"{result.symbol}: the announced result {result.price} has been due since {time_text(result.settles_at)}"
+            for result in results
+            if result.settles_at <= now
+        ]
+        if due and not confirm:
+            raise UsageError([*due, _REMEDY])
+        await publish_plan(context, peer, [record])
+        warning = await wait_for_tokens(peer, context.writer.log.end)
+    payments = [
+        f"{it.symbol} is paid at {it.price} " + ("now" if it.settles_at <= now else f"at {time_text(it.settles_at)}")
+        for it in results
+    ]
+    return [f"safe mode left{warning}; halts and kill switches stay, and ordinal status lists them", *payments]

@@ -1,0 +1,51 @@
+"""Enters safe mode, in which the venue waits for its operator (docs/venue/safe-mode.md).
+
+Safe mode is a record of the plan log. The HTTP servers read it there, together with the tokens, so none of them knows a
+token without knowing the mode. Matchers and gateways receive it as reference data, which a start publishes before it
+releases any clock or gateway. The ledger needs no record: only its service submits operations, and that knows whether
+a token or the host's command line has sent one.
+"""
+
+from pathlib import Path
+
+from ordinal.admin.attribution import Attribution, encode_checked
+from ordinal.admin.operator_peer import OperatorPeer, operator_peer
+from ordinal.admin.rules import list_outdated_processes
+from ordinal.admin.writer import VenueWriter
+from ordinal.config.venue import Venue
+from ordinal.errors import UsageError
+from ordinal.exchange.hosting.safe_mode_request import load_request, remove_request
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.trading.reference_data import SafeModeSet
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.telemetry.status import SafeModeStatus
+from ordinal.monitor.safe_mode import summarize_safe_mode
+
+
+async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: Attribution) -> None:
+    """Commit the record, unless the venue is in safe mode. The caller claims the plan log before, and reconciles after.
+
+    Raises UsageError if a process of an earlier release may be running, because it would ignore the record.
+    """
+    state = writer.log.state
+    if state.safe_mode is not None:
+        return
+    if not state.is_new and state.rules < Rules.RELEASE_1_2 and (steps := await list_outdated_processes(peer)):
+        problem = "safe mode: not entered, because a process of an earlier release would ignore it"
+        raise UsageError(f"{problem}; first {', '.join(steps)}. To stop trading now, run `ordinal admin kill venue`")
+    record = SafeModeSet(True, attribution.who, attribution.why)
+    encode_checked(record)
+    await writer.commit(peer, [record])
+
+
+async def enter_if_requested(peer: OperatorPeer, writer: VenueWriter) -> None:
+    """Do as `enter_safe_mode` if `restore` or `accept-loss` has left a request, and then remove that."""
+    if (request := load_request(peer.data_dir)) is not None:
+        await enter_safe_mode(peer, writer, Attribution(request.who, request.why))
+        remove_request(peer.data_dir)
+
+
+async def fetch_safe_mode(venue: Venue, data_dir: Path) -> SafeModeStatus | None:
+    """Return what is in force, or None if the venue is not in safe mode. Raises UnreachableError."""
+    async with operator_peer(venue, data_dir, COMMAND) as peer:
+        return summarize_safe_mode(await VenueWriter(venue, data_dir).log.update(peer))

@@ -1,0 +1,58 @@
+"""What an operator must review in safe mode: the tokens, the joining and the announced results that are in force."""
+
+from ordinal.exchange.record_text import printable, time_text
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.telemetry.status import AnnouncedResult, SafeModeStatus, ValidToken
+
+CHECK = "safe mode"
+"""The name of the health check."""
+REASON = "nothing trades or is paid until the operator runs ordinal admin leave-safe-mode (docs/venue/safe-mode.md)"
+"""Anyone can read health, so it names neither the operator nor the incident."""
+
+_LISTED = 100
+"""The most tokens, and the most results, that a status has."""
+_ROLES_BY_POWER = ("administrator", "treasury", "market_operator", "trader", "viewer")
+
+
+def summarize_safe_mode(state: VenueState) -> SafeModeStatus | None:
+    """Return what is in force, or None if the venue is not in safe mode."""
+    if state.safe_mode is None:
+        return None
+    tokens = sorted((record.token for record in state.tokens.values()), key=lambda it: _ROLES_BY_POWER.index(it.role))
+    results = sorted(state.announced.values(), key=lambda result: result.settles_at)
+    return SafeModeStatus(
+        who=state.safe_mode.who,
+        why=state.safe_mode.why,
+        tokens=[ValidToken(it.name, it.role, it.participant) for it in tokens[:_LISTED]],
+        token_count=len(tokens),
+        joining_opened_by=None if state.joining is None else state.joining.who,
+        results=[AnnouncedResult(it.symbol, it.price, it.settles_at, it.who) for it in results[:_LISTED]],
+        result_count=len(results),
+    )
+
+
+def describe_safe_mode(status: SafeModeStatus | None) -> list[str]:
+    """Return the lines for a start's banner and for `ordinal status`. There are none outside safe mode."""
+    if status is None:
+        return []
+    rows = [("SAFE MODE", f"entered by {status.who}: {status.why}")]
+    rows += (
+        ("valid token", f"{it.name} ({it.role}{f' of {it.participant}' if it.participant else ''})")
+        for it in status.tokens
+    )
+    if more := status.token_count - len(status.tokens):
+        rows.append(("valid tokens", f"{more} more; ordinal admin token list shows all"))
+    elif not status.tokens:
+        rows.append(("valid tokens", "none"))
+    opened_by = status.joining_opened_by
+    rows.append(("joining", "closed" if opened_by is None else f"open, by {opened_by}; its code works again later"))
+    rows += (
+        ("announced result", f"{it.symbol} at {it.price}, due at {time_text(it.settles_at)}, by {it.who}")
+        for it in status.results
+    )
+    if more := status.result_count - len(status.results):
+        rows.append(("announced result", f"{more} more, which are due later"))
+    elif not status.results:
+        rows.append(("announced result", "none"))
+    rows.append(("to leave it", "repair what is wrong, and run ordinal admin leave-safe-mode"))
+    return [f"  {label:<16} {printable(text)}" for label, text in rows]

@@ -1,0 +1,83 @@
+"""A restored venue waits for its operator, with real processes."""
+
+import json
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.fix_client import FixClient
+from tests.kit.operations import admin, administer
+from tests.kit.running_venue import RunningVenue, call, read_totals, running_venue
+from tests.kit.waiting import until_equal
+
+pytestmark = pytest.mark.long
+
+RAIN = '[[instrument]]\nsymbol = "RAIN"\ntick = "0.01"\nlot = "1"\nlargest_order = 9\ncash_settled = true\n'
+
+
+def withdraw(venue: RunningVenue, token: str) -> tuple[int, str]:
+    operation = {"type": "withdrawal", "account": "ACME", "asset": "USD", "amount": "1"}
+    status, reply = call(f"{venue.ledger_url}/v1/operations", token, {"operation": operation})
+    return status, reply.get("code", "")
+
+
+async def check_members(venue: RunningVenue) -> None:
+    """A member logs on, but can neither trade nor change its password."""
+    thief = await FixClient.connect(venue.order_entry_port, "CRUX-2")
+    await thief.log_on("98=0|108=30|141=Y|554=demo|925=mine-from-now-on|")
+    await thief.until("|58=PASSWORD_CHANGE_IN_SAFE_MODE: ")
+    acme = await venue.logged_on("ACME-1")
+    await acme.order("early", "sell 1 ALFA 10.00")
+    assert "|58=SAFE_MODE: " in (await acme.until("|11=early|"))[-1]
+    acme.close()
+
+
+async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither_does_harm(tmp_path: Path) -> None:
+    changes = ('comp_id = "CRUX-2"\n', 'comp_id = "CRUX-2"\npassword_change = true\n')
+    config = write_demo(tmp_path, DISTANT_DAY_END, changes, append=RAIN, clearing=True, layout="single")
+    data, backup = tmp_path / "venue", tmp_path / "backup"
+    with running_venue(data, config) as venue:
+        stolen = json.loads(administer(venue, "token", "add", "bank", "--role", "administrator", "--json"))["secret"]
+        administer(venue, "instrument", "settle", "RAIN", "--price", "1", "--after", "3")
+        due_at = time.monotonic() + 3
+    venue.output("backup", str(backup))
+    shutil.rmtree(data)
+    venue.output("restore", str(backup), "--why", "it burnt")
+    await until_equal(lambda: time.monotonic() > due_at, True)
+
+    with running_venue(data, config) as venue:
+        for shown in ("SAFE MODE ", "it burnt", "bank (administrator)", "RAIN at 1, due at ", " closed\n"):
+            assert shown in venue.printed
+        assert withdraw(venue, stolen) == (409, "safe_mode")
+        administer(venue, "instrument", "resume", "ALFA")
+        await check_members(venue)
+    with running_venue(data, config) as venue:  # it survives a restart
+        await until_equal(lambda: [name for name, reason in venue.reasons().items() if reason], ["safe mode"])
+        assert (venue.http("/health/ready")[0], venue.health()["status"]) == (200, "degraded")
+        assert "\nordinal_safe_mode 1.0\n" in venue.http("/metrics")[1]
+        assert [it["symbol"] for it in venue.report("status")["safe_mode"]["results"]] == ["RAIN"]
+        code, output = admin(venue, "leave-safe-mode", "--url", "http://127.0.0.1:1")
+        assert (code, "no token or HTTP route can end safe mode" in output) == (2, True)
+        code, output = admin(venue, "leave-safe-mode")
+        assert (code, output.startswith("RAIN: the announced result 1 has been due since ")) == (2, True)
+
+        venue.output("ledger", "deposit", "ACME", "5", "USD")
+        administer(venue, "instrument", "settle", "RAIN", "--price", "0", "--after", "1")
+        assert "RAIN is paid at 0 " in administer(venue, "leave-safe-mode", "--confirm")
+        assert withdraw(venue, stolen) == (200, "")  # the operator has not revoked it
+        await until_equal(lambda: [it["symbol"] for it in venue.events("announced result paid")], ["RAIN"])
+        acme = await venue.logged_on("ACME-1")
+        await acme.order("beta", "sell 1 BETA 10.00")
+        assert "HALTED" in (await acme.until("|11=beta|"))[-1]
+        await acme.order("sell", "sell 1 ALFA 10.00")
+        await acme.order("buy", "buy 1 ALFA 10.00")
+        await acme.until("|150=F|")
+        venue.wait_until_healthy()
+        assert read_totals(venue)["USD"] == 400
+    with running_venue(data, config, None, "--safe-mode") as venue:
+        assert "started with --safe-mode" in venue.printed
+        assert withdraw(venue, stolen) == (409, "safe_mode")
+    venue.output("audit")
