@@ -344,7 +344,7 @@ def test_every_reject_reason_is_tested() -> None:
         "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO", "TRADE_TOO_OLD", "UNKNOWN_TRADE", "TRADE_BUSTED",
         "KILL_SWITCH",  # tests/gateway/order_entry/test_kill_switch.py
         "INSTRUMENT_DELISTED", "UNITS_CHANGED", "ORDER_MOVED",  # tests/gateway/order_entry/test_instrument_changes.py
-        "SAFE_MODE",  # tests/ordinal/backup/test_safe_mode.py
+        "SAFE_MODE",  # tests/gateway/sessions/test_safe_mode.py
         "SCRIPTED",  # tests/ordinal/sandbox
         "LATE_ORDER",  # tests/processes/test_stalls.py
         "CLOCK_NOT_ACCEPTED",  # tests/processes/test_wrong_clock.py
