@@ -4,7 +4,7 @@ from ordinal.admin.attribution import encode_checked
 from ordinal.admin.clock import estimate_venue_time
 from ordinal.admin.context import Context, wait_for_tokens
 from ordinal.admin.entity_routes import claim_venue, publish_plan
-from ordinal.admin.safe_mode import enter_if_requested
+from ordinal.admin.safe_mode import enter_if_requested, tell_members
 from ordinal.errors import UsageError
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
@@ -37,6 +37,7 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
         if due and not confirm:
             raise UsageError([*due, _REMEDY])
         await publish_plan(context, peer, [record])
+        await tell_members(peer, context.writer, record)
         warning = await wait_for_tokens(peer, context.writer.log.end)
     payments = [
         f"{it.symbol} is paid at {it.price} " + ("now" if it.settles_at <= now else f"at {time_text(it.settles_at)}")

@@ -6,6 +6,7 @@ releases any clock or gateway. The ledger needs no record: only its service subm
 a token or the host's command line has sent one.
 """
 
+import secrets
 from pathlib import Path
 
 from ordinal.admin.attribution import Attribution, encode_checked
@@ -15,15 +16,21 @@ from ordinal.admin.writer import VenueWriter
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.safe_mode_request import load_request, remove_request
+from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.trading import news
+from ordinal.exchange.records.trading.news import NewsPublished, select_news_partition
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.monitor.safe_mode import summarize_safe_mode
 
+_ENTERED = "SAFE_MODE", "Nothing trades and no money moves until the operator ends safe mode. Cancels are accepted."
+_LEFT = "SAFE_MODE_ENDED", "Orders are accepted again, and resting orders can trade. Halts stay in force."
+
 
 async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: Attribution) -> None:
-    """Commit the record, unless the venue is in safe mode. The caller claims the plan log before, and reconciles after.
+    """Enter safe mode in every partition, unless the plan log has it already. The caller must have claimed that.
 
     Raises UsageError if a process of an earlier release may be running, because it would ignore the record.
     """
@@ -36,6 +43,22 @@ async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: 
     record = SafeModeSet(True, attribution.who, attribution.why)
     encode_checked(record)
     await writer.commit(peer, [record])
+    await writer.reconcile(peer)
+    await tell_members(peer, writer, record)
+
+
+async def tell_members(peer: OperatorPeer, writer: VenueWriter, record: SafeModeSet) -> None:
+    """Publish a change of the mode as news for all. Do not wait for its delivery: in a start, no partitioner runs yet.
+
+    The reason is not included, because it may describe a break-in.
+    """
+    venue = peer.venue
+    if venue.symbol_partitions and writer.log.state.rules >= Rules.RELEASE_1_1:
+        partition, public = map(select_news_partition, (venue.symbol_partitions, venue.user_partitions))
+        headline, text = _ENTERED if record.active else _LEFT
+        item = NewsPublished(secrets.token_hex(8), headline, text, None, public, record.who, "")
+        await peer.claim(partition, news.STREAM)
+        await peer.publish(partition, news.STREAM, [encode(item)], repeatable=True)
 
 
 async def enter_if_requested(peer: OperatorPeer, writer: VenueWriter) -> None:

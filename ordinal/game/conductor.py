@@ -142,10 +142,12 @@ class Conductor:
                 await self._begin_game()
             await self._observer.update_players()
 
-    async def run(self) -> None:
-        """Keep the clock until cancelled."""
+    async def run(self, is_in_safe_mode: Callable[[], bool]) -> None:
+        """Keep the clock until cancelled. Do nothing in safe mode, which would not stop an operator's payments."""
         while True:
             await asyncio.sleep(_TICK_S)
+            if is_in_safe_mode():
+                continue
             try:
                 async with self._busy:
                     await self._tick()

@@ -104,7 +104,7 @@ class GameServer:
             stack.push_async_callback(listener.close)
             stack.push_async_callback(conductor.close)
             await conductor.open()  # only now, because the house bots need the port
-            tasks = [start_awaited(conductor.run()), start_awaited(self._follow(observer))]
+            tasks = [start_awaited(conductor.run(monitor.is_in_safe_mode)), start_awaited(self._follow(observer))]
             stack.push_async_callback(asyncio.wait, tasks)
             for task in tasks:
                 stack.callback(task.cancel)

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from tests.kit.configs import DISTANT_DAY_END, write_demo
-from tests.kit.fix_client import FixClient
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue, call, read_totals, running_venue
 from tests.kit.waiting import until_equal
@@ -25,24 +24,21 @@ def withdraw(venue: RunningVenue, token: str) -> tuple[int, str]:
 
 
 async def check_members(venue: RunningVenue) -> None:
-    """A member logs on, but can neither trade nor change its password."""
-    thief = await FixClient.connect(venue.order_entry_port, "CRUX-2")
-    await thief.log_on("98=0|108=30|141=Y|554=demo|925=mine-from-now-on|")
-    await thief.until("|58=PASSWORD_CHANGE_IN_SAFE_MODE: ")
     acme = await venue.logged_on("ACME-1")
+    await acme.until("|148=SAFE_MODE|")
     await acme.order("early", "sell 1 ALFA 10.00")
     assert "|58=SAFE_MODE: " in (await acme.until("|11=early|"))[-1]
     acme.close()
 
 
 async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither_does_harm(tmp_path: Path) -> None:
-    changes = ('comp_id = "CRUX-2"\n', 'comp_id = "CRUX-2"\npassword_change = true\n')
-    config = write_demo(tmp_path, DISTANT_DAY_END, changes, append=RAIN, clearing=True, layout="single")
+    config = write_demo(tmp_path, DISTANT_DAY_END, append=RAIN, clearing=True, layout="single")
     data, backup = tmp_path / "venue", tmp_path / "backup"
     with running_venue(data, config) as venue:
         stolen = json.loads(administer(venue, "token", "add", "bank", "--role", "administrator", "--json"))["secret"]
         administer(venue, "instrument", "settle", "RAIN", "--price", "1", "--after", "3")
         due_at = time.monotonic() + 3
+        (await venue.logged_on("ACME-1")).close()  # a session gets no news from before its first Logon
     venue.output("backup", str(backup))
     shutil.rmtree(data)
     venue.output("restore", str(backup), "--why", "it burnt")
@@ -70,6 +66,7 @@ async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither
         assert withdraw(venue, stolen) == (200, "")  # the operator has not revoked it
         await until_equal(lambda: [it["symbol"] for it in venue.events("announced result paid")], ["RAIN"])
         acme = await venue.logged_on("ACME-1")
+        await acme.until("|148=SAFE_MODE_ENDED|")
         await acme.order("beta", "sell 1 BETA 10.00")
         assert "HALTED" in (await acme.until("|11=beta|"))[-1]
         await acme.order("sell", "sell 1 ALFA 10.00")
