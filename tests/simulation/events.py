@@ -32,6 +32,7 @@ _NAMED_REJECTS = (
     RejectReason.POSITION_LIMIT,
     RejectReason.PRICE_ABOVE_MAXIMUM,
     RejectReason.CONTRACT_CLOSED,
+    RejectReason.SAFE_MODE,
 )
 
 

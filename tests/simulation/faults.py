@@ -205,6 +205,12 @@ class Faults:
         self.hits["sequence numbers reset", "client"] += 1
         self._venue.reset_numbers(client.name)
 
+    def enter_safe_mode(self) -> None:
+        """Enter safe mode as the operator, and leave it a little later."""
+        self.hits["safe mode", "operator"] += 1
+        self._venue.set_safe_mode(True)
+        self._world.later(self._rng.randrange(20, 300) * MILLISECOND, self._venue.set_safe_mode, False)
+
     # --- connections
 
     def isolate(self) -> None:
@@ -354,7 +360,7 @@ KINDS: Mapping[str, Callable[[Faults], None]] = {
         Faults.kill, Faults.kill_pair, Faults.flip_bit, Faults.stop, Faults.freeze, Faults.crash, Faults.cut,
         Faults.stall, Faults.slow_network, Faults.jump, Faults.fill_disk, Faults.fail_sync, Faults.slow_disk,
         Faults.lose_disk, Faults.kill_during_disk_io, Faults.kill_during_send, Faults.lose_tail, Faults.lose_reports,
-        Faults.isolate, Faults.reset_numbers, Faults.lose_transactions,
+        Faults.isolate, Faults.reset_numbers, Faults.lose_transactions, Faults.enter_safe_mode,
     )
 }  # fmt: skip
 """All faults, by name."""

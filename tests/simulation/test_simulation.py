@@ -55,7 +55,7 @@ EVENTS = (
     "collateralized fill on the book", "collateralized fill in an auction", "collateralized market order",
     "collateralized replace", "collateralized amendment", "collateralized payout", "fill that releases collateral",
     "reject for POSITION_LIMIT", "reject for PRICE_ABOVE_MAXIMUM", "reject for CREDIT_CHECK_REQUIRED",
-    "reject for CONTRACT_CLOSED", "announced result",
+    "reject for CONTRACT_CLOSED", "announced result", "reject for SAFE_MODE",
 )  # fmt: skip
 RARE_EVENTS = (
     "checked stop buy",

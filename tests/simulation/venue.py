@@ -29,7 +29,7 @@ from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.entities import TradingHours
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, SessionReset
-from ordinal.exchange.records.trading.reference_data import CONFIG
+from ordinal.exchange.records.trading.reference_data import CONFIG, SafeModeSet
 from ordinal.exchange.streams.local.storage.disk import Disk
 from tests.kit.configs import SEPARATE
 from tests.simulation.colluders import COLLUDERS, Cashier, Colluder, Plot, check_colluders
@@ -206,6 +206,11 @@ class SimulatedVenue:
         """Queue the announcement of the contract's result. No monitor runs, so it is paid only by `settle`."""
         self._queue_change(draw_settlement(self.world.rng, _FAR_FUTURE))
 
+    def set_safe_mode(self, active: bool) -> None:
+        """Queue the beginning or the end of safe mode."""
+        self._operator_tasks.append(partial(_set_safe_mode, self._venue, active))
+        self._start_operator()
+
     def _queue_change(self, change: Change) -> None:
         self._operator_tasks.append(partial(_apply_change, self._venue, change))
         self._start_operator()
@@ -365,6 +370,18 @@ async def _apply_change(venue: Venue, change: Change) -> None:
             async with operator_peer(venue, DATA) as peer:
                 plan = await writer.plan(change(await writer.claim(peer)))
                 await writer.commit(peer, plan.records)
+                await writer.reconcile(peer)
+                return
+        await asyncio.sleep(0.05)
+
+
+async def _set_safe_mode(venue: Venue, active: bool) -> None:
+    while True:
+        writer = VenueWriter(venue, DATA)
+        with suppress(CheckFailedError):
+            async with operator_peer(venue, DATA) as peer:
+                await writer.claim(peer)
+                await writer.commit(peer, [SafeModeSet(active)])
                 await writer.reconcile(peer)
                 return
         await asyncio.sleep(0.05)

@@ -60,6 +60,7 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     ResultAnnounced,
+    SafeModeSet,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
@@ -221,6 +222,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if isinstance(request, ResultAnnounced):
             self.announced.add(request.symbol)
             return self.follow_closing(request.symbol)
+        if isinstance(request, SafeModeSet):
+            return self.set_safe_mode(request.active)
         if isinstance(request, ClOrdIdsMoved):
             self.on_moved_ids(request)
             return []
@@ -462,6 +465,11 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         tape = [self.mark_canceled(order, UNSOLICITED, CancelReason.KILL_SWITCH) for order in orders]
         return [*tape, KillSwitchChanged(*self.head(), *switch, command.active, len(orders))]
 
+    def set_safe_mode(self, active: bool) -> list[Any]:
+        tape = [] if active else self.apply_deadlines()
+        self.is_in_safe_mode = active
+        return tape if active else tape + self.catch_up() + self.advance_phases()
+
     def apply_command(self, command: Any) -> list[Any]:
         match command:
             case KillSwitchSet():
@@ -488,7 +496,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 due = self.apply_deadlines()
                 if halted:
                     return [*due, self.publish_phase(instrument, TradingPhase.HALTED)]
-                return due + self.change_phase(instrument, self.scheduled_phase)
+                return due + self.obey([instrument], self.scheduled_phase)
             case CancelOnBehalf():
                 matches = [order for order in self.orders if order.position == command.order_position]
                 if not matches or not self.is_remembered(matches[0]):
@@ -549,12 +557,13 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.sender = participant, parked.session
             request, is_order = parked.request, isinstance(parked.request, NewOrder)
             is_blocked = parked.position <= blocked_through
-            if 0 <= self.now - parked.time < limit and not is_blocked and not is_reset:
+            if 0 <= self.now - parked.time < limit and not (is_blocked or is_reset or self.is_in_safe_mode):
                 self.released = parked
                 tape += (self.enter if is_order else self.replace)(*self.sender, request)
                 self.released = None
             else:
                 reason = RejectReason.INSUFFICIENT_CREDIT if is_blocked else RejectReason.CREDIT_UNAVAILABLE
+                reason = RejectReason.SAFE_MODE if self.is_in_safe_mode else reason
                 reason = next(self.validate_ids(participant, request.cl_ord_id), reason)
                 reject = self.reject_order if is_order else self.reject_request
                 rejected = reject(*self.sender, request, reason, ANY_TEXT)
@@ -939,6 +948,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         yield from self.validate_ids(participant, request.cl_ord_id)
         if self.find_kill_switch(*self.sender):
             yield RejectReason.KILL_SWITCH
+        if self.is_in_safe_mode:
+            yield RejectReason.SAFE_MODE
         order = request.attributes
         if order.symbol not in self.instruments:
             yield RejectReason.UNKNOWN_SYMBOL
@@ -989,6 +1000,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         yield from self.validate_ids(participant, request.cl_ord_id)
         if isinstance(request, ReplaceOrder) and self.find_kill_switch(*self.sender):
             yield RejectReason.KILL_SWITCH
+        if isinstance(request, ReplaceOrder) and self.is_in_safe_mode:
+            yield RejectReason.SAFE_MODE
         order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         awaited = [parked.order_position for parked in self.parked_of(participant) if self.released is None]
         if isinstance(request, ReplaceOrder) and order is not None and order.position in awaited:
@@ -1038,6 +1051,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return RejectReason.DUPLICATE_CL_ORD_ID, ""
         if not isinstance(request, InvalidCancel) and (switch := self.find_kill_switch(*self.sender)):
             return RejectReason.KILL_SWITCH, switch
+        if not isinstance(request, InvalidCancel) and self.is_in_safe_mode:
+            return RejectReason.SAFE_MODE, ""
         is_off_unit = request.reject_reason in UNIT_REJECTS
         if is_off_unit and request.symbol in self.instruments and self.instruments[request.symbol].delisted:
             return RejectReason.INSTRUMENT_DELISTED, ""

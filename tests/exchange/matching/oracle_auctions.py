@@ -40,6 +40,8 @@ class SlowAuctions(SlowTrading):
         self.scheduled_phase = CONTINUOUS
         self.scheduled_until = 0
         """The time up to which transitions have been applied."""
+        self.behind_schedule: set[str] = set()
+        """The symbols that have missed a transition in safe mode."""
 
     # The schedule
 
@@ -71,12 +73,18 @@ class SlowAuctions(SlowTrading):
 
     def apply_transition(self, phase: TradingPhase) -> list[Any]:
         self.scheduled_phase, self.scheduled_until = phase, self.now
-        tape = []
-        for instrument in self.instruments.values():
+        active = {name for name, it in self.instruments.items() if not (it.halted or it.delisted or it.has_ended)}
+        self.behind_schedule |= active
+        return [] if self.is_in_safe_mode else self.catch_up()
+
+    def catch_up(self) -> list[Any]:
+        tape, phase = [], self.scheduled_phase
+        for instrument in [it for name, it in self.instruments.items() if name in self.behind_schedule]:
             if instrument.phase == phase:
                 instrument.ends_at = None
             elif not instrument.halted and not instrument.delisted and not instrument.has_ended:
                 tape += self.change_phase(instrument, phase)
+        self.behind_schedule.clear()
         return tape
 
     def timed_out(self) -> list[SlowInstrument]:
@@ -86,7 +94,7 @@ class SlowAuctions(SlowTrading):
         if transition := self.due_transition():
             return self.apply_transition(transition[1])
         tape = []
-        for instrument in self.timed_out():
+        for instrument in [] if self.is_in_safe_mode else self.timed_out():
             tape += self.change_phase(instrument, CLOSED if instrument.phase == CLOSING_AUCTION else CONTINUOUS)
         return tape
 
@@ -102,11 +110,25 @@ class SlowAuctions(SlowTrading):
             return [self.reject_command(RejectReason.INSTRUMENT_DELISTED, command.symbol)]
         else:
             instruments = [self.instruments[command.symbol]]
-        tape = []
-        for instrument in instruments:
-            if instrument.phase != command.phase or command.duration_s or instrument.ends_at is not None:
-                tape += self.change_phase(instrument, command.phase, command.duration_s)
-        return tape or [self.reject_command(RejectReason.NOTHING_TO_DO)]
+        changed = [
+            it
+            for it in instruments
+            if it.phase != command.phase
+            or command.duration_s
+            or it.ends_at is not None
+            or it.symbol in self.behind_schedule
+        ]
+        return self.obey(changed, command.phase, command.duration_s) or [
+            self.reject_command(RejectReason.NOTHING_TO_DO)
+        ]
+
+    def obey(self, instruments: list[SlowInstrument], phase: TradingPhase, duration_s: int = 0) -> list[Any]:
+        """Change phases on the operator's command, unless that would trade in safe mode."""
+        uncrossed = [it for it in instruments if phase == CONTINUOUS or (phase == CLOSED and it.phase in AUCTIONS)]
+        if self.is_in_safe_mode and any(self.indicate(it)[0] for it in uncrossed):
+            return [self.reject_command(RejectReason.SAFE_MODE)]
+        self.behind_schedule -= {it.symbol for it in instruments}
+        return [record for it in instruments for record in self.change_phase(it, phase, duration_s)]
 
     def change_phase(self, instrument: SlowInstrument, phase: TradingPhase, duration_s: int = 0) -> list[Any]:
         tape: list[Any] = []

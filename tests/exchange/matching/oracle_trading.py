@@ -38,6 +38,7 @@ class SlowTrading(SlowCredit):
 
     def __init__(self) -> None:
         super().__init__()
+        self.is_in_safe_mode = False
         self.stops_executed = 0
         """The number of stops that the current input has executed."""
         self.refills = 0
@@ -251,7 +252,7 @@ class SlowTrading(SlowCredit):
 
     def execute_stops(self, instrument: SlowInstrument) -> list[Any]:
         tape: list[Any] = []
-        is_open = instrument.phase in (TradingPhase.CONTINUOUS, *AUCTIONS)
+        is_open = instrument.phase in (TradingPhase.CONTINUOUS, *AUCTIONS) and not self.is_in_safe_mode
         while is_open and (queued := self.live(instrument.symbol, Place.TRIGGERED)):
             if self.stops_executed >= MAX_STOPS_PER_RECORD:
                 self.reached["stop bound"] += 1
@@ -282,7 +283,8 @@ class SlowTrading(SlowCredit):
         while stops := self.parked_stops_of(participant):
             order, instrument = stops[0], self.instruments[stops[0].symbol]
             position, time = order.parked_since
-            if instrument.phase != TradingPhase.CONTINUOUS or self.stops_executed >= MAX_STOPS_PER_RECORD:
+            is_open = instrument.phase == TradingPhase.CONTINUOUS and not self.is_in_safe_mode
+            if not is_open or self.stops_executed >= MAX_STOPS_PER_RECORD:
                 self.move(order, Place.TRIGGERED)
             elif 0 <= self.now - time < max_wait and self.must_park_stop(order, position):
                 break

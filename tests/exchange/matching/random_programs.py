@@ -53,7 +53,7 @@ from ordinal.exchange.records.trading.order_entry import (
     order_stream,
 )
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced, SafeModeSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.exchange.matching.oracle_books import (
@@ -118,6 +118,7 @@ class RandomProgram:
             self.publish_reference_data: 2,
             self.change_listing: choice.choice((0, 2, 6)),
             self.set_kill_switch: choice.choice((0, 0, 2)),
+            self.enter_safe_mode: choice.choice((0, 0, 0, 1)),
             self.set_calendar: choice.choice((0, 2)),
             self.send_mass_request: choice.choice((0, 1, 4)),
             self.connect_or_disconnect: choice.choice((0, 0, 10, 30)),
@@ -184,6 +185,8 @@ class RandomProgram:
             return self.leave_phase()
         if self.slow.kill_switches and self.one_in(8):
             return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
+        if self.slow.is_in_safe_mode and self.one_in(12):
+            return 0, "refdata", SafeModeSet(False)
         if self.planned and not self.one_in(4):
             return self.planned.pop(0)
         if (self.slow.parked or self.slow.parked_stops_of("BOLT")) and self.one_in(2 if self.is_short_of_cash else 4):
@@ -696,6 +699,9 @@ class RandomProgram:
         if draw == 4:
             return 0, "refdata", InstrumentDelisted(symbol, settlement_price=self.choice.choice((None, "0.5")))
         return 0, "refdata", self.draw_listing(symbol)
+
+    def enter_safe_mode(self) -> Step:
+        return 0, "refdata", SafeModeSet(True)
 
     def set_kill_switch(self) -> Step:
         session = self.choice.choice(SESSIONS)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue, call, read_totals, running_venue
 from tests.kit.waiting import until_equal
@@ -78,3 +78,16 @@ async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither
         assert "started with --safe-mode" in venue.printed
         assert withdraw(venue, stolen) == (409, "safe_mode")
     venue.output("audit")
+
+
+async def test_cluster_that_is_started_in_safe_mode_trades_once_the_operator_has_left_it(tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_cluster(tmp_path), None, "--safe-mode") as venue:
+        assert "started with --safe-mode" in venue.printed
+        assert withdraw(venue, "demo") == (409, "safe_mode")
+        acme = await venue.logged_on("ACME-1")
+        await acme.order("early", "sell 1 ALFA 10.00")
+        assert "|58=SAFE_MODE: " in (await acme.until("|11=early|"))[-1]
+        assert administer(venue, "leave-safe-mode").startswith("safe mode left; ")
+        await acme.until("|148=SAFE_MODE_ENDED|")
+        await acme.order("late", "sell 1 ALFA 10.00")
+        assert "|150=0|" in (await acme.until("|11=late|"))[-1]

@@ -1,7 +1,7 @@
 """Checks properties of trades that hold under any auction or expiry rules, and that all readers follow amendments.
 
-A trade respects its phase, its contract's end and both orders' limits and expiry. The fills and fees that stand in each
-member's FIX reports and the trades of the public feed are those that stand on the tape.
+A trade respects its phase, safe mode, its contract's end and both orders' limits and expiry. The fills and fees that
+stand in each member's FIX reports and the trades of the public feed are those that stand on the tape.
 """
 
 from collections.abc import Iterable
@@ -10,7 +10,12 @@ from fractions import Fraction
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.records.trading.order_entry import Side, TimeInForce
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ResultAnnounced, decode_reference_data
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentSet,
+    ResultAnnounced,
+    SafeModeSet,
+    decode_reference_data,
+)
 from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import read_fee, read_quantity
@@ -27,6 +32,7 @@ def check(evidence: Evidence) -> None:
     fills: dict[str, list[_Fill]] = {member.name: [] for member in evidence.members}
     for partition in evidence.symbol_partitions():
         standing, phases = _check_tape(evidence, partition)
+        _check_safe_mode(evidence, partition)
         _check_feed(evidence, partition, standing, phases)
         for (cause, number), trade in standing.items():
             for half in (trade.maker, trade.taker):
@@ -70,6 +76,15 @@ def _check_tape(evidence: Evidence, partition: str) -> tuple[_Standing, dict[str
                 del standing[key]
     assert not uncross_prices, f"{partition}: an uncross did not end its auction: {uncross_prices}"
     return standing, phases
+
+
+def _check_safe_mode(evidence: Evidence, partition: str) -> None:
+    """The record that enters safe mode causes no trade, and the one that leaves it may."""
+    changes = {at: it.active for at, it in evidence.list_events(partition) if isinstance(it, SafeModeSet)}
+    for _, record in evidence.tape(partition):
+        if isinstance(record, Trade):
+            latest = max((position for position in changes if position <= record.cause), default=None)
+            assert latest is None or not changes[latest], f"in safe mode: {record}"
 
 
 def _check_orders(trade: Trade) -> None:
