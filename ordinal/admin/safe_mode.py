@@ -30,7 +30,7 @@ _LEFT = "SAFE_MODE_ENDED", "Orders are accepted again, and resting orders can tr
 
 
 async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: Attribution) -> None:
-    """Enter safe mode in every partition, unless the plan log has it already. The caller must have claimed that.
+    """Commit the record, unless the venue is in safe mode. The caller claims the plan log before, and reconciles after.
 
     Raises UsageError if a process of an earlier release may be running, because it would ignore the record.
     """
@@ -43,7 +43,6 @@ async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: 
     record = SafeModeSet(True, attribution.who, attribution.why)
     encode_checked(record)
     await writer.commit(peer, [record])
-    await writer.reconcile(peer)
     await tell_members(peer, writer, record)
 
 

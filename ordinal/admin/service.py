@@ -117,6 +117,7 @@ class OperatorService:
                 with suppress(CommandError, ForeignRecordsError, LogError, OSError):  # health reports it meanwhile
                     async with claim_venue(self._context) as peer:
                         await enter_if_requested(peer, self._writer)
+                        await self._writer.reconcile(peer)
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""
