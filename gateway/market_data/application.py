@@ -149,6 +149,8 @@ class MarketDataApplication:
 class MarketDataHandler(SessionHandler):
     """Serves one market data session. All of its messages are transient, so a resend replaces them with a gap fill."""
 
+    sends_order_reports = False
+
     def __init__(
         self,
         application: MarketDataApplication,

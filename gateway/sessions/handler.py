@@ -32,6 +32,8 @@ class SessionHandler:
 
     reports: ReportSource | None = None
     """The source of messages rendered from user streams, or None if the application sends no such messages."""
+    sends_order_reports = True
+    """Whether a message that the client rejects may have reported an order or a trade."""
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
         """Do the work that must precede the reply to a valid Logon."""

@@ -369,7 +369,7 @@ class OwnedSession:
         self.connection.charge(REJECT_COST)
         self._count(ClientEvent.REJECT if fields[Tag.MSG_TYPE] == REJECT else ClientEvent.BUSINESS_REJECT)
         # RefMsgType(372) is optional in a Reject(3). Without it, the message may have been a report.
-        if fields.get(Tag.REF_MSG_TYPE, EXECUTION_REPORT) in _REPORT_TYPES:
+        if self.handler.sends_order_reports and fields.get(Tag.REF_MSG_TYPE, EXECUTION_REPORT) in _REPORT_TYPES:
             self._count(ClientEvent.REPORT_REJECTED)
         text = fields.get(Tag.TEXT, b"").decode("ascii", "replace")
         log.warning("reject received", session=self.name, msg_seq_num=reject.msg_seq_num, text=text)

@@ -113,3 +113,17 @@ async def test_events_of_a_client_are_counted(running: Venue, name: str, purpose
     status = running.gateway.status()
     assert {row.name: row.events for row in status.sessions if row.events} == {name: expected}
     assert status.client_events == {"order_entry": {}, "drop_copy": {}, purpose: expected}
+
+
+async def test_a_reject_from_a_market_data_client_is_no_rejected_report() -> None:
+    async with venue(True) as running:
+        client = await running.logged_on("ACME-MD")
+        await client.send(client.frame("3", "45=1|"))
+        await client.log_off()
+        await running.released("ACME-MD")
+        assert running.gateway.status().client_events["market_data"] == {
+            "sequence_reset": 1,
+            "reject": 1,
+            "logout": 1,
+            "disconnect": 1,
+        }
