@@ -276,7 +276,7 @@ class ClientEvent(StrEnum):
     REJECT = "reject"
     BUSINESS_REJECT = "business_reject"
     REPORT_REJECTED = "report_rejected"
-    """One of those two that refers to a report, or does not say to which type of message it refers."""
+    """A Reject(3) or BusinessMessageReject(j) that refers to a report, or may do so."""
     RESEND_REQUEST = "resend_request"
     SEQUENCE_RESET = "sequence_reset"
     """A Logon that resets the sequence numbers, or a SequenceReset(4) that is not a gap fill."""
@@ -298,7 +298,7 @@ class UnreadReports(Struct, frozen=True):
     age_ms: int = 0
     """The age of the oldest."""
     records: int = 0
-    """The records from the oldest unread report of each user stream on, including those out of scope."""
+    """The number of records from the oldest unread report to the end of each user stream, in scope or not."""
 
 
 class SessionStatus(Struct):
@@ -326,9 +326,11 @@ class SessionStatus(Struct):
 
 
 def select_unread(rows: Iterable[SessionStatus]) -> dict[str, UnreadReports]:
-    """Return the unread reports of each drop copy, by name: as its owner sees them, or else at their oldest.
+    """Return the unread reports of each drop copy, by name.
 
-    An owner of release 1.1 measures nothing. Nor does it journal acknowledgements in time for the others to do so.
+    Every gateway measures every drop copy. The gateway to which the client is connected decides. If there is none,
+    the greatest age does. A session that is connected to a gateway of release 1.1 is left out: that gateway measures
+    nothing, and journals acknowledgements too late for the others to measure.
     """
     ranked = sorted(rows, key=lambda row: (row.connected, -1 if row.unread is None else row.unread.age_ms))
     return {name: unread for name, unread in {row.name: row.unread for row in ranked}.items() if unread is not None}

@@ -116,7 +116,7 @@ class DropCopyApplication:
         feed_state = DropCopyFeedState(
             session.name, scopes, options.feed_heartbeat_s > 0, owned.application_state, options.dialect, home.dates
         )
-        feed_state.client.has_logged_on |= not owned.is_fresh  # the last owner may not have saved it
+        feed_state.client.has_logged_on |= not owned.is_fresh  # the last owner may have failed before saving the flag
         owned.set_state_encoder(feed_state.state)
         owned.journals_acks = True  # for UnreadMeter, on every gateway
         self.handlers[session] = DropCopyHandler(self, session, owned, self.create_reader(session), feed_state)

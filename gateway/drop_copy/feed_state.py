@@ -46,7 +46,8 @@ _StatusResponse = StatusReport | StatusUnknown
 class ClientHistory(msgspec.Struct, array_like=True):
     """What is known of a session's client besides its acknowledgements. A sequence reset does not change it.
 
-    `logout_ends` has, by user stream, the end up to which reports were sent before a Logout that the client began.
+    `logout_ends` is keyed by user stream. It has the end of the reports sent before the client's latest own Logout.
+    They are not acknowledged, but they do not count as unread.
     """
 
     has_logged_on: bool = False
@@ -81,7 +82,6 @@ class DropCopyFeedState:
         self.scopes = scopes
         self.completed_requests = 0
         """The number of status requests completed since the caller last cleared this counter."""
-        self.client = read_client_history(state)
         self._name = name
         self._counts = counts
         self.dialect = dialect
@@ -90,10 +90,11 @@ class DropCopyFeedState:
         self._mass_cancels = MassCancelCopies()
         self._mass_status = MassRequests(name)
         """The session's own mass status requests."""
+        self.client = ClientHistory()
         subscription_ids: tuple[bytes, ...] = ()
         if state:
             saved = msgspec.msgpack.decode(state, type=_SavedState)
-            subscription_ids = saved.subscription_ids
+            self.client, subscription_ids = saved.client, saved.subscription_ids
             self._mass_status.restore(saved.mass_status, MonotonicNs(0))
             for stream, totals in saved.totals.items():
                 self._totals[stream] = RunningTotals(stream, totals if counts else TotalsState(totals.end))

@@ -143,9 +143,10 @@ class DropCopyRenderer:
             self._owned.catch_up()
 
     def on_logon(self, delivery: ReportDelivery, now: Instant) -> None:
-        """End the subscriptions, and any replay by ApplSeqNum: a reset does not redeliver what that has sent so far.
+        """End the subscriptions, and any replay by ApplSeqNum that a reset has interrupted.
 
-        A trade replay goes on, because its unacknowledged messages are requeued.
+        Such a replay would have a gap, because its messages are not requeued. A trade replay goes on, because its
+        unacknowledged messages are.
         """
         if notices := self._subscriptions.end_all():
             self._send_replayed(delivery, notices, now)
@@ -205,7 +206,7 @@ class DropCopyRenderer:
                 owned.fix.send_stored(*update, now)
 
     async def _catch_up_later(self) -> None:
-        """Leave live delivery, which a session cannot do while the dispatcher iterates over its live sessions."""
+        """Leave live delivery. This is deferred, because the dispatcher is iterating over its live sessions."""
         self._owned.catch_up()
 
     async def _read_for_subscription(self, delivery: ReportDelivery) -> bool:

@@ -67,7 +67,7 @@ class TradeRejectReason(Enum):
     HISTORY_REMOVED = (OTHER, "the venue's history was removed while it was read")
     DUPLICATE_TRADE_REQUEST_ID = (OTHER, "a subscription has this TradeRequestID(568), and continues; use another ID")
     UNKNOWN_TRADE_REQUEST_ID = (OTHER, "no subscription since the last Logon has this TradeRequestID(568)")
-    TOO_MANY_SUBSCRIPTIONS = (OTHER, "the session has as many subscriptions as it may; end one with 263=2")
+    TOO_MANY_SUBSCRIPTIONS = (OTHER, "the session has the maximum number of subscriptions; end one with 263=2")
 
     def __init__(self, result: int, sentence: str) -> None:
         self.result = result
@@ -113,7 +113,7 @@ class TradeRequest(NamedTuple):
 
 
 def identify_request(fields: Fields) -> TradeRequest:
-    """Return what an AQ repeats of an AD that has its required tags, as a request without filters."""
+    """Return the ID and the types of an AD, which its AQ repeats, as a request without filters."""
     subscription_type = fields.get(Tag.SUBSCRIPTION_REQUEST_TYPE, SNAPSHOT)
     return TradeRequest(
         fields[Tag.TRADE_REQUEST_ID], fields[Tag.TRADE_REQUEST_TYPE], subscription_type=subscription_type

@@ -84,11 +84,12 @@ class ReadCursor:
 
 
 class Receipts(NamedTuple):
-    """What a journal shows of its client. `acked_ends` has the end of the acknowledged reports, by user stream."""
+    """What a session's client is known to have received, according to the journal."""
 
     is_used: bool
-    """Whether anything was exchanged. After a reset by the venue, only reports that were sent still show that."""
+    """Whether any message was exchanged. A reset by the venue clears this, unless a report had been sent."""
     acked_ends: dict[str, int]
+    """By user stream: the end of the acknowledged reports."""
     application_state: bytes
 
 

@@ -51,7 +51,7 @@ def sandbox(
     ] = None,
     dialect: Annotated[
         Dialect | None,
-        typer.Option(help="The sessions' dialect. QuickFIX/J and QuickFIX/n each need theirs. Default: strict."),
+        typer.Option(help="The sessions' dialect. QuickFIX/J needs quickfixj, QuickFIX/n quickfixn. Default: strict."),
     ] = None,
     tls: Annotated[
         bool, typer.Option("--tls", help="Require TLS on the FIX ports, with a generated certificate.")

@@ -465,11 +465,11 @@ def _drop_copy_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric
     unread, logged_on = select_unread(rows), {row.name for row in rows if row.connected}
     ages = sorted(((name, it.age_ms / 1000) for name, it in unread.items()), key=lambda age: -age[1])
     yield _gauge(
-        "drop_copy_unread_seconds", "Age of the oldest report that a drop copy is not known to have received.", (),
+        "drop_copy_unread_seconds", "Age of the oldest report that any drop copy is not known to have received.", (),
         [((), age) for _, age in ages[:1]],
     )  # fmt: skip
     yield _gauge(
-        "session_drop_copy_unread_seconds", "Age of the oldest report that it is not known to have received.",
+        "session_drop_copy_unread_seconds", "Age of a drop-copy session's oldest unread report.",
         ("session",), (((name,), age) for name, age in ages[:NAMED_SESSIONS]),
     )  # fmt: skip
     lags = {
@@ -492,7 +492,11 @@ def _drop_copy_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric
 
 
 def _count_lag(row: SessionStatus, unread: UnreadReports | None) -> int | None:
-    """Count sent records only once their acknowledgement is overdue, or a healthy client would seem to lag."""
+    """Return the number of records by which a drop copy is behind, or None if that is unknown.
+
+    Records that were sent count only once their acknowledgement is overdue. Otherwise a healthy client would seem to
+    lag between two TestRequests.
+    """
     if unread is None or (row.connected and unread.age_ms < OVERDUE_MS):
         return row.drop_copy_lag
     return max(unread.records, row.drop_copy_lag or 0)

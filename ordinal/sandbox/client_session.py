@@ -12,7 +12,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
-from ordinal.gateway.messages.trade_capture import TradeRejectReason
+from ordinal.gateway.messages.trade_capture import SUBSCRIBE, UNSUBSCRIBE, TradeRejectReason
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.numbers import read_number
 from ordinal.sandbox.wire import Frame
@@ -29,7 +29,6 @@ _NOT_REPEATED = frozenset((
 _MARKET_DATA_REQUEST_REJECT = b"Y"
 _DUPLICATE_ID = b"1"
 """The MDReqRejReason(281) with which the subscription that has the ID continues."""
-_SUBSCRIBE, _UNSUBSCRIBE = b"1", b"2"
 _REQUEST_ID_TAGS = {**REQUEST_ID_TAGS, TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID}
 _TRADE_REQUEST_REJECTED = b"2"
 _DUPLICATE_TRADE_REQUEST_ID = TradeRejectReason.DUPLICATE_TRADE_REQUEST_ID.name.encode()
@@ -66,9 +65,9 @@ class ClientSession:
 
     def _on_request(self, request_id: Field, frame: Frame) -> None:
         kind = frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE)
-        if kind == _UNSUBSCRIBE:
+        if kind == UNSUBSCRIBE:
             self._subscriptions.pop(request_id, None)
-        elif kind == _SUBSCRIBE and len(self._subscriptions) < MAX_KEPT_SUBSCRIPTIONS:
+        elif kind == SUBSCRIBE and len(self._subscriptions) < MAX_KEPT_SUBSCRIPTIONS:
             self._subscriptions.setdefault(request_id, frame)
 
     def on_sent(self, frame: Frame) -> None:
@@ -107,7 +106,7 @@ def _ends_trade_subscription(ack: Frame) -> bool:
     is_new_reject = (
         ack.find(Tag.TRADE_REQUEST_STATUS) == _TRADE_REQUEST_REJECTED and ack.find(Tag.POSS_DUP_FLAG) != b"Y"
     )
-    is_for_subscription = ack.find(Tag.SUBSCRIPTION_REQUEST_TYPE) == _SUBSCRIBE
+    is_for_subscription = ack.find(Tag.SUBSCRIPTION_REQUEST_TYPE) == SUBSCRIBE
     return is_new_reject and is_for_subscription and not ack.find(Tag.TEXT).startswith(_DUPLICATE_TRADE_REQUEST_ID)
 
 

@@ -333,7 +333,8 @@ class Handshake:
         elif state.phase is SessionPhase.LOGOUT_SENT:
             state.close("Logouts exchanged", SessionTrigger.LOGOUT_RECEIVED)
         else:
-            # The standard's Text(58) for a sequence fault is "MsgSeqNum too low, expecting X but received Y".
+            # A peer that leaves over a sequence fault has not accepted our messages. Only Text(58) reveals that, for
+            # which the standard suggests "MsgSeqNum too low, expecting X but received Y".
             state.has_peer_left_in_order = not state.resends.active and b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
             self._writer.send(LOGOUT, b"", now)
             self._wait(SessionTrigger.LOGOUT_ANSWERED, LOGOUT_TIMEOUT_S, now)

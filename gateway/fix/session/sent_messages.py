@@ -11,8 +11,8 @@ import msgspec
 
 from ordinal.times import DeadlineNs, UtcNs
 
-_OPEN_REQUESTS = 128
-"""How many unanswered TestRequests are remembered. A peer that is behind answers one after the next has been sent."""
+_MAX_OPEN_REQUESTS = 128
+"""Maximum unanswered TestRequests that are remembered. A slow peer's reply still counts after newer requests."""
 
 
 class ReportsSent(msgspec.Struct, frozen=True, gc=False):
@@ -91,7 +91,7 @@ class AckTracker:
     def start_request(self, msg_seq_num: int) -> bytes:
         """Register a TestRequest with this MsgSeqNum and return its TestReqID(112)."""
         self._request_count += 1
-        if len(self._requests) == _OPEN_REQUESTS:
+        if len(self._requests) == _MAX_OPEN_REQUESTS:
             del self._requests[next(iter(self._requests))]
         test_req_id = b"TEST-%d" % self._request_count
         self._requests[test_req_id] = msg_seq_num
