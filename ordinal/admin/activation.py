@@ -13,16 +13,16 @@ from typing import NamedTuple
 from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.replays import FindTakeover
-from ordinal.admin.replicas import RunningReplica, fetch_replica_status, poll_replica_status
+from ordinal.admin.replicas import RunningReplica, SilentNodeError, fetch_replica_status, poll_replica_status
 from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError, UsageError
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
 from ordinal.exchange.decoding.decisions import decisions_about, logged_decisions
 from ordinal.exchange.hosting.process_config import SupervisionLimits
-from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient, name_supervisor
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import (
@@ -73,7 +73,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
         for pair in _pairs(venue):
             active = decisions_about(*pair, decision_records).version
             if active != pair.installed_version(venue) and (active is None or not only_new):
-                replicas = await fetch_replica_status(venue, peer.statuses, *pair, needs_all_nodes=active is not None)
+                replicas = await _fetch_replicas(venue, peer.statuses, pair, needs_all_nodes=active is not None)
                 # Only a replica of another version is an obstacle. One that has the installed version, such as a
                 # container that has just started, publishes nothing until that version is active.
                 running = [
@@ -101,6 +101,18 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
             )
         if reason := await adopt_latest_rules(peer, VenueWriter(venue, data_dir)):
             log.warning("earlier rules apply", reason=reason)
+
+
+async def _fetch_replicas(
+    venue: Venue, client: StatusClient, pair: ReplicaPair, needs_all_nodes: bool, lost_node: str | None = None
+) -> dict[str, RunningReplica | None]:
+    """Like `fetch_replica_status`, but the error for a silent node also says how to activate without it."""
+    try:
+        return await fetch_replica_status(venue, client, *pair, needs_all_nodes, lost_node)
+    except SilentNodeError as error:
+        arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --lost-node {error.node}"
+        remedy = f"or make sure that its host is off, and run: ordinal admin {venue.file} activate {arguments}"
+        raise UnreachableError(f"{error.lines[0]}, {remedy} --why TEXT") from error
 
 
 def check_input_retained(venue: Venue, data_dir: Path) -> None:
@@ -152,15 +164,29 @@ def _ends(venue: Venue, status: Sequence[PartitionStatus], level: int) -> dict[s
     return {name: level_end(venue, status, name, level_name(level)) for name in venue.partitions}
 
 
-async def activate(peer: OperatorPeer, queries: LogQueries, pair: ReplicaPair, version: str, who: str, why: str) -> str:
+async def activate(
+    peer: OperatorPeer,
+    queries: LogQueries,
+    pair: ReplicaPair,
+    version: str,
+    who: str,
+    why: str,
+    lost_node: str | None = None,
+) -> str:
     """Switch a running pair to the installed version at a single position, and return a summary.
 
     Each replica first writes a checkpoint and exits. The new version is activated once all have exited; if that fails,
     the previous version resumes. Pairs that share a process with `pair` are switched too, because a process runs one
     installation. Raises UsageError or UnreachableError before anything is published, and CheckFailedError afterwards.
+
+    The replicas on `lost_node` count as killed. Only the operator can tell such a node from one that is cut off, whose
+    replicas could publish more output of the previous version when it returns, before they read that it has ended.
     """
     venue, data_dir = peer.venue, peer.data_dir
     pairs = _affected_pairs(venue, pair, version)
+    if lost_node is not None:
+        await _check_node_silent(venue, peer.statuses, lost_node)
+        why = f"{why} (node {lost_node} is lost)"
     await VenueWriter(venue, data_dir).log.update(peer)  # fails if the venue has rules that this release does not know
     await peer.open(COMMAND, STREAM)  # locks out other operators
     decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
@@ -170,7 +196,7 @@ async def activate(peer: OperatorPeer, queries: LogQueries, pair: ReplicaPair, v
     ]
     if pair not in replaced:
         raise UsageError(f"--version: {version} is already active; install another version first")
-    running = await _replica_start_times(venue, peer.statuses, replaced)
+    running = await _replica_start_times(venue, peer.statuses, replaced, lost_node)
     await peer.publish(COMMAND, STREAM, [encode(DecoderSuspended(*affected, who, why)) for affected in replaced])
     try:
         await _wait_until_restarted(venue, peer.statuses, replaced, running)
@@ -193,6 +219,20 @@ async def activate(peer: OperatorPeer, queries: LogQueries, pair: ReplicaPair, v
     return "\n".join(summary)
 
 
+async def _check_node_silent(venue: Venue, client: StatusClient, node: str) -> None:
+    """Raise UsageError unless `node` is a node of the venue, and does not respond."""
+    if node not in venue.nodes:
+        remedy = f"allowed: {', '.join(venue.nodes)}" if venue.nodes else "omit it, as the venue is not a cluster"
+        raise UsageError(f"--lost-node: {node} is not a node; {remedy}")
+    try:
+        await client.fetch(name_supervisor(node))
+    except NodeUnreachableError:
+        return
+    except (OSError, ValueError):
+        pass
+    raise UsageError(f"--lost-node: {node} is not lost, as it can be reached; omit the option")
+
+
 def _affected_pairs(venue: Venue, pair: ReplicaPair, version: str) -> list[ReplicaPair]:
     """Return `pair` and the pairs that share a process with it. Raise UsageError if `version` is not installed."""
     pairs = _pairs(venue)
@@ -209,7 +249,9 @@ def _affected_pairs(venue: Venue, pair: ReplicaPair, version: str) -> list[Repli
     return [affected for affected in pairs if affected in together]
 
 
-async def _replica_start_times(venue: Venue, client: StatusClient, pairs: list[ReplicaPair]) -> dict[str, int]:
+async def _replica_start_times(
+    venue: Venue, client: StatusClient, pairs: list[ReplicaPair], lost_node: str | None = None
+) -> dict[str, int]:
     """Return the process start time of each replica that must exit, by role.
 
     Replicas that are already paused with the installed version are left out.
@@ -217,7 +259,7 @@ async def _replica_start_times(venue: Venue, client: StatusClient, pairs: list[R
     return {
         role: replica.started
         for pair in pairs
-        for role, replica in (await fetch_replica_status(venue, client, *pair, needs_all_nodes=True)).items()
+        for role, replica in (await _fetch_replicas(venue, client, pair, True, lost_node)).items()
         if replica is not None
         and (replica.status.version != pair.installed_version(venue) or not replica.status.stopped)
     }

@@ -285,7 +285,7 @@ async def activate_version(context: Context, parameters: Request, body: Activate
     """Switch both replicas of a decoder to the installed version. Restart the monitor after installing it."""
     pair = ReplicaPair(body.decoder, body.partition)
     async with context.connect() as peer:
-        return Result(await activate(peer, context.queries, pair, body.version, context.who, body.why))
+        return Result(await activate(peer, context.queries, pair, body.version, context.who, body.why, body.lost_node))
 
 
 async def accept_system_clock(context: Context, parameters: Request, body: Command) -> Result:

@@ -19,13 +19,27 @@ class RunningReplica(NamedTuple):
     started: int
 
 
+class SilentNodeError(UnreachableError):
+    """A replica may be running on `node`, which does not respond."""
+
+    def __init__(self, problem: str, node: str) -> None:
+        super().__init__(f"{problem}, so it may still be running; start or replace that node first")
+        self.node = node
+
+
 async def fetch_replica_status(
-    venue: Venue, client: StatusClient, kind: str, partition: str, needs_all_nodes: bool = False
+    venue: Venue,
+    client: StatusClient,
+    kind: str,
+    partition: str,
+    needs_all_nodes: bool = False,
+    lost_node: str | None = None,
 ) -> dict[str, RunningReplica | None]:
     """Return each replica's status by role, or None if it is not running or its node does not respond.
 
     Raises UnreachableError if a process exists but gives no valid status, because its state is then unknown. With
-    `needs_all_nodes`, it also does so if a node does not respond: that node may only be cut off, and still run.
+    `needs_all_nodes`, it raises SilentNodeError if a node does not respond: that node may only be cut off, and still
+    run. The exception is `lost_node`, of which the operator has said that it is off.
     """
     replicas: dict[str, RunningReplica | None] = {}
     for process in venue.processes_running("decoders"):
@@ -39,9 +53,8 @@ async def fetch_replica_status(
             except ValidationError as error:
                 raise UnreachableError(f"{process.name} sent a malformed status ({error}); stop it first") from error
             except (OSError, ValueError) as error:
-                if needs_all_nodes and isinstance(error, NodeUnreachableError):
-                    reason = f"{process.name} {reason_of(error)}, so it may still be running"
-                    raise UnreachableError(f"{reason}; start or replace that node first") from error
+                if needs_all_nodes and isinstance(error, NodeUnreachableError) and process.node != lost_node:
+                    raise SilentNodeError(f"{process.name} {reason_of(error)}", str(process.node)) from error
                 replicas[str(role)] = None
             else:
                 replica = find_decoder_status(status, role)

@@ -462,9 +462,13 @@ async def activate_version(
     partition: Annotated[str, typer.Argument(metavar="PARTITION", help="The symbol partition that it reads.")],
     version: Annotated[str, typer.Option(help="The installed version, as shown by `ordinal status`.")],
     why: Why,
+    lost_node: Annotated[
+        str | None, typer.Option(metavar="NODE", help="Go on without this node. Make sure first that its host is off.")
+    ] = None,
 ) -> Result:
     """Switch both replicas of a decoder to the installed version, at the same position."""
-    return await admin.activate(Activate(decoder=kind, partition=partition, version=version, why=why))
+    activation = Activate(decoder=kind, partition=partition, version=version, why=why, lost_node=lost_node)
+    return await admin.activate(activation)
 
 
 @api_command(admin_app, "accept-clock", '--why "the venue was off for a month"')

@@ -182,11 +182,15 @@ class Quarantine(Command, frozen=True, kw_only=True):
 
 
 class Activate(Command, frozen=True, kw_only=True):
-    """The decoder to switch, and the version that is installed."""
+    """The decoder to switch, and the version that is installed.
+
+    `lost_node` names a node of a cluster whose host is off. Its replicas are not waited for.
+    """
 
     decoder: str
     partition: str
     version: str
+    lost_node: str | None = None
 
 
 class AcceptDamage(Command, frozen=True, kw_only=True):

@@ -36,6 +36,7 @@ BACK_UP, ALL_NODES, ACTIVATE, CHECK, GO_BACK = (
     GUIDE.take(heading)[0]
     for heading in ("Prepare", "Upgrade with downtime", "Upgrade during trading", "Check the result", "Go back")
 )
+ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0]
 CONTRACT = """
 [[instrument]]
 symbol = "RAIN"
@@ -350,6 +351,45 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(old_release: Pat
             venue.wait_until_healthy()
             flow.wait_for_trades()
         await continue_history(venue, history)
+
+
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(old_release: Path, tmp_path: Path) -> None:
+    installed = install(tmp_path, old_release)
+    with running_venue(tmp_path / "data", write_config(old_release, tmp_path, CLUSTER), installed) as venue:
+        history = await write_history(venue, old_release)
+        nodes = {name: int(pid) for name, pid in re.findall(r"node (n\d) +pid (\d+)", venue.printed)}
+        install(tmp_path, ROOT)
+        restart_node(venue, nodes["n1"])
+        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+        trade_with_acme(venue, "GAMA", 1, "25.00")  # only the old matcher on n3 publishes this trade
+
+        venue.process.send_signal(signal.SIGSTOP)  # or `run-cluster` would start n3 again
+        try:
+            os.kill(nodes["n3"], signal.SIGKILL)
+            wait_for(lambda: venue.health()["status"], "failed")
+            activate = partial(run_activate, venue, "matcher", "sym-1", "--version", "12", "--why", "release")
+            status, error = activate()
+            assert status == 3
+            assert error.endswith("activate matcher sym-1 --version 12 --lost-node n3 --why TEXT\n")
+            reachable = "--lost-node: n2 is not lost, as it can be reached; omit the option\n"
+            assert activate("--lost-node", "n2") == (2, reachable)
+            assert activate("--lost-node", "n4") == (2, "--lost-node: n4 is not a node; allowed: n1, n2, n3\n")
+
+            follow(venue, ACTIVATE_WITHOUT_N3)
+            trade_with_acme(venue, "GAMA", 2, "25.00")
+            wait_for(lambda: [fill["quantity"] for fill in list_acme_fills(venue)], ["2", "1"])
+            wait_for(lambda: venue.health()["status"], "degraded")
+            assert "start or reconnect node n3" in read_missing_steps(venue)
+        finally:
+            venue.process.send_signal(signal.SIGCONT)
+        restart_node(venue, nodes["n2"])
+        await continue_history(venue, history)
+
+
+def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
+    """Return the exit code and the error of an activation."""
+    done = venue.run("admin", "activate", *arguments, "--port-base", str(venue.port_base))
+    return done.returncode, done.stderr
 
 
 async def test_cluster_is_upgraded_all_at_once(old_release: Path, tmp_path: Path) -> None:
