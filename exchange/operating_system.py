@@ -285,6 +285,65 @@ def read_activity(pid: int) -> ProcessActivity:
     return ProcessActivity(is_suspended, times.user + times.system, status == psutil.STATUS_SLEEPING)
 
 
+def _read_thread_states(pid: int) -> dict[int, bytes]:
+    """Return the letter for the state of each thread, by thread ID. The fallback knows of no threads."""
+    if not USES_LINUX_CALLS:
+        return {}
+    states = {}
+    with suppress(OSError):
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with suppress(OSError):  # the thread has exited
+                states[int(thread.name)] = (thread / "stat").read_bytes().rpartition(b")")[2].split()[0]
+    return states
+
+
+def is_waiting_for_disk(pid: int) -> bool:
+    """Return whether a thread of a process is in uninterruptible sleep. The fallback returns False."""
+    return b"D" in _read_thread_states(pid).values()
+
+
+def find_process(program: str, file: Path) -> int | None:
+    """Return the ID of a process of `program` that has `file` among its arguments. The fallback finds none."""
+    if not USES_LINUX_CALLS:
+        return None
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # the process has exited, or is another user's
+            if (process / "comm").read_bytes().startswith(os.fsencode(program)):
+                arguments = os.fsdecode((process / "cmdline").read_bytes()).split("\0")[1:]
+                paths = [it.partition("=")[2] if it.startswith("-") else it for it in arguments]
+                if any(_is_same_file(process / "cwd" / path, file) for path in paths if path.endswith(file.name)):
+                    return int(process.name)
+    return None
+
+
+def _is_same_file(one: Path, other: Path) -> bool:
+    """Compare by name, because the file may have been replaced since a process read it."""
+    return one.name == other.name and one.parent.samefile(other.parent)
+
+
+def suspend_process(pid: int) -> bool:
+    """Suspend a process of which some threads may be stuck on a disk. Return False if it cannot be signalled.
+
+    The kernel gives SIGSTOP to one thread, and the others stop only once that thread has taken it. So the signal is
+    addressed to a thread that is not stuck. That thread may get stuck just then, so call this repeatedly.
+    """
+    states = _read_thread_states(pid)
+    try:
+        os.kill(pid, 0)
+        if b"T" not in states.values():
+            os.kill(pid, signal.SIGCONT)  # discards a pending SIGSTOP, which would absorb the new one
+            os.kill(next((thread for thread, state in states.items() if state == b"S"), pid), signal.SIGSTOP)
+    except OSError:
+        return False
+    return True
+
+
+def resume_process(pid: int) -> None:
+    """Let a process continue if it is suspended, and can be signalled."""
+    with suppress(OSError):
+        os.kill(pid, signal.SIGCONT)
+
+
 def read_resident_bytes() -> int:
     """Return the resident set size of this process."""
     if USES_LINUX_CALLS:

@@ -21,12 +21,14 @@ from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import (
     Check,
+    DiskStall,
     IndexerStatus,
     LogDamage,
     PartitionStatus,
     ProcessStatus,
     RejectedLogon,
     SequencerStatus,
+    StallResponse,
     StoreStatus,
     find_part,
     select_parts,
@@ -41,6 +43,12 @@ NO_INDEXER = "no indexer responds"
 _HEAD_START_S = 0.25
 """How long an indexer is waited for before the next one is asked as well."""
 _RUNBOOK = "docs/venue/cluster.md"
+_STALL_RUNBOOK = f"({_RUNBOOK}, A stalled disk)"
+_STALL_RESPONSES = {
+    StallResponse.SUSPENDED: "the server is suspended until the disk works again, so that the others go on without it",
+    StallResponse.NEEDED: "the server keeps running, because the others are not known to be a quorum without it",
+    StallResponse.OUT_OF_REACH: "its node cannot suspend the server: kill it, so that the others go on without it",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,21 +201,36 @@ def list_stores(polled: Mapping[str, PollResult]) -> list[StoreStatus]:
     return [status.store for status in select_statuses(polled, IndexerStatus).values() if status.store is not None]
 
 
+def list_stalls(polled: Mapping[str, PollResult]) -> list[DiskStall]:
+    """Return the stalled disks that the indexers report."""
+    return [status.stall for status in select_statuses(polled, IndexerStatus).values() if status.stall is not None]
+
+
 def list_damage(polled: Mapping[str, PollResult]) -> list[LogDamage]:
     """Return what any indexer has found, once for each partition and server."""
     indexers = select_statuses(polled, IndexerStatus).values()
     return list({(it.partition, it.server): it for status in indexers for it in status.damage}.values())
 
 
-def explain_no_leader(polled: Mapping[str, PollResult]) -> str:
-    """Return the reason of a partition that has no leader."""
+def explain_no_leader(polled: Mapping[str, PollResult], suspect: str | None) -> str:
+    """Return the reason of a partition that has no leader. `suspect` is its last one, if an election is overdue."""
     full = [store.server for store in list_stores(polled) if store.is_stopped or not store.free_bytes]
-    return f"has no leader: the store is full on {', '.join(full)}" if full else NO_LEADER
+    if full:
+        return f"has no leader: the store is full on {', '.join(full)}"
+    if stalled := [stall.server for stall in list_stalls(polled)]:
+        return f"has no leader: the disk has stalled on {', '.join(stalled)}"
+    if suspect is not None:
+        remedy = f"if the servers run, check whether the disk of its last leader, {suspect}, has stalled"
+        return f"{NO_LEADER}; {remedy} {_STALL_RUNBOOK}"
+    return NO_LEADER
 
 
 def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
-    """Yield a failing check for each NATS server whose store is short of space or damaged."""
+    """Yield a failing check for each NATS server whose store is short of space, stalled or damaged."""
     reasons = {store.server: [reason] for store in list_stores(polled) if (reason := _describe_space(store))}
+    for stall in list_stalls(polled):
+        problem = f"the disk of {stall.directory} on node {stall.server} has stalled"
+        reasons.setdefault(stall.server, []).append(f"{problem}; {_STALL_RESPONSES[stall.response]} {_STALL_RUNBOOK}")
     for damage in list_damage(polled):
         if damage.server is not None:
             reasons.setdefault(damage.server, []).append(

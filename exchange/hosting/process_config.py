@@ -26,6 +26,8 @@ CLOCK = "clock"
 """The role kind that publishes clock ticks. It runs as a replica pair beside decoders, but has no input."""
 AUDITOR = "auditor"
 """The role kind that audits one partition continuously."""
+NATS_CONFIG = "nats.conf"
+"""The config file of a node's NATS server, in the node's data directory."""
 INDEXER = "indexer"
 """The role kind that maintains the logs of a JetStream venue. Each node runs one, named `indexer-NODE`."""
 DECODER_SERVICE = "decoders"
@@ -242,6 +244,11 @@ class ProcessConfig:
     def to_json(self) -> str:
         """Serialise the config for its file."""
         return msgspec.json.format(msgspec.json.encode(self, order="deterministic"), indent=1).decode()
+
+
+def name_indexer(node: str) -> str:
+    """Return the name of a node's indexer process."""
+    return f"{INDEXER}-{node}"
 
 
 def load_process_config(path: Path) -> ProcessConfig:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from ordinal.exchange.hosting.process_config import ProcessConfig, build_retention
+from ordinal.exchange.hosting.process_config import NATS_CONFIG, ProcessConfig, build_retention, name_indexer
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, Service, exit_code_for
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream.indexer import Indexer
@@ -19,7 +19,7 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
     indexer = Indexer(config.jetstream, config.name, config.limits.select(StreamLimits), build_retention(config))
     indexer.start([home.name for home in config.partitions])
     if config.node is not None and config.nats_store is not None:
-        indexer.watch_store(config.node, Path(config.nats_store))
+        indexer.watch_store(config.node, Path(config.nats_store), Path(config.data_dir) / NATS_CONFIG, name_indexer)
     service.report(indexer.status)
     try:
         await service.wait([indexer.failed])

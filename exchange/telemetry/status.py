@@ -149,6 +149,24 @@ class StoreStatus(Struct, frozen=True):
     """Whether the server has disabled JetStream, as it does after a failed write."""
 
 
+class StallResponse(StrEnum):
+    """What a node has done about its NATS server, whose disk has stalled."""
+
+    SUSPENDED = "suspended"
+    NEEDED = "needed"
+    """Nothing, because the other servers are not known to be a quorum."""
+    OUT_OF_REACH = "out_of_reach"
+    """Nothing, because it cannot find or signal the server's process."""
+
+
+class DiskStall(Struct, frozen=True):
+    """The stalled disk of a node's own NATS server, whose store is `directory`."""
+
+    server: str
+    directory: str
+    response: StallResponse
+
+
 class IndexerStatus(ProcessStatus, tag="indexer"):
     """The status of an indexer: the partitions of a JetStream venue, as seen from its node."""
 
@@ -161,6 +179,7 @@ class IndexerStatus(ProcessStatus, tag="indexer"):
     damage: list[LogDamage] = []
     store: StoreStatus | None = None
     """None if the node has no server of its own."""
+    stall: DiskStall | None = None
 
 
 class FollowerStatus(Struct):
@@ -498,6 +517,13 @@ class NodeStatus(ProcessStatus, tag="node"):
 
     processes: list[ChildStatus]
     open: bool = False
+    disk_waits: list[str] = []
+    """The processes that keep a log and are blocked on a disk at this instant, as they also are in a normal sync."""
+
+
+def describe_disk_stall(process: str) -> str:
+    """Return why a process that is in `disk_waits` does not respond."""
+    return f"the disk of the log of {process} has stalled"
 
 
 class Check(Struct, frozen=True):

@@ -10,7 +10,15 @@ import typer
 from ordinal.cli.invocation import invoke_alone
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.exchange.telemetry.status import FAILED, OK, ChildStatus, Health, ProcessStatus, ServiceFailure
+from ordinal.exchange.telemetry.status import (
+    FAILED,
+    OK,
+    ChildStatus,
+    Health,
+    ProcessStatus,
+    ServiceFailure,
+    describe_disk_stall,
+)
 from ordinal.exchange.telemetry.status_socket import read_status
 
 _TIMEOUT_S = 5.0
@@ -25,6 +33,7 @@ class _ProbedStatus(ProcessStatus):
 
     open: bool = True
     processes: list[ChildStatus] = []
+    disk_waits: list[str] = []
     services: dict[str, _ProbedService] = {}
     failures: dict[str, ServiceFailure] = {}
 
@@ -60,6 +69,9 @@ async def _check_node(data: Path) -> str:
     for status in statuses:
         if isinstance(status, _ProbedStatus) and status.health is not None:
             return _judge_health(status.health)
+    for child, status in zip(node.processes, statuses, strict=True):
+        if isinstance(status, UnreachableError) and child.name in node.disk_waits:
+            raise UnreachableError([*status.lines, describe_disk_stall(child.name)])
     for status in statuses:
         if isinstance(status, BaseException):
             raise status

@@ -53,7 +53,7 @@ from ordinal.config.venue import BOTS, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, 
 from ordinal.config_paths import AmbiguousPathError, Placement, locate, place_relative
 from ordinal.errors import ConfigError, ConfigErrors
 from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.process_config import AUDITOR, CLOCK, INDEXER, Role, list_services
+from ordinal.exchange.hosting.process_config import AUDITOR, CLOCK, INDEXER, Role, list_services, name_indexer
 from ordinal.exchange.records.partitions import VENUE_PARTITIONS
 from ordinal.exchange.records.platform.projection import kind_of_projection
 from ordinal.exchange.records.tables import InvalidKeysError, Table, format_value, list_keys, read_table
@@ -235,7 +235,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         return None
     days = {key: text["venue"][key] for key in list_keys(Calendar) if key in text.get("venue", {})}
     calendar = structs.replace(read_table(Calendar, days), schedule=schedule)
-    indexers = [Process(f"{INDEXER}-{node}", (Role(INDEXER),), {}, "unix", node=node) for node in nodes]
+    indexers = [Process(name_indexer(node), (Role(INDEXER),), {}, "unix", node=node) for node in nodes]
     return Venue(
         file=Path(errors.file),
         name=venue.name,

@@ -10,15 +10,17 @@ Both replicas take cuts at the same positions, so different digests at one posit
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
 
 from msgspec.structs import replace
 
 from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER, ProcessConfig, Role, SupervisionLimits
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.records.ledger.names import TRANSACTOR
-from ordinal.exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
+from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
 from ordinal.exchange.telemetry.status import (
     DEGRADED,
@@ -54,6 +56,9 @@ from ordinal.polling import (
     select_statuses,
 )
 from ordinal.times import SECOND_NS, LogTimeNs, MonotonicSeconds
+
+_ELECTION_S = 15.0
+"""A partition that has had no leader for longer than this is not just holding an election."""
 
 
 class ReplicaStates:
@@ -127,6 +132,8 @@ class HealthEvaluator:
         self._states = ReplicaStates()
         self._behind_since: dict[str, dict[str, float]] = {}
         """By partition and NATS server, the time since which a follower has not caught up."""
+        self._leaders: dict[str, str] = {}
+        """The last known leader of each partition."""
         assert config.monitor is not None
         self._config = config
         self._homes = {home.name: home.sequencer for home in config.partitions}
@@ -165,7 +172,8 @@ class HealthEvaluator:
         committers = [self._check_committer(name, polled, node, now) for name in self._committers]
         damaged = {name: _log_damage(name, polled) for name in (*self._config.sequencers, *self._committers)}
         lost = check_lost_messages(polled)
-        checks = (*check_stores(polled), *lost, *self._check_nodes(polled, node), *partitions.values())
+        disks = self._check_disks(polled, partitions, dict(zip(self._committers, committers, strict=True)))
+        checks = (*check_stores(polled), *disks, *lost, *self._check_nodes(polled, node), *partitions.values())
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers, *committers)
         clock = _check_clock(polled)
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
@@ -223,6 +231,19 @@ class HealthEvaluator:
         ]
         return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
 
+    def _check_disks(
+        self, polled: Mapping[str, PollResult], partitions: Mapping[str, Check], committers: Mapping[str, Check]
+    ) -> Iterator[Check]:
+        """Name the disk of each sequencer or committer that makes no progress, and is blocked on that disk."""
+        directories = {name: self._config.committers[name].directory for name, it in committers.items() if not it.alive}
+        for sequencer in (self._homes[name] for name, check in partitions.items() if not check.alive):
+            directories[sequencer] = str(locate_sequencer(Path(self._config.data_dir), sequencer, self._homes[COMMAND]))
+        for supervisor in select_statuses(polled, NodeStatus).values():
+            for name in sorted(directories.keys() & supervisor.disk_waits):
+                runbook = "docs/venue/storage.md, Recover from a stalled disk"
+                reason = f"the disk of {directories[name]} has stalled ({runbook})"
+                yield Check(f"{name} disk", True, True, False, 0.0, reason)
+
     def _is_advancing(self, partition: str, now: MonotonicSeconds) -> bool:
         return now <= self._without_ticks.get(partition, -math.inf) or not self._tracker(partition).stale(now)
 
@@ -233,7 +254,9 @@ class HealthEvaluator:
             return _disconnected_check(name, tracker, NO_INDEXER, now)
         replication = indexer.replication.get(name)
         if replication is None or replication.leader is None:
-            return _disconnected_check(name, tracker, explain_no_leader(polled), now)
+            suspect = self._leaders.get(name) if tracker.age_s(now) > _ELECTION_S else None
+            return _disconnected_check(name, tracker, explain_no_leader(polled, suspect), now)
+        self._leaders[name] = replication.leader
         tracker.observe(next((row.levels["sequenced"] for row in indexer.partitions if row.name == name), -1), now)
         # Under load, a healthy follower is often a few messages behind.
         self._behind_since[name] = behind = {

@@ -49,6 +49,7 @@ from ordinal.polling import (
     list_damage,
     list_indexers,
     list_nodes,
+    list_stalls,
     list_statuses,
     list_stores,
     list_supervisors,
@@ -239,10 +240,12 @@ def _cluster_metrics(
     stores = list_stores(polled)
     yield _gauge("log_free_bytes", _FREE_BYTES, ("sequencer",), (((it.server,), it.free_bytes) for it in stores))
     faults = {(it.server, "stopped"): it.is_stopped for it in stores} | {(it.server, "damaged"): False for it in stores}
+    faults |= {(it.server, "stalled"): False for it in stores}
+    faults |= {(it.server, "stalled"): True for it in list_stalls(polled)}
     faults |= {(it.server, "damaged"): True for it in list_damage(polled) if it.server is not None}
     yield _gauge(
-        "server_store_fault", "1 for a NATS server whose store has stopped or is damaged.", ("server", "fault"),
-        faults.items(),
+        "server_store_fault", "1 for a NATS server whose store has stopped, has stalled or is damaged.",
+        ("server", "fault"), faults.items(),
     )  # fmt: skip
     indexer = select_indexer(config, polled)
     if indexer is None:

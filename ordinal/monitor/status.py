@@ -43,6 +43,7 @@ from ordinal.exchange.telemetry.status import (
     ReplicationStatus,
     SafeModeStatus,
     SequencerStatus,
+    describe_disk_stall,
     select_latest_sessions,
     select_unread,
 )
@@ -50,6 +51,7 @@ from ordinal.history.venue_log import connect_status, read_log
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.polling import (
+    NOT_POLLED,
     PollResult,
     StatusPoller,
     group_rejected_logons,
@@ -330,7 +332,10 @@ def _health(deployment: Deployment, polled: Mapping[str, PollResult]) -> Health 
     if results:
         return min(results, key=lambda health: (OK, DEGRADED, FAILED).index(health.status))
     reasons = [polled[monitor.name].reason for monitor in deployment.venue.processes_running("monitor")]
-    return UnknownHealth(reason=f"the monitor {next(filter(None, reversed(reasons)), 'is not running')}")
+    reason = f"the monitor {next(filter(None, reversed(reasons)), 'is not running')}"
+    waiting = [name for node in select_statuses(polled, NodeStatus).values() for name in node.disk_waits]
+    stalls = [describe_disk_stall(name) for name in waiting if polled.get(name, NOT_POLLED).status is None]
+    return UnknownHealth(reason="; ".join([reason, *stalls]))
 
 
 def print_status(status: VenueStatus, console: Console) -> None:

@@ -12,6 +12,7 @@ from ordinal.config.nats_config import format_account, format_server_config
 from ordinal.config.process_plan import nats_store_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, UsageError
+from ordinal.exchange.hosting.process_config import NATS_CONFIG
 from ordinal.exchange.streams.address import OLDEST_SERVER
 from ordinal.exchange.streams.tls import TlsEntry, check_streams_certificate
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
@@ -73,7 +74,7 @@ def write_server_config(venue: Venue, node: str | None, data_dir: Path) -> Path:
     Raises ConfigError if the server's certificate is unusable.
     """
     data_dir = data_dir.resolve()
-    path = data_dir / "nats.conf"
+    path = data_dir / NATS_CONFIG
     if node is None:
         write_private_file(path, format_account(venue))
     else:

@@ -238,6 +238,7 @@ class _Node:
             ready=True,
             processes=[process.status for process in self._processes.values()],
             open=self._is_open,
+            disk_waits=[name for name, process in self._processes.items() if process.waits_for_log_disk],
         )
 
     def _on_signal(self) -> None:

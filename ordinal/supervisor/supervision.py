@@ -9,7 +9,7 @@ import msgspec
 
 from ordinal.api.tasks import log_failure, spawn, start_awaited, wait_for_first
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART
-from ordinal.exchange.operating_system import read_activity
+from ordinal.exchange.operating_system import is_waiting_for_disk, read_activity
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus, ServiceFailure
@@ -81,6 +81,12 @@ class SupervisedProcess:
             roles=self._roles,
         )
 
+    @property
+    def waits_for_log_disk(self) -> bool:
+        """Whether the process keeps a log, and is blocked on a disk at this instant."""
+        keeps_log = "sequencer" in self._roles or "committer" in self._roles
+        return keeps_log and self._child is not None and is_waiting_for_disk(self._child.pid)
+
     async def wait_for_service(self, service: str) -> str:
         """Wait until a service has been ready and return "", or until it has failed for good and return why."""
         while service not in self._outcomes:
@@ -103,6 +109,7 @@ class SupervisedProcess:
 
     async def keep_running(self) -> None:
         """Start the process and restart it whenever it exits, until it is stopped or has failed."""
+        self._remove_reason()
         while not self._stop.is_set():
             started = time.monotonic()
             code = await self._run_once()
@@ -119,8 +126,14 @@ class SupervisedProcess:
                 return
             self.state = ProcessState.RESTARTING
             self._log.warning("process died", how=self.last_death, restart_in_s=delay)
+            # In a thread, so that the supervisor still answers for the other processes if the disk has stalled.
+            await asyncio.to_thread(self._remove_reason)
             await wait_for_first(self._stop.wait(), asyncio.sleep(delay))
         self.state = ProcessState.STOPPED
+
+    def _remove_reason(self) -> None:
+        with suppress(OSError):
+            self._reason_path.unlink()
 
     def _read_reason(self) -> str:
         """Return the error that the process has left, or "". A file that cannot be read must not stop the venue."""
@@ -159,8 +172,6 @@ class SupervisedProcess:
 
     async def _run_once(self) -> int:
         self.state = ProcessState.STARTING
-        with suppress(OSError):
-            self._reason_path.unlink()
         try:
             child = ChildProcess(self._command)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""Whole nodes of a JetStream venue are killed, paused and partitioned while stock FIX clients trade.
+"""Whole nodes of a JetStream venue are killed, paused, partitioned and stalled while stock FIX clients trade.
 
 During each fault, a kill switch must work on every node that trades. While a node is paused or cut off, so must the
 member API of the others.
@@ -15,7 +15,7 @@ import shutil
 import signal
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Literal
 
@@ -29,7 +29,8 @@ from tests.cluster.emergencies import KILLED_SESSION, Operator
 from tests.cluster.member_api import add_member_token, check_member_api
 from tests.cluster.members import FailoverClient, OrderFlow
 from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection, log_on
-from tests.kit.cluster import Cluster, Node, running_cluster, until_clear
+from tests.kit.cluster import NODES, Cluster, Node, running_cluster, until_clear
+from tests.kit.disks import StallableDisk, stallable_disk
 from tests.kit.fix_client import LOGON, FixClient
 from tests.kit.hosts import Loss, find_missing_feature
 from tests.kit.program import assert_audit_passes
@@ -64,9 +65,51 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield running
 
 
+@pytest.fixture
+def disks(tmp_path: Path) -> Iterator[dict[str, StallableDisk]]:
+    """Give each node's data directory a disk of its own. A test must name this fixture before `cluster`."""
+    with ExitStack() as stack:
+        yield {name: stack.enter_context(stallable_disk(tmp_path / name)) for name in NODES}
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("count", [5, pytest.param(50, marks=pytest.mark.soak)])
 async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_path: Path, count: int) -> None:
+    async with trading_through_faults(cluster, tmp_path) as faults:
+        await faults.run(int(os.environ.get("FAULTS", count)))
+
+
+@pytest.mark.long
+async def test_others_trade_while_a_leaders_disk_is_stalled(
+    disks: dict[str, StallableDisk], cluster: Cluster, tmp_path: Path
+) -> None:
+    async with trading_through_faults(cluster, tmp_path) as faults:
+        leader = await cluster.find_leader("sym-1")
+        await faults.stall_disk(leader, disks[leader.name])
+
+
+@pytest.mark.long
+@pytest.mark.soak
+async def test_each_disk_stalls_alone_and_then_with_another(
+    disks: dict[str, StallableDisk], cluster: Cluster, tmp_path: Path
+) -> None:
+    async with trading_through_faults(cluster, tmp_path) as faults:
+        for name, node in cluster.nodes.items():
+            await faults.stall_disk(node, disks[name])
+        with disks["n1"].stall(), disks["n3"].stall():
+            for name in ("n1", "n3"):
+                reason = f"{_describe_stall(cluster.nodes[name])}; the server keeps running"
+                await cluster.nodes["n2"].wait_for_reason(f"server {name}", reason)
+        await cluster.wait_until_healthy()
+
+
+def _describe_stall(node: Node) -> str:
+    return f"the disk of {node.data / 'nats'} on node {node.name} has stalled"
+
+
+@asynccontextmanager
+async def trading_through_faults(cluster: Cluster, tmp_path: Path) -> AsyncIterator["FaultInjector"]:
+    """Trade during the block. Then check that no order or report was lost or repeated."""
     await cluster.wait_until_healthy()
     token = await add_member_token(cluster.nodes["n3"])
     order_entry, drop_copy = cluster.list_addresses("order_entry"), cluster.list_addresses("drop_copy")
@@ -76,10 +119,10 @@ async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_p
         FailoverClient(tmp_path, "ACME-DC", drop_copy, heart_bt_int=3) as copies,
     ):
         flow = OrderFlow([acme, bolt], [copies])
-        faults = FaultInjector(cluster, flow, bolt, token)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(flow.run())
-            await faults.run(int(os.environ.get("FAULTS", count)))
+            await flow.wait_until_trading(flow.clients)
+            yield FaultInjector(cluster, flow, bolt, token)
             flow.is_stopped = True
         await check_against_streams(cluster, flow)
     for client in flow.clients:
@@ -122,7 +165,6 @@ class FaultInjector:
 
     async def run(self, count: int) -> None:
         """Apply `count` node faults, and two leader elections in every second round."""
-        await self._flow.wait_until_trading(self._flow.clients)
         partitions = itertools.cycle(("session", "sym-1", "user-2"))
         for number in range(count):
             if number % (2 * len(ROUND)) == 0:
@@ -140,6 +182,23 @@ class FaultInjector:
                     await self._return_with_empty_store(node)
                 else:
                     await self._cut_off(node, fault, number)
+
+    async def stall_disk(self, node: Node, disk: StallableDisk) -> None:
+        """Stall the disk of a node's server and processes. The node must rejoin by itself afterwards."""
+        others = self._list_others(node)
+        # The node's decoders block on the disk too, and so are restarted.
+        async with self._check_isolation(f"stall {node.name}", node, is_restarted=True):
+            with disk.stall():
+                stalled_at = time.monotonic()
+                for other in others:
+                    reason = f"{_describe_stall(node)}; the server is suspended"
+                    await other.wait_for_reason(f"server {node.name}", reason)
+                print(f", suspended after {time.monotonic() - stalled_at:.1f} s", end="", flush=True)
+                await self._flow.wait_until_trading(self._flow.clients)
+                print(f", trading after {time.monotonic() - stalled_at:.1f} s", end="", flush=True)
+                for other in others:
+                    await other.wait_for_health("degraded")
+                await Operator(self._cluster, others).check_kill_switches(only_http=True)
 
     async def _replace_leader(self, partition: str, number: signal.Signals) -> None:
         node = await self._cluster.find_leader(partition)

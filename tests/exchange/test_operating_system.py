@@ -3,6 +3,7 @@
 import errno
 import os
 import resource
+import shutil
 import signal
 import socket
 import subprocess
@@ -15,8 +16,9 @@ import pytest
 from ordinal.exchange import operating_system
 from ordinal.exchange.operating_system import ProcessActivity
 from ordinal.gateway.http.listener import bind_unix
-from tests.kit.macos import imitate_in_this_process
+from tests.kit.macos import imitate_in_this_process, needs_linux
 from tests.kit.macos.sitecustomize import imitate_macos
+from tests.kit.waiting import wait_for
 
 
 @pytest.fixture(params=["native", "macos", "missing names"])
@@ -131,3 +133,25 @@ def test_own_process_is_measured() -> None:
     assert 2**20 < operating_system.read_resident_bytes() < 2**36
     assert operating_system.read_activity(os.getpid()).cpu_s > 0
     assert 1 <= operating_system.count_usable_cpus() <= (os.cpu_count() or 1)
+
+
+@needs_linux
+@pytest.mark.parametrize("argument", ["n1/nats.conf", "--config={}/n1/nats.conf"])
+def test_process_is_found_by_its_program_and_file_and_can_be_suspended(tmp_path: Path, argument: str) -> None:
+    for node in ("n1", "n2"):
+        (tmp_path / node).mkdir()
+    (tmp_path / "server").symlink_to(shutil.which("sh"))
+    command = [tmp_path / "server", "-c", "echo; read line", argument.format(tmp_path)]
+    with subprocess.Popen(command, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
+        try:
+            server.stdout.readline()
+            assert operating_system.find_process("server", tmp_path / "n2" / "nats.conf") is None
+            assert operating_system.find_process("editor", tmp_path / "n1" / "nats.conf") is None
+            assert operating_system.find_process("server", tmp_path / "n1" / "nats.conf") == server.pid
+            assert operating_system.suspend_process(server.pid)
+            wait_for(lambda: operating_system.read_activity(server.pid).is_suspended, True)
+            operating_system.resume_process(server.pid)
+            wait_for(lambda: operating_system.read_activity(server.pid).is_suspended, False)
+        finally:
+            server.kill()
+    assert not operating_system.suspend_process(server.pid)

@@ -106,6 +106,16 @@ class Node:
 
         await until_clear(find_obstacle)
 
+    async def wait_for_reason(self, check: str, reason: str) -> None:
+        """Wait until a check of this node's monitor has a reason that starts with `reason`."""
+
+        async def find_obstacle() -> object:
+            async with aiohttp.request("GET", f"{self.url('http')}/health/ready") as response:
+                reasons = {it["name"]: it["reason"] for it in (await response.json())["checks"] if it["reason"]}
+            return not reasons.get(check, "").startswith(reason) and f"{self.name} reports {reasons}"
+
+        await until_clear(find_obstacle)
+
     def url(self, purpose: str) -> str:
         """Return the URL of one of the node's HTTP ports."""
         return f"http://{self.host.address}:{self.ports[purpose]}"

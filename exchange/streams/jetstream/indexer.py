@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
@@ -14,6 +14,7 @@ from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, Suspect
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
 from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
+from ordinal.exchange.streams.jetstream.stall_guard import StallGuard
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
@@ -152,6 +153,7 @@ class Indexer:
         self._retainer = NatsRetainer(self._connection, self._tailers, retention)
         self._scrubber: NatsScrubber | None = None
         self._watcher: StoreWatcher | None = None
+        self._guard: StallGuard | None = None
         self._reason = "the logs are not checked yet"
         self.failed = self._connection.failed
 
@@ -160,10 +162,15 @@ class Indexer:
         self._connection.start()
         self._connection.spawn(self._run(partitions))
 
-    def watch_store(self, server: str, directory: Path) -> None:
-        """Report the free space of the node's own server, and resume that server after a full disk."""
+    def watch_store(self, server: str, directory: Path, config: Path, name_indexer: Callable[[str], str]) -> None:
+        """Watch the disk of the node's own server, whose config file is `config`, and act if it is full or stalled.
+
+        `name_indexer` returns the name of the indexer on a server's node.
+        """
         self._watcher = StoreWatcher(self._connection, server, directory, self._limits.log_free_bytes)
+        self._guard = StallGuard(self._connection, self._tailers, self._watcher, config, name_indexer)
         self._connection.spawn(self._watcher.run())
+        self._connection.spawn(self._guard.run())
 
     async def close(self) -> None:
         """Disconnect."""
@@ -235,4 +242,5 @@ class Indexer:
             replication={name: partition.replication() for name, partition in opened.items()},
             damage=[] if self._scrubber is None else self._scrubber.list_damage(),
             store=self._store,
+            stall=None if self._guard is None else self._guard.status,
         )

@@ -204,25 +204,28 @@ class StoreWatcher:
 
     def __init__(self, connection: Connection, server: str, directory: Path, least_bytes: int) -> None:
         self.status: StoreStatus | None = None
+        self.is_storing = False
+        """Whether the server answered the last poll, and has JetStream enabled."""
+        self.server = server
+        self.directory = directory
         self._connection = connection
-        self._server = server
-        self._directory = directory
         self._least_bytes = least_bytes
 
     async def run(self) -> None:
         """Poll the server and its disk until cancelled."""
         while True:
             report = await self._fetch_report()
+            self.is_storing = report is not None and not report.data.disabled
             self.status = status = await self._measure(_Usage() if report is None else report.data)
             if report is not None and status is not None and status.is_stopped and status.free_bytes >= RESUME_BYTES:
-                log.warning("resuming the NATS server's store", server=self._server, free_bytes=status.free_bytes)
+                log.warning("resuming the NATS server's store", server=self.server, free_bytes=status.free_bytes)
                 with suppress(ConnectionError):
                     await self._connection.request(self._connection.subjects.reload(report.server.id), b"", _RELOAD_S)
                 await asyncio.sleep(_RELOAD_S)
             await asyncio.sleep(_POLL_S)
 
     async def _fetch_report(self) -> _Report | None:
-        request = msgspec.json.encode({"server_name": self._server, "exact_match": True})
+        request = msgspec.json.encode({"server_name": self.server, "exact_match": True})
         try:
             reply = await self._connection.request(self._connection.subjects.stores, request, _TIMEOUT_S)
         except ConnectionError:
@@ -231,10 +234,10 @@ class StoreWatcher:
 
     async def _measure(self, usage: _Usage) -> StoreStatus | None:
         try:
-            free_bytes = (await asyncio.to_thread(shutil.disk_usage, self._directory)).free
+            free_bytes = (await asyncio.to_thread(shutil.disk_usage, self.directory)).free
         except OSError:
             return None  # the store has been moved away, or the server has not created it yet
         below_limit = max(0, usage.config.max_storage - usage.storage)
         is_limited = usage.config.max_storage > 0 and below_limit < free_bytes
         free_bytes = below_limit if is_limited else free_bytes
-        return StoreStatus(self._server, free_bytes, free_bytes < self._least_bytes, is_limited, usage.disabled)
+        return StoreStatus(self.server, free_bytes, free_bytes < self._least_bytes, is_limited, usage.disabled)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from ordinal.config.loader import load_venue
@@ -11,6 +12,7 @@ from ordinal.config.process_plan import plan_processes
 from ordinal.exchange.telemetry.status import (
     ChildStatus,
     DecoderHostStatus,
+    DiskStall,
     Health,
     IndexerStatus,
     LedgerIndexes,
@@ -23,6 +25,7 @@ from ordinal.exchange.telemetry.status import (
     ProcessStatus,
     ReplicaDifference,
     ReplicationStatus,
+    StallResponse,
     StoreStatus,
 )
 from ordinal.monitor.health import HealthEvaluator
@@ -178,6 +181,35 @@ def test_store_that_nears_its_limit_degrades_health_on_every_node() -> None:
         {"server n2": "its max_file_store is nearly full: 4096 bytes free"},
     )
     assert watch.scrape("log_free_bytes") == [("n2", 4096)]
+
+
+@pytest.mark.parametrize(
+    ("response", "advice"),
+    [
+        ("suspended", "the server is suspended until the disk works again, so that the others go on without it"),
+        ("needed", "the server keeps running, because the others are not known to be a quorum without it"),
+        ("out_of_reach", "its node cannot suspend the server: kill it, so that the others go on without it"),
+    ],
+)
+def test_stalled_disk_is_named_on_every_node(response: str, advice: str) -> None:
+    stall = report("indexer-n2", stall=DiskStall("n2", "/data/nats", StallResponse(response)))
+    watch = Watch().advance(stall)
+    reason = f"the disk of /data/nats on node n2 has stalled; {advice} (docs/venue/cluster.md, A stalled disk)"
+    assert (watch.health.status, watch.pipeline.problems) == ("degraded", {"server n2": reason})
+    assert watch.scrape("server_store_fault") == [("n2", "stalled", 1)]
+    watch.advance(stall, replicate("indexer-n1", None))
+    assert watch.health.status == "failed"
+    assert watch.pipeline.problems["sym-1"] == "has no leader: the disk has stalled on n2"
+
+
+def test_overdue_election_points_to_the_disk_of_the_last_leader() -> None:
+    watch = Watch().advance(replicate("indexer-n1", "nats-7")).advance(replicate("indexer-n1", None), seconds=15)
+    assert "disk" not in watch.pipeline.problems["sym-1"]
+    watch.advance(replicate("indexer-n1", None), seconds=1)
+    assert watch.pipeline.problems["sym-1"].endswith(
+        "; if the servers run, check whether the disk of its last leader, nats-7, has stalled "
+        "(docs/venue/cluster.md, A stalled disk)"
+    )
 
 
 def test_restore_is_advised_only_for_a_message_that_no_server_has() -> None:

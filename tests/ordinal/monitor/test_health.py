@@ -421,3 +421,17 @@ def test_health_uses_only_the_monotonic_clock() -> None:
                 if polled.status is not None:
                     results[name] = replace(polled, status=structs.replace(polled.status, now=-3_600_000_000_000))
         assert evaluator.evaluate(results, step / 2).status == "ok"
+
+
+def test_disk_is_named_only_if_a_sequencer_that_waits_for_it_makes_no_progress() -> None:
+    def sync(results: Round, now: float) -> None:
+        results[NODE] = PollResult(NodeStatus([], disk_waits=["sequencer"], ready=True), "", now)
+
+    def stall(results: Round, now: float) -> None:
+        sync(results, now)
+        results["sequencer"] = PollResult(None, "did not answer within 2 s", 3.0)
+
+    assert evaluate_with(sync).status == "ok"
+    health = evaluate_with(stall)
+    reason = "the disk of /nowhere has stalled (docs/venue/storage.md, Recover from a stalled disk)"
+    assert (health.status, health.checks[0].name, health.checks[0].reason) == ("failed", "sequencer disk", reason)

@@ -1,0 +1,81 @@
+"""Decides when a node suspends its own NATS server because the server's disk has stalled (decision 226). Sans-I/O.
+
+A leader whose disk has stalled can go on sending heartbeats while it stores nothing, so the others never replace it.
+Once it is suspended, they elect another leader, as after any other loss of a server.
+
+Each node syncs a small file beside its server's store once per round, and decides only about its own server. It
+suspends that server if a sync has not returned for several rounds, and the other servers are a quorum without it. A
+server counts for that quorum only if its node says that its latest syncs were prompt. So two stalled nodes never count
+on each other, and disks that are all slow suspend nobody.
+
+Suspending and resuming can each cost an election. A server is therefore resumed only after its disk has been prompt
+for a while, and that time doubles if the disk stalls again soon. It is resumed sooner if the others need it.
+
+Time is counted in rounds, so that a pause of the process or of the machine does not look like a stall.
+"""
+
+from collections.abc import Collection, Iterable
+
+ROUND_S = 1.0
+_STALLED_ROUNDS = 4
+"""The rounds that one sync must take for the disk to count as stalled."""
+_SOUND_ROUNDS = 3
+"""The prompt syncs in a row after which the disk counts as sound."""
+_FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS = 10, 320
+"""The prompt syncs in a row after which a suspended server is resumed."""
+_FORGET_ROUNDS = 600
+"""After this many prompt syncs in a row, the next stall counts as the first."""
+_NEEDED_ROUNDS = 10
+"""The rounds without a quorum of other servers after which a suspended one is resumed. An election takes fewer."""
+
+
+def is_dispensable(server: str, groups: Collection[Collection[str]], sound: Iterable[str]) -> bool:
+    """Return whether every log keeps a quorum of `sound` servers without `server`.
+
+    `groups` has the servers of each log. A group is empty if they are not known.
+    """
+    others = set(sound) - {server}
+    affected = [group for group in groups if server in group or not group]
+    return bool(groups) and all(2 * len(others.intersection(group)) > len(group) for group in affected)
+
+
+class StallPolicy:
+    """Call `observe_disk` once per round, and then `decide` if `needs_decision`."""
+
+    def __init__(self) -> None:
+        self.is_stalled = False
+        """Whether the disk has stalled, and has not been sound since."""
+        self.suspends = False
+        """Whether the server should be suspended now."""
+        self._waited_rounds = self._prompt_rounds = self._needed_rounds = 0
+        self._hold_rounds = 0
+
+    @property
+    def is_sound(self) -> bool:
+        """Whether other nodes may count on this node's disk and server."""
+        return self._prompt_rounds >= _SOUND_ROUNDS and not self.suspends
+
+    @property
+    def needs_decision(self) -> bool:
+        """Whether the state of the other servers matters in this round."""
+        return self.suspends or self._waited_rounds >= _STALLED_ROUNDS
+
+    def observe_disk(self, has_synced: bool) -> None:
+        """Record whether the latest sync had returned by the end of a round."""
+        self._prompt_rounds = self._prompt_rounds + 1 if has_synced and not self._waited_rounds else 0
+        self._waited_rounds = 0 if has_synced else self._waited_rounds + 1
+        if self._waited_rounds >= _STALLED_ROUNDS:
+            self.is_stalled = True
+        elif self._prompt_rounds >= _SOUND_ROUNDS:
+            self.is_stalled = False
+        if self._prompt_rounds >= _FORGET_ROUNDS:
+            self._hold_rounds = 0
+
+    def decide(self, has_quorum_without: bool) -> None:
+        """Update `suspends`, given whether the other servers are a quorum without this one."""
+        self._needed_rounds = 0 if has_quorum_without else self._needed_rounds + 1
+        if self.suspends:
+            self.suspends = self._prompt_rounds < self._hold_rounds and self._needed_rounds < _NEEDED_ROUNDS
+        elif has_quorum_without:
+            self.suspends = True
+            self._hold_rounds = min(2 * self._hold_rounds or _FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS)
