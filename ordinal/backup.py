@@ -1,25 +1,29 @@
-"""`ordinal backup` and `ordinal restore`, on the local engine (docs/venue/backup.md).
+"""`ordinal backup` and `ordinal restore` (docs/venue/backup.md).
 
 A backup is an audited copy of the logs and the config of a running or stopped venue. Its manifest is written last, so a
-backup without one is incomplete. A restore copies it into a data directory, and stores the loss of everything after it.
+backup without one is incomplete. A restore copies it into a data directory or into a cluster, and stores the
+loss of everything after it.
 """
 
 import asyncio
 import hashlib
 import time
+from collections.abc import Collection
+from dataclasses import replace
+from functools import cache, partial
 from pathlib import Path
 
 import msgspec
 
 from ordinal.admin.attribution import Attribution
-from ordinal.admin.loss import check_local_engine
 from ordinal.config.loader import load_venue, locate_credentials, parse_toml
-from ordinal.config.process_plan import sequencer_dir
+from ordinal.config.process_plan import OBSERVER, OPERATOR, RESTORER, access_table, nats_password, sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, ConfigErrors, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import open_local_history
+from ordinal.exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_local_history, open_saved_history
 from ordinal.exchange.hosting.local_storage import (
     SEQUENCERS,
+    NotApplicableError,
     copy_file,
     copy_logs,
     create_file,
@@ -33,7 +37,11 @@ from ordinal.exchange.hosting.local_storage import (
 from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.platform.epochs import LossAccepted
+from ordinal.exchange.streams.access import AccessTable
+from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
+from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
 from ordinal.files import make_directory, sync_directory
 from ordinal.history.audit.replay import AuditReport, audit_venue
@@ -54,7 +62,7 @@ CONFIG_DIR = "config"
 _NAME = "manifest.json"
 _REMEDY = "use another backup"
 
-_USE_NATS = "use the NATS tools (docs/venue/backup.md, Back up a cluster)"
+_GUIDE = "docs/venue/backup.md, Restore a cluster"
 _SETTLE_TIMEOUT_S = 30
 _POLL_S = 0.02
 
@@ -63,8 +71,8 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Describes a verified backup. Paths are relative to its directory.
 
     `last_time` is the sequencing time of the last record. `partitions` gives the directory of the
-    sequencer that holds each partition. `has_all_history` is False if old records were removed or lost, so that an
-    audit must start at the checkpoints. `files` gives the SHA-256 of every other file.
+    sequencer that holds each partition, or that of a cluster's saved logs. `has_all_history` is False if old records
+    were removed or lost, so that an audit must start at the checkpoints. `files` gives the SHA-256 of every other file.
     """
 
     venue: str
@@ -141,9 +149,10 @@ def _find_contradiction(backup: Path, manifest: Manifest) -> str:
     """
     if manifest.config not in manifest.files:
         return f"config: {manifest.config} is not among its files"
-    if different := sorted(manifest.partitions.keys() ^ open_local_history(backup).partitions.keys()):
+    log = open_saved_history(backup) if has_saved_logs(backup) else open_local_history(backup)
+    if different := sorted(manifest.partitions.keys() ^ log.partitions.keys()):
         return f"partitions: {different[0]} is in the log or in the manifest, but not in both"
-    last_time, has_all_history = verify_logs(backup)
+    last_time, has_all_history = _verify_logs(backup)
     if manifest.last_time != last_time:
         return f"last_time: {manifest.last_time}, but the log has {last_time}"
     if manifest.has_all_history != has_all_history:
@@ -151,18 +160,24 @@ def _find_contradiction(backup: Path, manifest: Manifest) -> str:
     return ""
 
 
+def _verify_logs(backup: Path) -> tuple[LogTimeNs, bool]:
+    """Check every block or message. Return the time of the last record, and whether all history is there."""
+    if not has_saved_logs(backup):
+        return verify_logs(backup)
+    from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
+
+    return verify_saved_logs(backup)
+
+
 def create_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> tuple[Manifest, AuditReport]:
     """Write a backup to a new or empty directory, and return its manifest and the result of its audit.
 
     Raises UsageError or UnreachableError before anything is written. CheckFailedError leaves an incomplete backup.
     """
-    check_local_engine(venue, "backup", _USE_NATS)
-    try:
-        find_log_directories(data_dir)
-    except LogNotFoundError as error:
-        raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
-    if (data_dir / RESTORE_MARKER).exists():
-        raise UsageError(f"--data {data_dir}: its restore was interrupted; repeat ordinal restore")
+    if venue.jetstream is None:
+        _check_data_dir(data_dir)
+    else:
+        _check_cluster(venue, data_dir)
     _create_directory(backup)
     incomplete = f"{backup}: the backup is incomplete; delete it"
     try:
@@ -173,6 +188,39 @@ def create_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress
         raise CheckFailedError([reason_of(error), incomplete]) from error
     except OSError as error:
         raise CheckFailedError([f"{error.filename or backup}: {system_reason_of(error)}", incomplete]) from error
+
+
+def _check_data_dir(data_dir: Path) -> None:
+    try:
+        find_log_directories(data_dir)
+    except LogNotFoundError as error:
+        raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
+    if (data_dir / RESTORE_MARKER).exists():
+        raise UsageError(f"--data {data_dir}: its restore was interrupted; repeat ordinal restore")
+
+
+def _check_cluster(venue: Venue, data_dir: Path) -> None:
+    from ordinal.exchange.hosting.cluster_storage import list_partitions
+
+    try:
+        partitions = asyncio.run(list_partitions(_find_cluster(venue, data_dir), OBSERVER))
+    except LogError as error:
+        raise UnreachableError(reason_of(error)) from error
+    _check_partitions(venue, "the cluster", partitions)
+
+
+def _find_cluster(venue: Venue, data_dir: Path) -> JetStreamAddress:
+    """Return the address at which the observer can read every partition."""
+    address = observer_config(venue, data_dir).jetstream
+    assert address is not None
+    return address
+
+
+def _check_partitions(venue: Venue, holder: Path | str, partitions: Collection[str]) -> None:
+    if unknown := sorted(name for name in partitions if name not in venue.partitions):
+        raise CheckFailedError(f"{venue.file}: partition.{unknown[0]}: missing, but {holder} has it; add it")
+    if absent := [name for name in venue.partitions if name not in partitions]:
+        raise CheckFailedError(f"{holder}: has no partition {absent[0]}; start the venue with this config")
 
 
 def _create_directory(backup: Path) -> None:
@@ -195,19 +243,36 @@ def _write_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress
         expected = locate_credentials(backup / config, parse_toml(backup / config).get("venue", {}))
         copy_file(venue.credentials_file, backup / CONFIG_DIR / expected.name)
     copied_venue = load_venue(backup / config, is_backup=True)  # the audit must need nothing but the backup
-    copy_logs(data_dir, backup, time.time_ns)
-    log = read_log(observer_config(copied_venue, backup))
-    homes = {name: str(sequencer_dir(venue, Path(), table.home)) for name, table in venue.partitions.items()}
-    if unknown := [name for name in log.partitions if name not in homes]:
-        raise CheckFailedError(f"{venue.file}: partition.{unknown[0]}: missing, but {data_dir} has it; add it")
-    if absent := [name for name in homes if name not in log.partitions]:
-        raise CheckFailedError(f"{data_dir}: has no partition {absent[0]}; start the venue with this config")
-    asyncio.run(_wait_until_settled(venue, data_dir, log))
-    last_time, has_all_history = verify_logs(backup)
+    if venue.jetstream is None:
+        copy_logs(data_dir, backup, time.time_ns)
+        log = read_log(observer_config(copied_venue, backup))
+        _check_partitions(venue, data_dir, log.partitions)
+        asyncio.run(_wait_until_settled(venue, data_dir, log))
+    else:
+        _save_cluster_logs(venue, data_dir, backup)
+    homes = {name: _locate_partition(venue, name) for name in venue.partitions}
+    last_time, has_all_history = _verify_logs(backup)
     report = audit_venue(copied_venue, backup, None, progress, not has_all_history, max(1, count_usable_cpus() // 2))
     manifest = Manifest(venue.name, config, last_time, homes, has_all_history, hash_files(backup))
     save_manifest(backup, manifest)
     return manifest, report
+
+
+def _locate_partition(venue: Venue, partition: str) -> str:
+    """Return the directory of a partition's log within a backup."""
+    return SAVED_LOGS if venue.jetstream else str(sequencer_dir(venue, Path(), venue.partitions[partition].home))
+
+
+def _save_cluster_logs(venue: Venue, data_dir: Path, backup: Path) -> None:
+    from ordinal.exchange.hosting.cluster_storage import save_logs
+
+    @cache
+    def find_input(partition: str, stream: str) -> str | None:
+        pairs = ((spec, source) for spec in venue.decoders.values() for source in filter(spec.reads, venue.partitions))
+        return next((source for spec, source in pairs if spec.writes(partition, stream, source)), None)
+
+    is_operator = partial(AccessTable(access_table(venue)).may_write, OPERATOR)
+    asyncio.run(save_logs(_find_cluster(venue, data_dir), OBSERVER, backup, is_operator, find_input))
 
 
 async def _wait_until_settled(venue: Venue, data_dir: Path, copied: History) -> None:
@@ -238,11 +303,7 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
     The next start records the loss, and enters safe mode. Raises UsageError if nothing may be restored, and
     CheckFailedError if the backup is damaged or cannot be copied.
     """
-    check_local_engine(venue, "restore", _USE_NATS)
-    manifest = load_backup(backup)
-    _check_config(venue, backup, manifest)
-    if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
-        raise UsageError(f"{backup}: ends at {time_text(manifest.last_time)}, which is ahead of the clock; correct it")
+    manifest = _load_restorable(venue, backup)
     check_outside_backups(data_dir)
     marker = data_dir / RESTORE_MARKER
     sequencers = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_running("sequencer")]
@@ -269,15 +330,61 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
     return manifest
 
 
+def restore_cluster(venue: Venue, backup: Path, data_dir: Path, attribution: Attribution) -> Manifest:
+    """Restore a backup into a new generation of a cluster, or complete that restore. Return the backup's manifest.
+
+    The logs record the loss, and enter safe mode. Raises as `restore_backup` does, and UnreachableError if the servers
+    are unavailable.
+    """
+    from ordinal.exchange.hosting.cluster_storage import restore_logs
+
+    manifest = _load_restorable(venue, backup)
+    address = replace(_find_cluster(venue, data_dir), password=nats_password(venue, RESTORER))
+    saved = load_venue(backup / manifest.config, is_backup=True).jetstream
+    assert saved is not None
+    key = f"{venue.file}: jetstream.generation: {address.generation}"
+    unused = max(int(time.strftime("%Y%m%d%H%M%S", time.gmtime())), saved.generation + 1, address.generation + 1)
+    remedy = f"stop the venue, and set a number that it has never had, such as {unused} ({_GUIDE})"
+    if address.generation <= saved.generation:
+        raise UsageError(f"{key} is not above that of the backup; {remedy}")
+    loss, now = LossAccepted(attribution.who, attribution.why), LogTimeNs(time.time_ns())
+    record_bytes = venue.limits.select(StreamLimits).record_bytes
+    try:
+        asyncio.run(restore_logs(address, RESTORER, backup, hash_file(backup / _NAME), loss, now, record_bytes))
+    except NotApplicableError as error:
+        raise UsageError(f"{key} {error}; to restore anyway, {remedy}") from error
+    except LogError as error:
+        if error.retryable:
+            needed = f"check that {address.replicas} NATS servers are running with this generation"
+            raise UnreachableError(f"{reason_of(error)}; {needed}, and repeat ordinal restore") from error
+        raise CheckFailedError(f"{reason_of(error)} ({_GUIDE})") from error
+    except OSError as error:
+        reason = f"{error.filename or backup}: {system_reason_of(error)}"
+        raise CheckFailedError(f"{reason}; correct that and repeat ordinal restore") from error
+    return manifest
+
+
+def _load_restorable(venue: Venue, backup: Path) -> Manifest:
+    """Verify a backup, check that it fits the config and the clock, and return its manifest."""
+    manifest = load_backup(backup)
+    _check_config(venue, backup, manifest)
+    if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
+        raise UsageError(f"{backup}: ends at {time_text(manifest.last_time)}, which is ahead of the clock; correct it")
+    return manifest
+
+
 def _check_config(venue: Venue, backup: Path, manifest: Manifest) -> None:
     """Raise ConfigError unless the config is for the backup's venue, and looks for each partition where it is."""
     errors, original = ConfigErrors(venue.file), backup / manifest.config
     if venue.name != manifest.venue:
         errors.add("venue.name", f'"{venue.name}", but {backup} is a backup of "{manifest.venue}"')
+    if has_saved_logs(backup) != (venue.jetstream is not None):
+        errors.add("venue.engine", f"differs from that of the backup; restore it as in {original}")
+        errors.raise_if_any()
     for name, home in manifest.partitions.items():
         if name not in venue.partitions:
             errors.add(f"partition.{name}", f"missing; restore it as in {original}")
-        elif sequencer_dir(venue, Path(), venue.partitions[name].home) != Path(home):
+        elif Path(_locate_partition(venue, name)) != Path(home):
             errors.add(f"partition.{name}.home", f"changed; restore it as in {original}")
     errors.raise_if_any()
 

@@ -7,6 +7,7 @@ gateway's status grows with its sessions, and a NATS server limits the size of a
 """
 
 import asyncio
+import os
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 _POLL_S = 0.005
 CONNECT_TIMEOUT_S = 10
 _COMPRESSION_LEVEL = 1
+SAVED_LOGS = "saved-logs"
+"""The subdirectory in which the backup of a cluster has its logs."""
 
 
 class MessageTooLargeError(ValueError):
@@ -164,6 +167,8 @@ class _JetStreamEngine:
         from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 
         config = self._config
+        if has_saved_logs(Path(config.data_dir)):
+            return open_saved_history(Path(config.data_dir))
         readable = {row.partition for row in config.access if row.reads}
         return JetStreamHistory(
             self._address, config.name, (it.name for it in config.partitions if it.name in readable)
@@ -171,6 +176,18 @@ class _JetStreamEngine:
 
     def open_relay(self, wait_s: float = CONNECT_TIMEOUT_S) -> AbstractAsyncContextManager[Relay]:
         return open_relay(self._address, self._config.name, wait_s)
+
+
+def has_saved_logs(directory: Path) -> bool:
+    """Return whether a directory is the backup of a cluster."""
+    return os.path.isdir(directory / SAVED_LOGS)  # noqa: PTH112 - Path.is_dir raises for an unreadable directory
+
+
+def open_saved_history(backup: Path) -> History:
+    """Open the history in the backup of a cluster. Raises LogError or OSError."""
+    from ordinal.exchange.streams.jetstream.saved_log import SavedHistory
+
+    return SavedHistory(backup / SAVED_LOGS)
 
 
 def open_local_history(data_dir: Path) -> History:

@@ -29,6 +29,7 @@ class JetStreamAddress:
     The user name is the process name. With `authorities`, the path of the PEM certificates that sign the servers'
     certificates, connections require TLS. `replicas` is the number of servers that store each partition.
     A server counts as working if the leaders of `partitions`, those that the process may use, answer through it.
+    `generation` is 0 unless the venue has been restored from a backup.
     """
 
     venue: str
@@ -37,3 +38,4 @@ class JetStreamAddress:
     authorities: str | None = None
     replicas: int = 3
     partitions: tuple[str, ...] = ()
+    generation: int = 0

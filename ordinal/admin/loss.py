@@ -15,10 +15,12 @@ from ordinal.times import LogTimeNs
 _REPLACE_NODE = "replace the node whose store is lost or damaged (docs/venue/cluster.md, Replace a node)"
 
 
-def check_local_engine(venue: Venue, command: str, remedy: str = _REPLACE_NODE) -> None:
+def check_local_engine(venue: Venue, command: str) -> None:
     """Raise UsageError if a command that works on log files is given for a JetStream venue."""
     if venue.jetstream is not None:
-        raise UsageError(f"{command}: applies only to the local engine, but {venue.file} uses JetStream; {remedy}")
+        raise UsageError(
+            f"{command}: applies only to the local engine, but {venue.file} uses JetStream; {_REPLACE_NODE}"
+        )
 
 
 def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:

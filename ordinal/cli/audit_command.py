@@ -111,7 +111,7 @@ def _find_audited_venue(
     else:
         venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
         has_all_history = not is_backup(data_dir) or load_backup(data_dir).has_all_history
-    if is_backup(data_dir) or (verifies and venue.jetstream is None):
+    if venue.jetstream is None and (is_backup(data_dir) or verifies):
         _check_log_files(data_dir)
     if not has_all_history:
         print_notice("the backup lacks old records, so only those since the latest checkpoints are checked")

@@ -6,12 +6,13 @@ from typing import Annotated
 import typer
 
 from ordinal.admin.attribution import build_attribution
-from ordinal.backup import CONFIG_DIR, create_backup, list_changed_files, restore_backup
+from ordinal.backup import CONFIG_DIR, create_backup, list_changed_files, restore_backup, restore_cluster
 from ordinal.cli.admin_target import By, Why
 from ordinal.cli.parameters import Config, Data, PortBase, progress_bars
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.exchange.record_text import time_text
+from ordinal.history.venue_log import name_venue
 
 
 def backup(
@@ -38,20 +39,21 @@ def restore(
     config: Config,
     directory: Annotated[Path, typer.Argument(metavar="BACKUP", help="A directory that `ordinal backup` has written.")],
     data: Data = None,
+    port_base: PortBase = None,
     by: By = None,
     why: Why = "",
 ) -> None:
-    """Restore a backup into a data directory that has no log. Everything after the backup is recorded as lost.
+    """Restore a backup into a data directory or a cluster that has no log. Everything later is recorded as lost.
 
     The next start halts every instrument, cancels every order, resets every session and enters safe mode. No id is
     issued again.
 
     Example: ordinal restore config/demo.toml /backups/monday --why "disk failure"
     """
-    venue, data_dir = load_venue(config), data or default_data_dir(config)
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     attribution = build_attribution(by, why or "restored from a backup")
-    manifest = restore_backup(venue, directory, data_dir, attribution)
-    print(f"{data_dir}: restored up to {time_text(manifest.last_time)}; later records are lost")
+    manifest = (restore_cluster if venue.jetstream else restore_backup)(venue, directory, data_dir, attribution)
+    print(f"{name_venue(venue, data_dir)}: restored up to {time_text(manifest.last_time)}; later records are lost")
     print("The next start halts every instrument, cancels every order and resets every session.")
     print(f"The venue opens in safe mode. Once you have repaired it: ordinal admin {config} leave-safe-mode")
     print(f"To reopen an instrument: ordinal admin {config} instrument resume SYMBOL")

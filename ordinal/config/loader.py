@@ -96,7 +96,7 @@ def load_venue(
     text = parse_toml(file)
     errors = ConfigErrors(file)
     text = add_layout(text, errors)
-    venue = _read_tables(text, errors)
+    venue = _read_tables(text, errors, is_backup)
     if venue is not None and venue.tls is not None and not is_backup:
         _check_tls_files(venue.tls, errors)
     errors.raise_if_any()
@@ -208,7 +208,7 @@ TABLES = (
 _Model = TypeVar("_Model", bound=Table)
 
 
-def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
+def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool) -> Venue | None:
     for key in text:
         if key not in TABLES:
             errors.add(key, f"no such table; allowed: {', '.join(TABLES)}")
@@ -229,7 +229,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     check_projections(projections, errors)
     parsed = {name: _parse_process(name, table, projections, errors) for name, table in processes.items()}
     clustered = venue is not None and venue.engine == JETSTREAM
-    jetstream = _read_jetstream(text.get(JETSTREAM, {}), errors) if clustered else None
+    jetstream = _read_jetstream(text.get(JETSTREAM, {}), errors, is_backup) if clustered else None
     nodes = _read_named(NodeTable, text, "node", errors) if clustered else {}
     if venue is None or durability is None or errors.lines:
         return None
@@ -280,13 +280,13 @@ def apply_venue_defaults(text: Mapping[str, Any]) -> Mapping[str, Any]:
     return {**text, "participant": participants}
 
 
-def _read_jetstream(text: object, errors: ConfigErrors) -> JetStreamTable | None:
+def _read_jetstream(text: object, errors: ConfigErrors, is_backup: bool) -> JetStreamTable | None:
     """Parse `[jetstream]` and make its paths absolute. Only the hosts of the servers need `certificate` and `key`."""
     table = _read_table(JetStreamTable, text, JETSTREAM, errors)
     if table is None:
         return None
     table = structs.replace(table, **_locate_files(table, JETSTREAM, JETSTREAM_FILES, errors))
-    if table.authorities is not None:
+    if table.authorities is not None and not is_backup:
         try:
             ssl.create_default_context(cafile=table.authorities)
         except OSError as error:

@@ -4,10 +4,23 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
-from ordinal.config.process_plan import OBSERVER, OPERATOR, access_table, join_address, nats_password
+from ordinal.config.process_plan import (
+    OBSERVER,
+    OPERATOR,
+    RESTORER,
+    access_table,
+    add_generation,
+    join_address,
+    nats_password,
+)
 from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER
-from ordinal.exchange.streams.jetstream.subjects import SubjectPermissions, Subjects, subject_permissions
+from ordinal.exchange.streams.jetstream.subjects import (
+    SubjectPermissions,
+    Subjects,
+    restore_permissions,
+    subject_permissions,
+)
 
 _ROUTE_USER = "ROUTE"
 """The user as which servers connect to each other. No process can have this name, or derive its password."""
@@ -19,10 +32,13 @@ _LEDGER_METHODS = {"monitor": ("GET",), OPERATOR: ("GET", "POST")}
 
 
 def user_permissions(venue: Venue) -> dict[str, SubjectPermissions]:
-    """Return the permissions of every NATS user, by name: one user per process, OPERATOR and OBSERVER."""
+    """Return the permissions of every NATS user, by name: one user per process, OPERATOR and OBSERVER.
+
+    A generation that begins with a restore also has RESTORER.
+    """
     access = access_table(venue)
     duties = {name: process.services for name, process in venue.processes.items()}
-    return {
+    users = {
         name: subject_permissions(
             venue.name,
             name,
@@ -35,6 +51,9 @@ def user_permissions(venue: Venue) -> dict[str, SubjectPermissions]:
         )
         for name, services in (duties | {OPERATOR: (OPERATOR,), OBSERVER: (OBSERVER,)}).items()
     }
+    if venue.jetstream is not None and venue.jetstream.generation:
+        users[RESTORER] = restore_permissions(venue.name, RESTORER, venue.partitions)
+    return users
 
 
 def format_account(venue: Venue) -> str:
@@ -56,7 +75,7 @@ def format_server_config(venue: Venue, node: str, store_dir: Path) -> str:
     password = nats_password(venue, _ROUTE_USER)
     others = [join_address(it.host, it.route_port) for name, it in venue.server_nodes.items() if name != node]
     cluster: dict[str, object] = {
-        "name": f"ordinal-{venue.name}",
+        "name": add_generation(venue, f"ordinal-{venue.name}"),
         "listen": join_address(host, own.route_port),
         "no_advertise": True,
         # By default, a server keeps routing reads to a host that has failed silently for over a minute.
@@ -92,7 +111,7 @@ def _build_account(venue: Venue, **settings: object) -> dict[str, object]:
         }
         for name, allowed in user_permissions(venue).items()
     ]
-    return {f"ordinal-{venue.name}": {"jetstream": "enabled", "users": users, **settings}}
+    return {add_generation(venue, f"ordinal-{venue.name}"): {"jetstream": "enabled", "users": users, **settings}}
 
 
 def _format_entries(entries: Mapping[str, object]) -> str:

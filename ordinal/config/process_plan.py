@@ -46,6 +46,8 @@ OPERATOR = "operator"
 """The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""
 OBSERVER = "observer"
 """The peer name of read-only tools such as `tail`."""
+RESTORER = "RESTORE"
+"""The NATS user of `ordinal restore`. No process can have this name."""
 
 _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
 """A partition, and the patterns of the streams in it that may be read and written."""
@@ -62,9 +64,15 @@ def default_data_dir(config: Path) -> Path:
         raise UsageError(f"{config}: data directory: {error}, or choose one with --data") from error
 
 
-def nats_store_dir(data_dir: Path) -> Path:
+def add_generation(venue: Venue, name: str) -> str:
+    """Return a name that changes with each restore of a cluster, so that nothing older is used (decision 227)."""
+    generation = 0 if venue.jetstream is None else venue.jetstream.generation
+    return f"{name}-{generation}" if generation else name
+
+
+def nats_store_dir(venue: Venue, data_dir: Path) -> Path:
     """Return the directory in which a node's NATS server stores the logs."""
-    return data_dir / "nats"
+    return data_dir / add_generation(venue, "nats")
 
 
 def run_dir(data_dir: Path) -> Path:
@@ -119,7 +127,8 @@ def nats_password(venue: Venue, user: str) -> str:
     """Derive a NATS user's password from the cluster's secret. A process cannot compute the others' from its own."""
     if (derived := venue.secrets.get(f"{JETSTREAM}/{user}")) is not None:  # a stored deployment lacks the secret
         return derived
-    return hmac.new(venue.secrets[JETSTREAM].encode(), f"{venue.name}/{user}".encode(), "sha256").hexdigest()
+    identity = f"{add_generation(venue, venue.name)}/{user}"
+    return hmac.new(venue.secrets[JETSTREAM].encode(), identity.encode(), "sha256").hexdigest()
 
 
 def join_address(host: str, port: int | None) -> str:
@@ -253,7 +262,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         projections=dict(venue.projections),
         jetstream=_jetstream_address(venue, process, data_dir, access),
         node=process.node,
-        nats_store=str(nats_store_dir(data_dir)) if process.node in venue.server_nodes else None,
+        nats_store=str(nats_store_dir(venue, data_dir)) if process.node in venue.server_nodes else None,
         nodes=_node_entries(venue) if needs_nodes else {},
     )
 
@@ -278,7 +287,9 @@ def _jetstream_address(
     servers = settings.servers or [f"nats://{join_address(node.host, node.nats_port)}" for _, node in own_first]
     password = nats_password(venue, process.name)
     partitions = tuple(row.partition for row in access if row.process == process.name)
-    return JetStreamAddress(venue.name, tuple(servers), password, settings.authorities, settings.replicas, partitions)
+    return JetStreamAddress(
+        venue.name, tuple(servers), password, settings.authorities, settings.replicas, partitions, settings.generation
+    )
 
 
 def _find_own_node(venue: Venue, data_dir: Path) -> str | None:

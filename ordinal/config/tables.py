@@ -76,6 +76,9 @@ class JetStreamTable(Table, frozen=True, kw_only=True):
         Meta(description='the URLs of an external cluster in brackets, such as ["nats://10.0.0.1:4222"]'),
     ] = ()
     replicas: Literal[1, 3, 5] = 3
+    generation: Annotated[
+        int, Meta(ge=0, le=10**15, description="0, or the number that ordinal restore has asked you to set")
+    ] = 0
     authorities: Annotated[_Path, Meta(description=f"{_AUTHORITIES} the NATS servers")] | None = None
     certificate: (
         Annotated[_Path, Meta(description="the path of the NATS server's PEM certificate, relative to this file")]

@@ -68,11 +68,11 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
         default = prepare_data_dir(venue, default_data_dir(venue.file))
         link_data_dir(venue.file)
         return default if node is None else prepare_data_dir(venue, default / node)
+    check_outside_backups(data)
     remedy = "a venue cannot change its engine, so choose another directory"
     if venue.jetstream is None:
         if os.path.exists(data / _MARKER):  # noqa: PTH110 - Path.exists raises for an unreadable directory
             raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
-        check_outside_backups(data)
         if os.path.exists(data / RESTORE_MARKER):  # noqa: PTH110
             raise UsageError(f"--data {data}: its restore was interrupted; repeat ordinal restore")
         return data

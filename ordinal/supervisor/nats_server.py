@@ -80,8 +80,8 @@ def write_server_config(venue: Venue, node: str | None, data_dir: Path) -> Path:
     else:
         _check_certificate(venue)
         make_directory(data_dir)
-        make_directory(nats_store_dir(data_dir))  # the server would not sync the entry of its store
-        write_private_file(path, format_server_config(venue, node, nats_store_dir(data_dir)))
+        make_directory(nats_store_dir(venue, data_dir))  # the server would not sync the entry of its store
+        write_private_file(path, format_server_config(venue, node, nats_store_dir(venue, data_dir)))
     return path
 
 

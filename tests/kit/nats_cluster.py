@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
+import trustme
+
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_admin import build_log_config
@@ -18,6 +20,14 @@ from tests.kit.servers import check_server_allowed
 
 PASSWORD = "secret"
 ADMIN = "admin"
+TLS = '\n[jetstream]\nauthorities = "authority.pem"\ncertificate = "nats.pem"\nkey = "nats.pem"\n'
+
+
+def write_certificates(directory: Path) -> None:
+    """Write the files that a config with TLS names."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(directory / "authority.pem")
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(directory / "nats.pem")
 
 
 def _free_ports(count: int) -> list[int]:

@@ -3,7 +3,6 @@
 The tests take that release from the git history.
 """
 
-import compileall
 import os
 import re
 import shlex
@@ -22,6 +21,7 @@ from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_o
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
 from tests.kit.program import environment, forked_commands, ordinal
+from tests.kit.releases import RELEASE_1_0_0, extract_release
 from tests.kit.running_venue import RunningVenue, call, records, running_venue
 from tests.kit.waiting import wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
@@ -30,7 +30,6 @@ from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
-RELEASE_1_0_0 = "00a2e504d79c65744214fe150d4f9b2d02c81896"
 GUIDE = Guide("docs/venue/upgrade.md")
 BACK_UP, ALL_NODES, ACTIVATE, CHECK, GO_BACK = (
     GUIDE.take(heading)[0]
@@ -56,13 +55,7 @@ WITHDRAWAL = {
 def old_release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Return a directory with the sources and configs of release 1.0.0."""
     directory = tmp_path_factory.mktemp("release")
-    command = ["git", "-C", str(ROOT), "archive", RELEASE_1_0_0, "config", "exchange", "gateway", "ordinal"]
-    archive = subprocess.run(command, capture_output=True, check=False)
-    if archive.returncode:
-        remedy = "run the test in a clone with the whole history (git fetch --unshallow)"
-        pytest.fail(f"git has no release 1.0.0 (commit {RELEASE_1_0_0}); {remedy}: {archive.stderr.decode()}")
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-    compileall.compile_dir(directory, quiet=1)  # once instead of in every process
+    extract_release(RELEASE_1_0_0, directory)
     probe = [sys.executable, "-P", "-c", "from ordinal.exchange.matching import matcher; print(matcher.VERSION)"]
     assert subprocess.check_output(probe, env=environment(directory), text=True) == "11\n"
     with forked_commands(directory):

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 import msgspec
 import zstandard
 
-from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.platform import epochs, venue_time
 from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
-from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, Release, Share
+from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, Release, Share, Skip
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.streams.positional_rule import absorbed_count
 from ordinal.exchange.streams.venue_time import VenueClock
@@ -75,6 +75,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
     `clock` derives venue time from the leaders' timestamps, and `sequencing_time` is that of the last record.
     `placements` locates the records of permanent streams, so that they can be read without the rest of the log.
     `first_fenced` has the sequence number of each fenced writer's first rejected append, by stream and fencing token.
+    `lost_ranges` are the positions that restores have skipped.
     """
 
     partition: str
@@ -85,6 +86,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
     streams: dict[str, StreamFold] = {}
     placements: list[Placement] = []
     first_fenced: dict[str, dict[int, int]] = {}
+    lost_ranges: list[tuple[End, Position]] = []
 
     def apply(self, entry: NatsLogEntry) -> Sequence[ReadRun]:
         """Apply the next entry of the log, and return the records that it appends."""
@@ -101,6 +103,9 @@ class PartitionFold(msgspec.Struct, array_like=True):
         if not count:
             if isinstance(attempt, Append) and attempt.fencing_token < stream.fencing_token:
                 self.first_fenced.setdefault(attempt.stream, {}).setdefault(attempt.fencing_token, entry.sequence)
+            elif isinstance(attempt, Skip) and attempt.stream == epochs.LOSS_STREAM and attempt.position > self.end:
+                self.lost_ranges.append((self.end, Position(attempt.position)))
+                self.end = End(attempt.position)
             return ()
         assert isinstance(attempt, Append)
         if attempt.stream == venue_time.STREAM:

@@ -6,8 +6,9 @@ Its callers block, so the logs are read on a thread with its own event loop and 
 import asyncio
 import threading
 import weakref
+from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -18,10 +19,10 @@ from ordinal.exchange.records.positions import End, Position, Record, StreamPosi
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import LogError, LogNotFoundError, ReadRun, StoredPartition
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold
+from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold, Placement
 from ordinal.exchange.streams.jetstream.log_admin import deleted_log_error, list_created_partitions
 from ordinal.exchange.streams.jetstream.log_info import LogInfo
-from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogMissingError, NatsLogReader
+from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, Floor, LogMissingError, NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -34,40 +35,20 @@ _RETRY_S, _CONNECTING_S = 0.1, 0.002
 _Result = TypeVar("_Result")
 
 
-class JetStreamHistory:
-    """Reads those of `partitions` that have a log, as the NATS user `process`. Use it from one thread at a time."""
+class FoldedHistory(ABC):
+    """Derives the records of `partitions` from their logs, which a subclass reads from the servers or from a backup."""
 
-    def __init__(self, address: JetStreamAddress, process: str, partitions: Iterable[str]) -> None:
-        self._venue = address.venue
-        self._thread = ReaderThread(address, process)
+    def __init__(self, partitions: Iterable[str]) -> None:
         self._cursors = {name: deque[PartitionFold](maxlen=_CURSORS) for name in partitions}
         self._folds: dict[str, PartitionFold] = {}
-        try:
-            self.refresh()
-        except BaseException:
-            self._thread.stop()  # the traceback keeps this object alive
-            raise
 
-    def refresh(self) -> None:
-        """Extend the view to the current ends of the logs. Raises LogNotFoundError or another LogError."""
-        calls = {name: self._thread.submit(name, partial(_capture, self._folds.get(name))) for name in self._cursors}
-        try:
-            found = {name: captured for name, call in calls.items() if (captured := call.result()) is not None}
-        finally:
-            for call in calls.values():
-                call.cancel()
-        if not found:
-            raise LogNotFoundError(f"the NATS cluster has no logs of venue {self._venue}")
-        created = list_created_partitions(found[COMMAND][0]) if COMMAND in found else set()
-        for name in sorted((created | self._folds.keys()) & (calls.keys() - found.keys())):
-            # An indexer may have created the log between the two requests.
-            if (captured := self._thread.submit(name, partial(_capture, None)).result()) is None:
-                raise deleted_log_error(self._venue, name)
-            found[name] = captured
-        self._folds = {name: fold for name, (_, fold) in found.items()}
+    def _set_view(self, folds: dict[str, PartitionFold]) -> None:
+        self._folds = folds
         self.partitions = {
-            name: StoredPartition(EPOCH, fold.end, {stream: state.end for stream, state in fold.streams.items()})
-            for name, fold in self._folds.items()
+            name: StoredPartition(
+                EPOCH, fold.end, {stream: state.end for stream, state in fold.streams.items()}, tuple(fold.lost_ranges)
+            )
+            for name, fold in folds.items()
         }
 
     def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
@@ -102,10 +83,7 @@ class JetStreamHistory:
             return
         cursors = self._cursors[partition]
         fold = next((cursor for cursor in reversed(cursors) if 0 <= first - cursor.end <= _NEAR_RECORDS), None)
-        if (
-            fold is None
-            or fold.sequence < self._thread.submit(partition, NatsLogReader.fetch_floor).result().fold.sequence
-        ):
+        if fold is None or fold.sequence < self._fetch_floor(partition).fold.sequence:
             fold = self._find_fold(partition, lambda fold: fold.end <= first)
         else:
             index = next(index for index, cursor in enumerate(cursors) if cursor is fold)
@@ -123,8 +101,7 @@ class JetStreamHistory:
     def _read_permanent(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
         placements, position = self._folds[partition].placements, Position(0)
         while first < end:
-            read = partial(NatsLogReader.read_permanent, placements=placements, first=position)
-            for run in self._thread.submit(partition, read).result():
+            for run in self._fetch_permanent(partition, placements, position):
                 position = Position(run.position + len(run.payloads))
                 if run.stream == stream:
                     first = max(first, run.first + len(run.payloads))
@@ -144,11 +121,65 @@ class JetStreamHistory:
                 if not runs:
                     break
 
+    @abstractmethod
+    def _fetch_floor(self, partition: str) -> Floor:
+        """Return the current floor."""
+
+    @abstractmethod
+    def _fetch_permanent(self, partition: str, placements: Sequence[Placement], first: Position) -> list[ReadRun]:
+        """Do what `NatsLogReader.read_permanent` does."""
+
+    @abstractmethod
+    def _find_fold(self, partition: str, accepts: Callable[[PartitionFold], bool]) -> PartitionFold:
+        """Do what `NatsLogReader.find_fold` does."""
+
+    @abstractmethod
+    def _read_batches(self, partition: str, sequence: int) -> Iterator[list[NatsLogEntry]]:
+        """Yield the entries after `sequence`, up to the end of the view."""
+
+
+class JetStreamHistory(FoldedHistory):
+    """Reads those of `partitions` that have a log, as the NATS user `process`. Use it from one thread at a time."""
+
+    def __init__(self, address: JetStreamAddress, process: str, partitions: Iterable[str]) -> None:
+        super().__init__(partitions)
+        self._venue = address.venue
+        self._thread = ReaderThread(address, process)
+        try:
+            self.refresh()
+        except BaseException:
+            self._thread.stop()  # the traceback keeps this object alive
+            raise
+
+    def refresh(self) -> None:
+        """Extend the view to the current ends of the logs. Raises LogNotFoundError or another LogError."""
+        calls = {name: self._thread.submit(name, partial(_capture, self._folds.get(name))) for name in self._cursors}
+        try:
+            found = {name: captured for name, call in calls.items() if (captured := call.result()) is not None}
+        finally:
+            for call in calls.values():
+                call.cancel()
+        if not found:
+            raise LogNotFoundError(f"the NATS cluster has no logs of venue {self._venue}")
+        created = list_created_partitions(found[COMMAND][0]) if COMMAND in found else set()
+        for name in sorted((created | self._folds.keys()) & (calls.keys() - found.keys())):
+            # An indexer may have created the log between the two requests.
+            if (captured := self._thread.submit(name, partial(_capture, None)).result()) is None:
+                raise deleted_log_error(self._venue, name)
+            found[name] = captured
+        self._set_view({name: fold for name, (_, fold) in found.items()})
+
+    def _fetch_floor(self, partition: str) -> Floor:
+        return self._thread.submit(partition, NatsLogReader.fetch_floor).result()
+
+    def _fetch_permanent(self, partition: str, placements: Sequence[Placement], first: Position) -> list[ReadRun]:
+        return self._thread.submit(partition, lambda log: log.read_permanent(placements, first)).result()
+
     def _find_fold(self, partition: str, accepts: Callable[[PartitionFold], bool]) -> PartitionFold:
         return self._thread.submit(partition, lambda log: log.find_fold(accepts)).result()
 
     def _read_batches(self, partition: str, sequence: int) -> Iterator[list[NatsLogEntry]]:
-        """Yield the entries after `sequence`, up to the end of the view. A long read fetches one batch ahead."""
+        """Fetch one batch ahead, unless the caller needs only the first."""
         last = self._folds[partition].sequence
         assert sequence < last, "callers read only records that are in the view"
 

@@ -45,7 +45,7 @@ def build_log_config(address: JetStreamAddress, partition: str) -> dict[str, obj
     return {
         "name": subjects.log_name(partition),
         "subjects": [subjects.log(partition)],
-        "metadata": log_metadata(address.venue, partition),
+        "metadata": log_metadata(address, partition),
         "num_replicas": address.replicas,
         "storage": "file",
         "retention": "limits",
@@ -131,6 +131,8 @@ async def prepare_logs(connection: Connection, partitions: Collection[str]) -> N
     found = dict(zip(others, await asyncio.gather(*(_find_log(logs[name]) for name in others)), strict=True))
     if command is None and any(found.values()):
         raise SuspectedLogError(str(deleted_log_error(venue, COMMAND)))
+    if command is None and (generation := connection.address.generation):  # an empty venue would issue ids again
+        raise ConnectionError(f"jetstream.generation = {generation} has no logs yet; run ordinal restore")
     command = command or await _create_log(connection, logs[COMMAND])
     created = list_created_partitions(command)
     for name, info in (found | {COMMAND: command}).items():
@@ -141,7 +143,7 @@ async def prepare_logs(connection: Connection, partitions: Collection[str]) -> N
             raise SuspectedLogError(str(deleted_log_error(venue, name)))
     await asyncio.gather(*(_create_log(connection, logs[name]) for name in others if found[name] is None))
     if not created.issuperset(partitions):
-        await _configure(connection, "UPDATE", logs[COMMAND], add_created_partitions(command, partitions))
+        await configure_log(connection, "UPDATE", logs[COMMAND], add_created_partitions(command, partitions))
 
 
 async def _find_log(log: NatsLogReader) -> LogInfo | None:
@@ -152,11 +154,12 @@ async def _find_log(log: NatsLogReader) -> LogInfo | None:
 
 
 async def _create_log(connection: Connection, log: NatsLogReader) -> LogInfo:
-    await _configure(connection, "CREATE", log, build_log_config(connection.address, log.partition))
+    await configure_log(connection, "CREATE", log, build_log_config(connection.address, log.partition))
     return await log.fetch_info()
 
 
-async def _configure(connection: Connection, action: str, log: NatsLogReader, config: object) -> None:
+async def configure_log(connection: Connection, action: str, log: NatsLogReader, config: object) -> None:
+    """Create or update a log. Raises ConnectionError, to be retried, or LogError."""
     failure = f"cannot {action.lower()} JetStream stream {log.name}"
     try:
         error = await call_api(connection, f"STREAM.{action}.{log.name}", config, _TIMEOUT_S)

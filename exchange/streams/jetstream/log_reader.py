@@ -18,6 +18,7 @@ import zstandard
 from nats.aio.msg import Msg
 
 from ordinal.exchange.records.positions import Position
+from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ReadRun
 from ordinal.exchange.streams.jetstream.connection import Connection, status_of
 from ordinal.exchange.streams.jetstream.fold import (
@@ -28,7 +29,14 @@ from ordinal.exchange.streams.jetstream.fold import (
     place_records,
 )
 from ordinal.exchange.streams.jetstream.log_info import INFO_API, LEASE_S, LogInfo
-from ordinal.exchange.streams.jetstream.messages import FORMAT, Append, NatsLogEntry, decode_attempt
+from ordinal.exchange.streams.jetstream.messages import (
+    FORMAT,
+    ORIGINAL_TIME,
+    RESTORED_FORMAT,
+    Append,
+    NatsLogEntry,
+    decode_attempt,
+)
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -47,6 +55,8 @@ _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
 """A follower applies a message shortly after the leader has announced it."""
 _FLOOR_RETRIES = 20
 _CACHED_SUBJECTS = 4096
+RESTORING = "ordinal.restoring"
+"""The key in a log's metadata that identifies the backup, from the beginning of a restore to its end."""
 log = logger()
 
 
@@ -58,9 +68,10 @@ class NothingFoundError(ConnectionError):
     """The servers that answered have no message at or after a sequence number."""
 
 
-def log_metadata(venue: str, partition: str) -> dict[str, str]:
+def log_metadata(address: JetStreamAddress, partition: str) -> dict[str, str]:
     """Return the metadata that identifies a JetStream stream as the log of a partition."""
-    return {"ordinal.venue": venue, "ordinal.partition": partition, "ordinal.format": FORMAT}
+    log_format = RESTORED_FORMAT if address.generation else FORMAT
+    return {"ordinal.venue": address.venue, "ordinal.partition": partition, "ordinal.format": log_format}
 
 
 class StreamCursor(NamedTuple):
@@ -81,6 +92,10 @@ class Floor(msgspec.Struct, array_like=True, frozen=True):
         if is_permanent_stream(stream):
             return StreamCursor(0, StreamFold())
         return self.tails.get(stream) or cursor_in(self.fold, stream)
+
+    def removed_error(self) -> HistoryRemovedError:
+        """Build the error for a read below the floor."""
+        return HistoryRemovedError(f"{self.fold.partition}: retention has removed the records before {self.fold.end}")
 
 
 def cursor_in(fold: PartitionFold, stream: str) -> StreamCursor:
@@ -121,6 +136,13 @@ class NatsLogReader:
 
     async def fetch_info(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
         """Ask the leader for the log's state. Raises LogError if the JetStream stream is not this partition's log."""
+        info = await self.fetch_info_while_restoring(timeout_s)
+        if RESTORING in info.config["metadata"]:
+            raise ConnectionError(f"the restore of {self.partition} is not complete; if it has stopped, repeat it")
+        return info
+
+    async def fetch_info_while_restoring(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
+        """Do what `fetch_info` does, but also for a log that is only partly restored."""
         try:
             reply = await self._connection.request(f"{INFO_API}.{self.name}", b"", timeout_s)
         except ConnectionError as error:
@@ -132,7 +154,7 @@ class NatsLogReader:
             raise LogMissingError(f"JetStream stream {self.name} does not exist")
         if not info.is_from_leader:
             raise ConnectionError(f"{self.partition} has no reachable leader")
-        for key, expected in log_metadata(self._connection.address.venue, self.partition).items():
+        for key, expected in log_metadata(self._connection.address, self.partition).items():
             if (found := info.config.get("metadata", {}).get(key)) != expected:
                 raise LogError(
                     f"JetStream stream {self.name} is not a log of this venue and release: metadata {key} is "
@@ -156,7 +178,8 @@ class NatsLogReader:
         if attempt is not None and (attempt.partition != self.partition or self.subject_of(attempt.stream) != subject):
             attempt = None
         is_malformed = attempt is None and not is_index and subject != self._floor_subject
-        time = parse_time(headers["Nats-Time-Stamp"])
+        original = headers.get(ORIGINAL_TIME, "") if self._connection.address.generation else ""
+        time = LogTimeNs(int(original)) if original.isdecimal() else parse_time(headers["Nats-Time-Stamp"])
         return NatsLogEntry(int(headers["Nats-Sequence"]), time, len(message.data), attempt, is_index, is_malformed)
 
     async def _get(self, **request: int | str) -> list[Msg]:
@@ -282,7 +305,7 @@ class NatsLogReader:
                     self._report_lacking(server, first)
             return intact
         if not is_permanent and first < (floor := await self._fetch_floor_above(first)).fold.sequence:
-            raise self._removed_error(floor)
+            raise floor.removed_error()
         if len(copies) < self._connection.address.replicas:
             raise ConnectionError(
                 f"{self.partition} cannot be read: message {first} is on none of the servers that answer "
@@ -315,9 +338,6 @@ class NatsLogReader:
                 break
             await asyncio.sleep(_LAG_RETRY_S)
         return self._floor
-
-    def _removed_error(self, floor: Floor) -> HistoryRemovedError:
-        return HistoryRemovedError(f"{self.partition}: retention has removed the records before {floor.fold.end}")
 
     def missing_error(self, first: int, end: int) -> LogError:
         """Build the error for messages from `first` to `end` that retention has not removed."""
@@ -364,7 +384,7 @@ class NatsLogReader:
         """
         floor = await self.fetch_floor()
         if floor.fold.sequence and not accepts(floor.fold):
-            raise self._removed_error(floor)
+            raise floor.removed_error()
         best, low, high = floor.fold, floor.fold.sequence + 1, 0
         found = await self._get(last_by_subj=self._index_subject)
         middle = _sequence_of(found[0]) if found else 0

@@ -8,8 +8,13 @@ import msgspec
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.times import LogTimeNs
 
-FORMAT = "1"
-"""The version of these messages, of the fold and of index entries. Each log's metadata records it."""
+FORMAT, RESTORED_FORMAT = "1", "2"
+"""The version of these messages, of the fold and of index entries. Each log's metadata records it.
+
+Only a restored log has a `Skip`, or messages with an ORIGINAL_TIME, which release 1.1 would misread.
+"""
+ORIGINAL_TIME = "Ordinal-Time"
+"""The header in which a restored message has its first leader's timestamp, in nanoseconds. It replaces the new one."""
 
 _Unsigned = Annotated[int, msgspec.Meta(ge=0)]
 _Payloads = Annotated[list[bytes], msgspec.Meta(min_length=1)]
@@ -61,7 +66,13 @@ class Difference(_Attempt, frozen=True, tag=5):
     position: int
 
 
-Attempt = Append | Claim | Release | Share | Difference
+class Skip(_Attempt, frozen=True, tag=6):
+    """Continues a restored partition at `position`, which leaves a lost range (decision 85)."""
+
+    position: int
+
+
+Attempt = Append | Claim | Release | Share | Difference | Skip
 encode_attempt: Callable[[Attempt], bytes] = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Attempt).decode
 

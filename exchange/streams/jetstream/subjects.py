@@ -148,6 +148,16 @@ def subject_permissions(
     return SubjectPermissions(tuple(sorted(publish)), tuple(sorted(subscribe)))
 
 
+def restore_permissions(venue: str, user: str, partitions: Iterable[str]) -> SubjectPermissions:
+    """Return the permissions that `ordinal restore` needs to create and fill the logs. It cannot remove anything."""
+    subjects = Subjects(venue)
+    publish = {"$JS.API.INFO"}
+    for partition in partitions:
+        log = subjects.log_name(partition)
+        publish |= {subjects.log(partition), *(f"{_STREAM_API}.{it}.{log}" for it in ("INFO", "CREATE", "UPDATE"))}
+    return SubjectPermissions(tuple(sorted(publish)), (f"{subjects.inbox(user)}.>",))
+
+
 def _match_subjects(subjects: Subjects, partition: str, pattern: str) -> list[str]:
     """Return the subjects of the streams that match an access pattern.
 

@@ -23,7 +23,7 @@ from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.supervisor.node import lock_data_dir
 from tests.exchange.streams.local.storage import sealed_log
-from tests.kit.configs import write_cluster, write_demo
+from tests.kit.configs import NO_SERVERS, write_cluster, write_demo
 from tests.kit.local_streams import client, publish, sequencer, tape_of
 from tests.kit.logs import write_derived_log
 from tests.kit.operations import USER
@@ -216,10 +216,11 @@ def test_restore_checks_the_config_and_the_clock(
     assert "venue.toml has changed since the backup; the earlier one is in backup/config\n" in ordinal(*RESTORE)[1]
 
 
-@pytest.mark.parametrize("command", ["backup", "restore"])
-def test_cluster_needs_the_nats_tools(tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str) -> None:
-    assert run_command([command, str(write_cluster(tmp_path)), str(tmp_path / "backup")]) == 2
-    assert capsys.readouterr().err.endswith("use the NATS tools (docs/venue/backup.md, Back up a cluster)\n")
+def test_cluster_without_servers_leaves_no_backup(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    config = write_cluster(tmp_path, *NO_SERVERS, append='[jetstream]\nservers = ["nats://127.0.0.1:1"]\n')
+    assert run_command(["backup", str(config), str(tmp_path / "backup")]) == 3
+    assert "no NATS server is reachable" in capsys.readouterr().err
+    assert not (tmp_path / "backup").exists()
 
 
 @pytest.mark.parametrize("history", [ARCHIVE, REMOVE])

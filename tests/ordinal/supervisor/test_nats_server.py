@@ -20,11 +20,9 @@ from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.supervisor import nats_server
 from ordinal.supervisor.nats_server import find_server, write_server_config
 from tests.kit.configs import EXTERNAL_SERVERS, NO_SERVERS, write_cluster
-from tests.kit.nats_cluster import running_server
+from tests.kit.nats_cluster import TLS, running_server, write_certificates
 from tests.kit.ports import CLUSTER_PORT_OFFSETS, free_port_base
 from tests.kit.waiting import DEADLINE_S
-
-TLS = '\n[jetstream]\nauthorities = "authority.pem"\ncertificate = "nats.pem"\nkey = "nats.pem"\n'
 
 
 def put_on_path(directory: Path, version: str, monkeypatch: pytest.MonkeyPatch) -> Path:
@@ -73,9 +71,7 @@ def test_a_missing_certificate_is_a_config_error(tmp_path: Path) -> None:
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Venue]:
     """Run the servers of n1 and n2."""
-    directory, authority = tmp_path_factory.mktemp("servers"), trustme.CA()
-    authority.cert_pem.write_to_path(directory / "authority.pem")
-    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(directory / "nats.pem")
+    write_certificates(directory := tmp_path_factory.mktemp("servers"))
     venue = load_venue(write_cluster(directory, append=TLS), free_port_base(CLUSTER_PORT_OFFSETS))
     with ExitStack() as servers:
         for node in ("n1", "n2"):

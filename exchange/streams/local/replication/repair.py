@@ -12,7 +12,9 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Protocol
 
+from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import split_blocks
@@ -22,7 +24,6 @@ from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
 from ordinal.exchange.streams.local.storage.log_reader import load_log, log_directory
 from ordinal.exchange.streams.local.storage.log_table import (
-    LoggedPartition,
     LogState,
     is_same_venue,
     latest,
@@ -208,7 +209,14 @@ class AcceptedLoss:
         return self.at // SECOND_NS
 
 
-def first_unused_id(now: UtcNs, survivors: Iterable[LoggedPartition] = ()) -> int:
+class Survivor(Protocol):
+    """The end of a partition that has survived a loss, and the time of its last record."""
+
+    end: End
+    sequencing_time: LogTimeNs
+
+
+def first_unused_id(now: UtcNs, survivors: Iterable[Survivor] = ()) -> int:
     """Return a position or transaction id above all that a lost log has used by `now`.
 
     It is the time in microseconds, since no partition sustains a million records a second. JavaScript represents it

@@ -6,6 +6,8 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.log_admin import prepare_logs
+from tests.exchange.streams.jetstream.logs import PARTITIONS, Venue
 from tests.kit.nats_cluster import NatsCluster
 
 
@@ -20,3 +22,9 @@ async def admin(one_server: NatsCluster) -> AsyncIterator[Connection]:
     """A connection to a venue that has no logs yet."""
     async with one_server.connection(secrets.token_hex(4)) as connection:
         yield connection
+
+
+@pytest.fixture
+async def venue(admin: Connection) -> Venue:
+    await prepare_logs(admin, PARTITIONS)
+    return Venue(admin)

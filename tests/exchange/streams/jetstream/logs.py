@@ -2,10 +2,13 @@
 
 import asyncio
 import random
+import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.checkpoints import Checkpoint
 from ordinal.exchange.records.positions import Record, StreamPosition
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import retry_until_connected
@@ -13,10 +16,17 @@ from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, encode_attempt
+from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, encode_attempt
+from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
+from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.retention import REMOVE, Retention
 from ordinal.times import LogTimeNs
 from tests.kit.nats_cluster import ADMIN
+
+PARTITIONS = ("command", "state", "session", "sym-1", "user-1")
+CHECKPOINTS, SNAPSHOTS = "checkpoints/matcher/sym-1/a", "matcher/sym-1/a"
+HOUR_NS = 3600 * 10**9
 
 
 class LogWriter:
@@ -63,9 +73,7 @@ class LogWriter:
             for stream in choose.choices(streams, k=8):
                 state = self.fold.streams.get(stream, StreamFold())
                 first = StreamPosition(max(0, state.end + choose.choice((0, 0, 0, -1, 1))))
-                runs = [
-                    (LogTimeNs(time), [choose.randbytes(6) for _ in range(choose.randint(1, 3))]) for time in (1, 2)
-                ]
+                runs = [(LogTimeNs(at), [choose.randbytes(6) for _ in range(choose.randint(1, 3))]) for at in (1, 2)]
                 attempts.append(Append(partition, stream, first, state.fencing_token, None, runs))
                 if choose.random() < 0.1:
                     attempts.append(Claim(partition, stream, state.fencing_token + 1, "writer", "1"))
@@ -78,6 +86,48 @@ class LogWriter:
     def of(self, stream: str) -> list[Record]:
         """Return the records of one stream."""
         return [record for record in self.records if record.stream == stream]
+
+
+class Venue:
+    """Logs, with a writer and a tailer for each."""
+
+    def __init__(self, admin: Connection) -> None:
+        self.admin = admin
+        self.writers = {name: LogWriter(admin, name) for name in PARTITIONS}
+        self.tailers = {name: LogTailer(admin, name, self, 60) for name in PARTITIONS}
+
+    def on_entry(self, entry: NatsLogEntry, runs: object) -> None: ...
+
+    def on_batch_end(self) -> None: ...
+
+    async def retain(self, checkpoints: tuple[str, ...] = (), after_ns: int = HOUR_NS, passes: int = 2) -> None:
+        """Apply a `history_s` of one hour, as of `after_ns` from now."""
+        for tailer in self.tailers.values():
+            await tailer.sync()
+        retainer = NatsRetainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints))
+        for _ in range(passes):
+            await retainer.apply(time.time_ns() + after_ns)
+
+    async def write_blocks(self, partition: str, stream: str, blocks: int, size: int = 10) -> None:
+        """Write `blocks` messages of `size` records, each followed by an index entry."""
+        writer = self.writers[partition]
+        for _ in range(blocks):
+            end = writer.fold.end_of(stream)
+            await writer.append(stream, (b"%d" % position for position in range(end, end + size)))
+            await writer.index()
+
+    async def checkpoint(self, input_end: int, snapshot: int) -> None:
+        record = Checkpoint("matcher", "sym-1", "a", "1", "", input_end, [], snapshot, snapshot, 1, b"")
+        await self.writers["command"].append(CHECKPOINTS, [encode(record)])
+        await self.writers["command"].index()
+
+    async def floors(self) -> dict[str, int]:
+        """Return the first position of each partition from which anything is removed."""
+        ends = {name: (await writer.log.fetch_floor()).fold.end for name, writer in self.writers.items()}
+        return {name: end for name, end in ends.items() if end}
+
+    async def count_messages(self, partition: str) -> int:
+        return (await self.writers[partition].log.fetch_info()).state.messages
 
 
 @asynccontextmanager

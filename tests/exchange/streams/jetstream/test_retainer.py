@@ -6,77 +6,26 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import SETTLED, HistoryRemovedError, LogError
-from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
-from ordinal.exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
-from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
+from ordinal.exchange.streams.jetstream.messages import Append, Claim
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber
-from ordinal.exchange.streams.jetstream.tailer import LogTailer
-from ordinal.exchange.streams.retention import REMOVE, Retention
 from ordinal.exchange.telemetry.status import LogDamage
 from ordinal.times import LogTimeNs
-from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
+from tests.exchange.streams.jetstream.logs import (
+    CHECKPOINTS,
+    HOUR_NS,
+    PARTITIONS,
+    SNAPSHOTS,
+    Venue,
+    reading_client,
+)
 from tests.kit.local_streams import Recorder
 from tests.kit.nats_cluster import ADMIN
 
 pytestmark = pytest.mark.long
-
-PARTITIONS = ("command", "state", "session", "sym-1", "user-1")
-CHECKPOINTS, SNAPSHOTS = "checkpoints/matcher/sym-1/a", "matcher/sym-1/a"
-HOUR_NS = 3600 * 10**9
-
-
-class Venue:
-    """Logs, with a writer and a tailer for each."""
-
-    def __init__(self, admin: Connection) -> None:
-        self.admin = admin
-        self.writers = {name: LogWriter(admin, name) for name in PARTITIONS}
-        self.tailers = {name: LogTailer(admin, name, self, 60) for name in PARTITIONS}
-
-    def on_entry(self, entry: NatsLogEntry, runs: object) -> None: ...
-
-    def on_batch_end(self) -> None: ...
-
-    async def retain(self, checkpoints: tuple[str, ...] = (), after_ns: int = HOUR_NS, passes: int = 2) -> None:
-        """Apply a `history_s` of one hour, as of `after_ns` from now."""
-        for tailer in self.tailers.values():
-            await tailer.sync()
-        retainer = NatsRetainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints))
-        for _ in range(passes):
-            await retainer.apply(time.time_ns() + after_ns)
-
-    async def write_blocks(self, partition: str, stream: str, blocks: int, size: int = 10) -> None:
-        """Write `blocks` messages of `size` records, each followed by an index entry."""
-        writer = self.writers[partition]
-        for _ in range(blocks):
-            end = writer.fold.end_of(stream)
-            await writer.append(stream, (b"%d" % position for position in range(end, end + size)))
-            await writer.index()
-
-    async def checkpoint(self, input_end: int, snapshot: int) -> None:
-        record = Checkpoint("matcher", "sym-1", "a", "1", "", input_end, [], snapshot, snapshot, 1, b"")
-        await self.writers["command"].append(CHECKPOINTS, [encode(record)])
-        await self.writers["command"].index()
-
-    async def floors(self) -> dict[str, int]:
-        """Return the first position of each partition from which anything is removed."""
-        ends = {name: (await writer.log.fetch_floor()).fold.end for name, writer in self.writers.items()}
-        return {name: end for name, end in ends.items() if end}
-
-    async def count_messages(self, partition: str) -> int:
-        return (await self.writers[partition].log.fetch_info()).state.messages
-
-
-@pytest.fixture
-async def venue(admin: Connection) -> Venue:
-    await prepare_logs(admin, PARTITIONS)
-    return Venue(admin)
 
 
 async def test_records_stay_until_they_are_old_and_the_floor_precedes_the_purge(venue: Venue) -> None:

@@ -1,0 +1,129 @@
+"""Saves a cluster's logs in a backup, and restores them with the records of their loss (decision 227).
+
+This module loads the NATS client, so import it only for a cluster.
+"""
+
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+
+from ordinal.exchange.hosting.engine import SAVED_LOGS
+from ordinal.exchange.hosting.local_storage import NotApplicableError, create_file
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind
+from ordinal.exchange.records.platform import epochs
+from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.records.trading import plans
+from ordinal.exchange.records.trading.reference_data import SafeModeSet
+from ordinal.exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.cut import Writers
+from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
+from ordinal.exchange.streams.jetstream.log_transfer import LogRestorer, LogSaver, LogsExistError
+from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Skip
+from ordinal.exchange.streams.jetstream.saved_log import SUFFIX, open_saved_logs
+from ordinal.exchange.streams.local.replication.repair import first_unused_id
+from ordinal.times import LogTimeNs
+
+_WAIT_S = 30.0
+"""How long a request is repeated. It outlasts a leader election."""
+
+
+@asynccontextmanager
+async def _connect(address: JetStreamAddress, user: str) -> AsyncIterator[Connection]:
+    connection = Connection(address, user)
+    connection.start()
+    try:
+        yield connection
+    finally:
+        await connection.close()
+
+
+async def list_partitions(address: JetStreamAddress, user: str) -> set[str]:
+    """Return the partitions that a cluster has. Raises LogNotFoundError or another LogError."""
+    async with _connect(address, user) as connection:
+        return await LogSaver(connection, [COMMAND], _WAIT_S).list_partitions()
+
+
+async def save_logs(
+    address: JetStreamAddress,
+    user: str,
+    backup: Path,
+    is_operator: Callable[[str, str], bool],
+    find_input: Callable[[str, str], str | None],
+) -> None:
+    """Write the logs of the address's partitions into a backup. No record is saved without its cause.
+
+    The functions are those of `Writers`. Raises LogError or OSError.
+    """
+    (backup / SAVED_LOGS).mkdir(mode=0o700)
+    with ExitStack() as stack:
+        paths = {name: backup / SAVED_LOGS / f"{name}{SUFFIX}" for name in address.partitions}
+        files = {name: stack.enter_context(create_file(path)) for name, path in paths.items()}
+        async with _connect(address, user) as connection:
+            await LogSaver(connection, files, _WAIT_S).save(files, Writers(is_operator, find_input))
+
+
+def verify_saved_logs(backup: Path) -> tuple[LogTimeNs, bool]:
+    """Check every message. Return the time of the last record, and whether retention has removed nothing.
+
+    Raises LogError or OSError.
+    """
+    logs = open_saved_logs(backup / SAVED_LOGS).values()
+    if not logs:
+        raise LogError(f"{backup / SAVED_LOGS}: has no log")
+    last_time = max(log.fold_to_end(trusts_index=False).sequencing_time for log in logs)
+    return last_time, not any(log.floor.fold.sequence for log in logs)
+
+
+async def restore_logs(
+    address: JetStreamAddress,
+    user: str,
+    backup: Path,
+    backup_id: str,
+    loss: epochs.LossAccepted,
+    now: LogTimeNs,
+    record_bytes: int,
+) -> None:
+    """Create the logs of the address's partitions from a backup, and record the loss of everything after it.
+
+    Raises NotApplicableError if the cluster has logs that an interrupted restore of this backup has not left, and
+    otherwise LogError or OSError.
+    """
+    saved = open_saved_logs(backup / SAVED_LOGS)
+    folds = {
+        name: saved[name].fold_to_end(trusts_index=True) if name in saved else PartitionFold(name)
+        for name in address.partitions
+    }
+    async with _connect(address, user) as connection:
+        restorer = LogRestorer(connection, folds, _WAIT_S)
+        try:
+            began = await restorer.begin(backup_id, now, record_bytes)
+        except LogsExistError as error:
+            raise NotApplicableError(str(error)) from error
+        await restorer.fill(saved, _record_loss(folds, loss, began))
+        await restorer.finish()
+
+
+def _record_loss(
+    folds: Mapping[str, PartitionFold], loss: epochs.LossAccepted, at: LogTimeNs
+) -> dict[str, list[Attempt]]:
+    """Return what follows each saved log: what a sequencer appends after a loss (decision 85), and safe mode."""
+    next_id = first_unused_id(at, folds.values())
+    added: dict[str, list[Attempt]] = {name: [] for name in folds}
+
+    def append(partition: str, stream: str, *records: Payload) -> None:
+        state, runs = folds[partition].streams.get(stream, StreamFold()), [(at, [*map(encode, records)])]
+        added[partition].append(Append(partition, stream, StreamPosition(state.end), state.fencing_token, None, runs))
+
+    append(COMMAND, epochs.STREAM, loss)
+    # Not a request in a data directory, as on one host: any node may be the first to start.
+    append(COMMAND, plans.STREAM, SafeModeSet(True, loss.who, loss.why), plans.PlanCommitted(1))
+    for name, fold in folds.items():
+        if is_symbol := PartitionKind.of(name) is PartitionKind.SYMBOL:
+            added[name].append(Skip(name, epochs.LOSS_STREAM, next_id))
+        if is_symbol or name == CLEARING:
+            lost = epochs.RecordsLost(loss.who, loss.why, fold.end, fold.sequencing_time, next_id)
+            append(name, epochs.LOSS_STREAM, lost)
+    return added

@@ -1,0 +1,250 @@
+"""Copies a cluster's logs to the files of a backup, and from there into an empty cluster (decision 227).
+
+A restore marks each log in its metadata until all are complete, and no process reads a marked log. Every message names
+the sequence number that it must follow, so a restore that is repeated continues where the log ends.
+"""
+
+import asyncio
+import copy
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import chain, takewhile
+from typing import BinaryIO, TypeVar
+
+from ordinal.api.tasks import start_awaited
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.streams.api import LogError, LogNotFoundError
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
+from ordinal.exchange.streams.jetstream.fold import StreamFold
+from ordinal.exchange.streams.jetstream.log_admin import (
+    SuspectedLogError,
+    add_created_partitions,
+    build_log_config,
+    check_server,
+    configure_log,
+    list_created_partitions,
+)
+from ordinal.exchange.streams.jetstream.log_info import LogInfo, decode_api_error
+from ordinal.exchange.streams.jetstream.log_reader import RESTORING, Floor, LogMissingError, NatsLogReader, log_metadata
+from ordinal.exchange.streams.jetstream.messages import ORIGINAL_TIME, Attempt, NatsLogEntry, encode_attempt
+from ordinal.exchange.streams.jetstream.saved_log import MessageKind, SavedLog, SavedLogWriter, SavedMessage
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import LogTimeNs
+
+_RETRY_S, _CUT_S, _PUBLISH_TIMEOUT_S = 0.1, 30.0, 10.0
+_WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 4 * 1024 * 1024
+"""A restore waits for the acknowledgement of the message that reaches either amount."""
+_Result = TypeVar("_Result")
+
+
+class LogsExistError(LogError):
+    """The cluster has logs that a restore must not change."""
+
+
+class _Transfer:
+    """Repeats each request for up to `wait_s`, which must outlast a leader election."""
+
+    def __init__(self, connection: Connection, partitions: Iterable[str], wait_s: float) -> None:
+        self._connection = connection
+        self._logs = {name: NatsLogReader(connection, name) for name in partitions}
+        self._wait_s = wait_s
+
+    async def _retry(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Return the result of a request. Raises LogError, which is `retryable` if the cluster is unavailable."""
+        connection, loop = self._connection, asyncio.get_running_loop()
+        deadline = loop.time() + self._wait_s
+        while not connection.failed.done():
+            try:
+                return await request()
+            except (ConnectionError, SuspectedLogError) as error:
+                if (connection.is_cluster_unreachable and not connection.generation) or loop.time() > deadline:
+                    raise LogError(connection.reason or reason_of(error), retryable=True) from None
+            await asyncio.sleep(_RETRY_S)
+        raise LogError(str(connection.failed.exception()))
+
+    async def _for_each_log(self, work: Callable[[NatsLogReader], Awaitable[_Result]]) -> dict[str, _Result]:
+        """Work on all logs concurrently. The first error ends the rest."""
+        tasks = [start_awaited(work(log)) for log in self._logs.values()]
+        try:
+            return dict(zip(self._logs, await asyncio.gather(*tasks), strict=True))
+        finally:
+            for task in tasks:
+                task.cancel()
+
+
+class LogSaver(_Transfer):
+    """Saves the logs of a running or stopped venue. It only reads, and needs only a quorum of the servers."""
+
+    async def list_partitions(self) -> set[str]:
+        """Return the partitions that have logs. Raises LogNotFoundError or another LogError."""
+
+        async def fetch_info() -> LogInfo:
+            try:
+                return await self._logs[COMMAND].fetch_info()
+            except LogMissingError:
+                raise LogNotFoundError(f"the NATS cluster has no logs of venue {venue}") from None
+
+        venue = self._connection.address.venue
+        return list_created_partitions(await self._retry(fetch_info))
+
+    async def save(self, files: Mapping[str, BinaryIO], writers: Writers) -> None:
+        """Write each partition's log to its file, up to a consistent cut. Raises LogError or OSError."""
+        # The floors come first, so that the cut includes the checkpoints and journal records that allowed them.
+        floors = await self._for_each_log(lambda log: self._retry(log.fetch_floor))
+        ends = await self._find_cut(writers)
+        # Concurrently, so that retention does not overtake a log that waits for its turn.
+        await self._for_each_log(
+            lambda log: self._save_log(log, floors[log.partition], ends[log.partition], files[log.partition])
+        )
+
+    async def _find_cut(self, writers: Writers) -> dict[str, int]:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + _CUT_S
+        while True:
+            readings = [await self._for_each_log(self._fetch_end) for _ in range(READINGS)]
+            stored = await self._for_each_log(partial(self._fetch_between, readings[0], readings[-1]))
+            crossing = find_crossing(readings, chain.from_iterable(stored.values()), writers)
+            if not crossing:
+                return select_ends(readings)
+            if loop.time() > deadline:
+                remedy = "try again on one of the nodes, or while the venue is quiet or stopped"
+                raise LogError(f"no consistent cut in {_CUT_S:g} s, because {crossing} is too busy; {remedy}")
+
+    async def _fetch_end(self, log: NatsLogReader) -> int:
+        async def fetch() -> int:
+            info = await log.fetch_info()
+            log.check_current(info)
+            return info.state.last_seq
+
+        return await self._retry(fetch)
+
+    async def _fetch_between(
+        self, before: Mapping[str, int], after: Mapping[str, int], log: NatsLogReader
+    ) -> list[NatsLogEntry]:
+        entries: list[NatsLogEntry] = []
+        first, last = before[log.partition], after[log.partition]
+        while first + len(entries) < last:
+            entries += await self._retry(partial(log.fetch_next, first + len(entries), last))
+        return entries
+
+    async def _save_log(self, log: NatsLogReader, floor: Floor, last: int, file: BinaryIO) -> None:
+        spared = [entry for stream in floor.fold.streams for entry in await self._fetch_spared(log, floor, stream)]
+        writer = SavedLogWriter(file, floor, sorted(spared, key=lambda entry: entry.sequence))
+        sequence = floor.fold.sequence
+        while sequence < last:
+            for entry in await self._retry(partial(log.fetch_next, sequence, last)):
+                writer.add(entry)
+                sequence = entry.sequence
+
+    async def _fetch_spared(self, log: NatsLogReader, floor: Floor, stream: str) -> list[NatsLogEntry]:
+        """Return the attempts on a stream that retention keeps below the floor.
+
+        A read of one subject cannot see that a message is missing, so the attempts must lead to the floor's state.
+        """
+        cursor, spared = floor.cursor_of(stream), []
+        sequence, state = cursor.sequence, copy.copy(cursor.state)
+        while state != floor.fold.streams.get(stream, StreamFold()):
+            fetched = await self._retry(partial(log.fetch_merged, sequence + 1, log.subject_of(stream)))
+            entries = list(takewhile(lambda entry: entry.sequence <= floor.fold.sequence, fetched))
+            if not entries:
+                raise LogError(
+                    f"{log.partition} {stream}: records were removed during the backup or are lost; try again"
+                )
+            for entry in entries:
+                if entry.attempt is not None:
+                    state.apply(entry.attempt)
+                    spared.append(entry)
+            sequence = entries[-1].sequence
+        return spared
+
+
+class LogRestorer(_Transfer):
+    """Creates and fills the logs of a generation. Creating a log needs as many running servers as it has replicas."""
+
+    async def begin(self, backup_id: str, now: LogTimeNs, record_bytes: int) -> LogTimeNs:
+        """Mark the restore of a backup as begun, unless it has begun before. Return the time at which it began.
+
+        Raises LogsExistError if the cluster has any other logs of this generation, and otherwise LogError.
+        """
+        await self._retry(partial(check_server, self._connection, record_bytes))
+        found = await self._for_each_log(lambda log: self._retry(partial(_find_log, log)))
+        if not any(found.values()):
+            await self._create(self._logs[COMMAND], f"{backup_id} {now}")
+            found[COMMAND] = await self._retry(self._logs[COMMAND].fetch_info_while_restoring)
+        command = found[COMMAND]
+        mark: str = "" if command is None else command.config["metadata"].get(RESTORING, "")
+        if not mark.startswith(f"{backup_id} "):
+            raise LogsExistError("has a partial restore of another backup" if mark else "already has logs")
+        for name, info in found.items():
+            if info is None:
+                await self._create(self._logs[name], mark)
+        return LogTimeNs(int(mark.removeprefix(f"{backup_id} ")))
+
+    async def _create(self, log: NatsLogReader, mark: str) -> None:
+        config = build_log_config(self._connection.address, log.partition)
+        metadata = log_metadata(self._connection.address, log.partition) | {RESTORING: mark}
+        # A process that received the messages live would not notice the mark.
+        marked = config | {"metadata": metadata, "republish": None}
+        await self._retry(partial(configure_log, self._connection, "CREATE", log, marked))
+
+    async def fill(self, saved: Mapping[str, SavedLog], added: Mapping[str, Sequence[Attempt]]) -> None:
+        """Store each partition's saved log, if it has one, and then the `added` attempts. Raises LogError, OSError."""
+        await self._for_each_log(lambda log: self._fill(log, saved.get(log.partition), added[log.partition]))
+
+    async def _fill(self, log: NatsLogReader, saved: SavedLog | None, added: Sequence[Attempt]) -> None:
+        length = 0 if saved is None else saved.length
+        following = [
+            SavedMessage(sequence, LogTimeNs(0), MessageKind.ATTEMPT, encode_attempt(attempt))
+            for sequence, attempt in enumerate(added, length + 1)
+        ]
+
+        async def store_next() -> bool:
+            end = (await log.fetch_info_while_restoring()).state.last_seq
+            batches = saved.read_batches(end) if saved is not None and end < length else [following[end - length :]]
+            return await self._store_window(log, chain.from_iterable(batches))
+
+        while await self._retry(store_next):
+            pass
+
+    async def _store_window(self, log: NatsLogReader, messages: Iterable[SavedMessage]) -> bool:
+        """Store the first of `messages`, and return whether there were any. Raises ConnectionError."""
+        window: list[tuple[str, bytes, dict[str, str]]] = []
+        size = 0
+        for message in messages:
+            headers = {"Nats-Expected-Last-Sequence": str(message.sequence - 1)}
+            if message.time:
+                headers[ORIGINAL_TIME] = str(message.time)
+            window.append((self._find_subject(log, message), message.data, headers))
+            size += len(message.data)
+            if len(window) >= _WINDOW_MESSAGES or size >= _WINDOW_BYTES:
+                break
+        if not window:
+            return False
+        for subject, data, headers in window[:-1]:
+            self._connection.publish(subject, data, headers=headers)
+        subject, data, headers = window[-1]
+        if error := decode_api_error(await self._connection.request(subject, data, _PUBLISH_TIMEOUT_S, headers)):
+            raise ConnectionError(f"cannot write to JetStream stream {log.name}: {error.description}")
+        return True
+
+    def _find_subject(self, log: NatsLogReader, message: SavedMessage) -> str:
+        subjects = self._connection.subjects
+        if (attempt := message.parse().attempt) is not None:
+            return log.subject_of(attempt.stream)
+        return subjects.floor(log.partition) if message.kind == MessageKind.FLOOR else subjects.index(log.partition)
+
+    async def finish(self) -> None:
+        """Remove the marks. That of the command partition is last, because a repeated restore looks for it."""
+        for name in sorted(self._logs, key=lambda name: name == COMMAND):
+            config = build_log_config(self._connection.address, name)
+            if name == COMMAND:
+                config = add_created_partitions(LogInfo(config), self._logs)
+            await self._retry(partial(configure_log, self._connection, "UPDATE", self._logs[name], config))
+
+
+async def _find_log(log: NatsLogReader) -> LogInfo | None:
+    try:
+        return await log.fetch_info_while_restoring()
+    except LogMissingError:
+        return None

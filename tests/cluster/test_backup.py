@@ -1,0 +1,120 @@
+"""A cluster with TLS is backed up while it trades and lacks a server. It is restored on its old data, and trades."""
+
+import asyncio
+import os
+import re
+import secrets
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.kit.configs import DISTANT_DAY_END, write_cluster
+from tests.kit.fix_client import FixClient, values
+from tests.kit.nats_cluster import TLS, write_certificates
+from tests.kit.operations import administer, edit_config
+from tests.kit.program import ordinal
+from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, extract_release
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import wait_until
+
+pytestmark = pytest.mark.long
+
+FIRST_RESTORED_ID = 10**15
+
+
+def run(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
+    done = venue.run(*arguments, "--port-base", str(venue.port_base))
+    return done.returncode, done.stdout + done.stderr
+
+
+def restore(venue: RunningVenue, backup: Path) -> None:
+    """Restore a backup once the servers of a starting cluster are up. Its nodes wait for that, and then open."""
+    code, output = wait_until(lambda: run(venue, "restore", str(backup)), lambda result: result[0] != 3)
+    assert code == 0, output
+    venue.wait_for_banner()
+
+
+async def trade(seller: FixClient, buyer: FixClient) -> str:
+    """Trade one ALFA, and return the seller's fill."""
+    await seller.order(secrets.token_hex(8), "sell 1 ALFA 10.00")
+    await buyer.order(secrets.token_hex(8), "buy 1 ALFA 10.00")
+    await buyer.until("|150=F|")
+    return (await seller.until("|150=F|"))[-1]
+
+
+async def back_up_while_trading(venue: RunningVenue, backup: Path) -> FixClient:
+    acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
+    await acme.order("resting", "sell 5 ALFA 11.00")
+    await trade(acme, bolt)
+    os.kill(int(re.findall(r"NATS server pid (\d+)", venue.printed)[-1]), signal.SIGTERM)
+    backing_up = asyncio.create_task(asyncio.to_thread(run, venue, "backup", str(backup)))
+    while not backing_up.done():
+        await trade(acme, bolt)
+        await asyncio.sleep(0.02)
+    assert (backing_up.result()[0], "audit: no difference in" in backing_up.result()[1]) == (0, True), backing_up
+    await trade(acme, bolt)
+    return acme
+
+
+async def trade_after_restore(venue: RunningVenue, before: FixClient) -> None:
+    acme = await FixClient.connect(venue.order_entry_port, before.comp_id, before.number)
+    await acme.log_on()
+    logon, news = await acme.frames(2)
+    assert (values([logon], 34), values([logon], 141), values([news], 148)) == (["1"], ["Y"], ["DATA_LOST"])
+    acme.number = 1
+    await acme.log_on("98=0|108=30|141=Y|554=demo|")
+    assert values((await acme.until("|58=DATA_LOST: "))[-1:], 11) == ["resting"]
+    await acme.order("early", "sell 1 ALFA 10.00")
+    assert "|58=SAFE_MODE: " in (await acme.until("|11=early|"))[-1]
+    administer(venue, "leave-safe-mode")
+    await acme.order("halted", "sell 1 ALFA 10.00")
+    assert "HALTED" in (await acme.until("|11=halted|"))[-1]
+    administer(venue, "instrument", "resume", "ALFA")
+    fill = await trade(acme, await venue.logged_on("BOLT-1"))
+    assert min(int(text.split("-")[2]) for tag in (37, 17, 527) for text in values([fill], tag)) > FIRST_RESTORED_ID
+
+
+def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path) -> None:
+    write_certificates(tmp_path)
+    config, data, backup = write_cluster(tmp_path, DISTANT_DAY_END, append=TLS), tmp_path / "data", tmp_path / "backup"
+    with running_venue(data, config) as venue:
+        acme = asyncio.run(back_up_while_trading(venue, backup))
+        code, refusal = run(venue, "restore", str(backup))
+        assert (code, "jetstream.generation: 0 is not above that of the backup" in refusal) == (2, True), refusal
+        edit_config(config, append="generation = 7\n")
+        code, refusal = run(venue, "restore", str(backup))
+        assert (code, "rejected this process" in refusal) == (1, True), refusal
+    audit = ordinal("audit", str(backup))
+    assert audit.returncode == 0, audit.stderr
+    (tmp_path / "digests").write_text(audit.stdout)
+
+    with RunningVenue(data, config) as venue:
+        restore(venue, backup)
+        asyncio.run(trade_after_restore(venue, acme))
+        venue.wait_until_healthy()
+        code, refusal = run(venue, "restore", str(backup))
+        assert (code, "jetstream.generation: 7 already has logs" in refusal) == (2, True), refusal
+        code, output = run(venue, "audit", "--verify", str(tmp_path / "digests"))
+        assert code == 0, output
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("commit", [RELEASE_1_0_0, RELEASE_1_1_0], ids=["1.0", "1.1"])
+def test_cluster_of_an_earlier_release_is_restored_for_this_one(tmp_path: Path, commit: str) -> None:
+    (old := tmp_path / "release").mkdir()
+    extract_release(commit, old)
+    config, data, backup = old / "config/cluster.toml", tmp_path / "data", tmp_path / "backup"
+    edit_config(config, DISTANT_DAY_END)
+    with running_venue(data, config, old) as venue:
+        acme = asyncio.run(back_up_while_trading(venue, backup))
+    edit_config(config, append="\n[jetstream]\ngeneration = 1\n")
+    refused = ordinal("run-cluster", str(config), "--data", str(data), sources=old)
+    assert (refused.returncode, "jetstream.generation" in refused.stderr) == (2, True), refused.stderr
+    with RunningVenue(data, config) as venue:
+        restore(venue, backup)
+        assert run(venue, "process", "operator")[0] == 0
+        asyncio.run(trade_after_restore(venue, acme))
+        venue.wait_until_healthy()
+        code, output = run(venue, "audit")
+        assert code == 0, output

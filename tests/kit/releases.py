@@ -1,0 +1,23 @@
+"""Takes earlier releases from the git history."""
+
+import compileall
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.tidy.sources import ROOT
+
+RELEASE_1_0_0 = "00a2e504d79c65744214fe150d4f9b2d02c81896"
+RELEASE_1_1_0 = "f96be6ff017e3a94c105ccd119a245d921d89f14"
+
+
+def extract_release(commit: str, directory: Path) -> None:
+    """Write a release's sources and configs to a directory."""
+    command = ["git", "-C", str(ROOT), "archive", commit, "config", "exchange", "gateway", "ordinal"]
+    archive = subprocess.run(command, capture_output=True, check=False)
+    if archive.returncode:
+        remedy = "run the test in a clone with the whole history (git fetch --unshallow)"
+        pytest.fail(f"git lacks the release with commit {commit}; {remedy}: {archive.stderr.decode()}")
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    compileall.compile_dir(directory, quiet=1)  # once instead of in every process
