@@ -394,6 +394,50 @@ tests:
               runbook: docs/venue/monitoring.md#ordinaldropcopyunread
       - {alertname: OrdinalDropCopyUnread, eval_time: 2m15s, exp_alerts: []}
 
+  - name: a target that died while Prometheus was stopped is reported, although its series never became stale
+    interval: 15s
+    input_series:
+      - series: 'up{job="ordinal",instance="m"}'
+        values: '1 _ 0x10'
+      - series: 'ordinal_health{job="ordinal",instance="m",status="ok"}'
+        values: '1'
+      - series: 'up{job="dropcopy",instance="i"}'
+        values: '1 _ 0x10'
+      - series: 'ordinal_dropcopy_ready{job="dropcopy",instance="i"}'
+        values: '1'
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m30s
+        exp_samples:
+          - {labels: '{alertname="OrdinalMonitorDown"}', value: 1}
+          - {labels: '{alertname="OrdinalIngesterDown"}', value: 1}
+
+  - name: a restart of the venue does not end the alert for an unread report, and the removal of the session does
+    interval: 15s
+    input_series:
+      - series: 'ordinal_session_drop_copy_unread_seconds{job="ordinal",instance="m",session="ACME-DC"}'
+        values: '0+15x8 stale _ _ 180 stale'
+      - series: 'ordinal_drop_copy_unread_seconds{job="ordinal-no-token",instance="m"}'
+        values: '0+15x8 stale _ _ 180 stale'
+      # Its monitor has died, and the other one knows that the client has caught up.
+      - series: 'ordinal_session_drop_copy_unread_seconds{job="ordinal",instance="m",session="BOLT-DC"}'
+        values: '0+15x8 stale'
+      - series: 'ordinal_session_drop_copy_unread_seconds{job="ordinal",instance="n",session="BOLT-DC"}'
+        values: '0+15x8 0x30'
+    alert_rule_test:
+      - alertname: OrdinalDropCopyUnread
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: ordinal, session: ACME-DC, severity: critical}
+            exp_annotations:
+              summary: "ACME-DC has left a report unread for more than a minute."
+              runbook: docs/venue/monitoring.md#ordinaldropcopyunread
+          - exp_labels: {job: ordinal-no-token, severity: critical}
+            exp_annotations:
+              summary: "A drop copy has left a report unread for more than a minute."
+              runbook: docs/venue/monitoring.md#ordinaldropcopyunread
+      - {alertname: OrdinalDropCopyUnread, eval_time: 8m30s, exp_alerts: []}
+
   - name: the first rejected report gives one alert, also in a new series, and an old one gives none after a gap
     interval: 1m
     input_series:

@@ -5,9 +5,10 @@ groups:
   - name: ordinal
     rules:
       # A target that answers need not be a monitor, and a job without targets has no `up`.
+      # If a target dies while Prometheus is stopped, its series last five more minutes, so `up` must confirm them.
       - alert: OrdinalMonitorDown
         expr: |
-          max by (job) (up{job=~"ordinal.*"}) unless on (job) ordinal_health
+          max by (job) (up{job=~"ordinal.*"}) unless on (job) (ordinal_health and on (job, instance) up == 1)
           or label_replace(absent(up{job=~"ordinal.*"}), "job", "ordinal", "", "")
         for: 1m
         labels: {severity: critical}
@@ -139,12 +140,19 @@ groups:
           summary: "The venue is in safe mode: nothing trades until the operator leaves it."
           runbook: docs/venue/monitoring.md#ordinalsafemode
 
-      # A scrape without a token has no series by session. The second line then gives one alert without a name.
+      # A scrape without a token has no series by session. The second part then gives one alert without a name.
       # The wait lets a client that has just logged on acknowledge an old backlog.
+      # While the age is not measured, the last one counts. Otherwise a restart of the venue would resolve the alert.
       - alert: OrdinalDropCopyUnread
         expr: |
-          max by (job, session) (ordinal_session_drop_copy_unread_seconds) > 60
-          or on (job) max by (job) (ordinal_drop_copy_unread_seconds) > 60
+          (
+            max by (job, session) (ordinal_session_drop_copy_unread_seconds)
+            or max by (job, session) (last_over_time(ordinal_session_drop_copy_unread_seconds[5m]))
+          ) > 60
+          or on (job) (
+            max by (job) (ordinal_drop_copy_unread_seconds)
+            or max by (job) (last_over_time(ordinal_drop_copy_unread_seconds[5m]))
+          ) > 60
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -186,7 +194,7 @@ groups:
       - alert: OrdinalIngesterDown
         expr: |
           (up{job=~"dropcopy.*", demo=""} or max_over_time(up{job=~"dropcopy.*", demo!=""}[1d]) == 1)
-          unless on (job, instance) ordinal_dropcopy_ready
+          unless on (job, instance) (ordinal_dropcopy_ready and on (job, instance) up == 1)
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -4,6 +4,7 @@ Positions and levels are ends: counts of records, unless a field
 says log bytes. Other units are in the field names. Counters start at 0 when the process starts.
 """
 
+from collections import Counter
 from collections.abc import Iterable
 from decimal import Decimal
 from enum import StrEnum
@@ -342,6 +343,14 @@ class SessionStatus(Struct):
     """None unless it is a drop copy of which this gateway has a current measurement."""
     events: dict[str, int] = {}
     """The count of each ClientEvent on this gateway."""
+
+
+def count_rejected_reports(rows: Iterable[SessionStatus]) -> Counter[str]:
+    """Return how many reports each session's client has rejected, on all gateways since they started."""
+    counts: Counter[str] = Counter()
+    for row in rows:
+        counts[row.name] += row.events.get(ClientEvent.REPORT_REJECTED, 0)
+    return counts
 
 
 def select_unread(rows: Iterable[SessionStatus]) -> dict[str, UnreadReports]:

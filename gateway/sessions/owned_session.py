@@ -371,8 +371,10 @@ class OwnedSession:
         # RefMsgType(372) is optional in a Reject(3). Without it, the message may have been a report.
         if self.handler.sends_order_reports and fields.get(Tag.REF_MSG_TYPE, EXECUTION_REPORT) in _REPORT_TYPES:
             self._count(ClientEvent.REPORT_REJECTED)
-        text = fields.get(Tag.TEXT, b"").decode("ascii", "replace")
-        log.warning("reject received", session=self.name, msg_seq_num=reject.msg_seq_num, text=text)
+        rejected, text = (fields.get(tag, b"").decode("ascii", "replace") for tag in (Tag.REF_SEQ_NUM, Tag.TEXT))
+        log.warning(
+            "reject received", session=self.name, msg_seq_num=reject.msg_seq_num, ref_seq_num=rejected, text=text
+        )
 
     def _count(self, event: ClientEvent) -> None:
         for counter in self.event_counters:

@@ -188,6 +188,9 @@ def _with_system_partitions(venue: Venue) -> Venue:
     return replace(venue, partitions={**venue.partitions, **own})
 
 
+_CHECKOUT_DEMO = Path("config/demo.toml")
+
+
 def parse_toml(file: Path) -> dict[str, Any]:
     """Return the tables of a file. Raise ConfigError if it is unreadable or not TOML."""
     try:
@@ -196,6 +199,8 @@ def parse_toml(file: Path) -> dict[str, Any]:
         remedy = "allowed: a readable file"
         if file == DEFAULT_CONFIG and isinstance(error, FileNotFoundError):
             remedy = f"give the venue's config as CONFIG, set {CONFIG_VARIABLE}, or create a venue with ordinal init"
+            if _CHECKOUT_DEMO.exists():
+                remedy += f"; the config of `make run` is {_CHECKOUT_DEMO}"
         raise ConfigError([f"{file}: {system_reason_of(error).lower()}; {remedy}"]) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise ConfigError([f"{file}: not TOML: {reason_of(error)}"]) from error

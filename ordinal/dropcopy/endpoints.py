@@ -4,6 +4,7 @@ Metric labels never come from traffic.
 """
 
 import asyncio
+import errno
 import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -88,9 +89,10 @@ async def serve_http(probe: HealthProbe, monitoring: Monitoring) -> AsyncIterato
         listening = bind_tcp(*address, _LIMITS)
     except OSError as error:
         reason = str(error.strerror).partition(" (while")[0].lower()
-        raise InvalidInputError(
-            f"monitoring.http: cannot listen on {address}: {reason}; choose another address with --http"
-        ) from error
+        remedy = "choose another address with --http"
+        if error.errno == errno.EADDRINUSE:
+            remedy = f"if an earlier ingester still runs or is frozen, end it first; otherwise {remedy}"
+        raise InvalidInputError(f"monitoring.http: cannot listen on {address}: {reason}; {remedy}") from error
     listener = HttpListener(listening, app, _LIMITS)
     try:
         yield Address(*listening.getsockname()[:2])

@@ -95,12 +95,14 @@ def search_messages(entries: Iterable[MessageLogEntry], text: str) -> Iterator[M
     """Yield the entries that contain `text`, and the rejects that refer to one of them by RefSeqNum(45).
 
     `text` may have `|` for SOH, may start with a field's name and `=`, or may be the name of a message type.
+    The last words of a name match too, so that `Reject` also finds a BusinessMessageReject(j).
     """
     needle = text.encode(errors="surrogateescape")
     needles = {needle, needle.replace(b"|", b"\x01")}
     if named := re.fullmatch(rb"([A-Za-z]\w*)(?:\(\d+\))?(=.*)", needle):
         needles |= {b"\x01" + tag + named[2] for tag, name in FIELD_NAMES.items() if name.encode() == named[1]}
-    needles |= {b"\x0135=%b\x01" % msg_type for msg_type, name in _message_names().items() if name == text}
+    if text[:1].isupper():
+        needles |= {b"\x0135=%b\x01" % msg_type for msg_type, name in _message_names().items() if name.endswith(text)}
     pattern = re.compile(b"|".join(map(re.escape, needles)))
     matched: set[tuple[bool, bytes]] = set()  # whether each matching message is inbound, and its MsgSeqNum
     for entry in entries:

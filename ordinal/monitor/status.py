@@ -1,6 +1,6 @@
 """`ordinal status`: poll each process once and combine the results."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal
 
 from msgspec import Struct
@@ -43,6 +43,7 @@ from ordinal.exchange.telemetry.status import (
     ReplicationStatus,
     SafeModeStatus,
     SequencerStatus,
+    count_rejected_reports,
     describe_disk_stall,
     select_latest_sessions,
     select_unread,
@@ -109,6 +110,8 @@ class SessionSummary(Struct):
     disabled: bool = False
     unread_ms: int | None = None
     """For a drop copy: the age of the oldest report that its client is not known to have received."""
+    rejected_reports: int = 0
+    """The number of reports that its client has rejected since the gateways started."""
 
 
 class LedgerRow(Struct):
@@ -218,6 +221,7 @@ def _combine(
     halted = {instrument for host in hosts for instrument in host.halted}  # both matcher replicas report them
     latest = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
     unread = select_unread(row for gateway in gateways for row in gateway.sessions)
+    rejected_reports = count_rejected_reports(row for gateway in gateways for row in gateway.sessions)
     monitors = list_statuses(polled, MonitorStatus)
     return VenueStatus(
         processes=_processes(deployment, polled),
@@ -240,6 +244,7 @@ def _combine(
                 in_flight=row.in_flight,
                 disabled=row.disabled,
                 unread_ms=unread[row.name].age_ms if row.name in unread else None,
+                rejected_reports=rejected_reports[row.name],
             )
             for gateway in gateways
             for row in gateway.sessions
@@ -338,6 +343,15 @@ def _health(deployment: Deployment, polled: Mapping[str, PollResult]) -> Health 
     return UnknownHealth(reason="; ".join([reason, *stalls]))
 
 
+def _describe_missed_reports(sessions: Sequence[SessionSummary]) -> Iterator[str]:
+    """Name the sessions whose clients may lack a report. A session can have a row for each gateway."""
+    for name, row in {row.name: row for row in sessions}.items():
+        if row.unread_ms is not None and row.unread_ms > OVERDUE_MS:
+            yield f"drop copy {name}: a report has been unread for {row.unread_ms // 1000} s"
+        if row.rejected_reports:
+            yield f"session {name}: its client has rejected {row.rejected_reports} of its reports"
+
+
 def print_status(status: VenueStatus, console: Console) -> None:
     """Print the status as tables."""
     health = status.health
@@ -348,10 +362,8 @@ def print_status(status: VenueStatus, console: Console) -> None:
             console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False)
     for line in describe_safe_mode(status.safe_mode):
         console.print(line, highlight=False, markup=False, soft_wrap=True)
-    for name, age_ms in {row.name: row.unread_ms or 0 for row in status.sessions}.items():
-        if age_ms > OVERDUE_MS:
-            text = f"drop copy {name}: a report has been unread for {age_ms // 1000} s"
-            console.print(text, highlight=False, markup=False)
+    for line in _describe_missed_reports(status.sessions):
+        console.print(line, highlight=False, markup=False, soft_wrap=True)
     for title, columns, rows in _list_tables(status):
         if rows:
             table = Table(*columns, box=None, pad_edge=False)

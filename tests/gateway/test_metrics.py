@@ -1,8 +1,10 @@
 """The gateway's measurements: order latency, drop-copy lag and the events of clients."""
 
 import pytest
+from structlog.testing import capture_logs
 
 from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
+from ordinal.exchange.telemetry.status import count_rejected_reports
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
@@ -113,6 +115,16 @@ async def test_events_of_a_client_are_counted(running: Venue, name: str, purpose
     status = running.gateway.status()
     assert {row.name: row.events for row in status.sessions if row.events} == {name: expected}
     assert status.client_events == {"order_entry": {}, "drop_copy": {}, purpose: expected}
+    assert +count_rejected_reports(status.sessions) == {name: 3}
+
+
+async def test_the_log_names_the_message_that_a_client_has_rejected(running: Venue) -> None:
+    client = await running.logged_on("ACME-DC")
+    with capture_logs() as lines:
+        await client.send(client.frame("j", "45=1|372=8|380=0|58=unknown account|"))
+        await client.log_off()
+    (line,) = (line for line in lines if line["event"] == "reject received")
+    assert (line["session"], line["ref_seq_num"], line["text"]) == ("ACME-DC", "1", "unknown account")
 
 
 async def test_a_reject_from_a_market_data_client_is_no_rejected_report() -> None:

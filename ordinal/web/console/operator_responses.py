@@ -23,6 +23,8 @@ class SessionRow(Struct, frozen=True):
     disabled: bool
     unread_ms: int | None = None
     """For a drop copy: the age of the oldest report that its client is not known to have received."""
+    rejected_reports: int = 0
+    """The number of reports that its client has rejected since the gateways started."""
 
 
 class RejectedLogonRow(Struct, frozen=True):

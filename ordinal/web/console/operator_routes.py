@@ -11,6 +11,7 @@ from ordinal.exchange.telemetry.status import (
     GatewayStatus,
     SessionStatus,
     UnreadReports,
+    count_rejected_reports,
     select_latest_sessions,
     select_unread,
 )
@@ -78,10 +79,11 @@ async def list_sessions(context: ConsoleContext, parameters: Search) -> SessionL
     gateways = select_statuses(context.monitor.polled, GatewayStatus).values()
     best = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
     unread = select_unread(row for gateway in gateways for row in gateway.sessions)
+    rejected_reports = count_rejected_reports(row for gateway in gateways for row in gateway.sessions)
     rejected = group_rejected_logons(logon for gateway in gateways for logon in gateway.rejected_logons)
     page, total = parameters.select((best[name] for name in sorted(best)), lambda it: (it.name, it.participant))
     return SessionList(
-        [_present_session(row, unread.get(row.name)) for row in page],
+        [_present_session(row, unread.get(row.name), rejected_reports[row.name]) for row in page],
         [
             RejectedLogonRow(
                 time_text(logon.time), count, logon.session and printable(logon.session), printable(logon.reason)
@@ -93,7 +95,7 @@ async def list_sessions(context: ConsoleContext, parameters: Search) -> SessionL
     )
 
 
-def _present_session(row: SessionStatus, unread: UnreadReports | None) -> SessionRow:
+def _present_session(row: SessionStatus, unread: UnreadReports | None, rejected_reports: int) -> SessionRow:
     gateway = row.gateway if row.connected else None
     return SessionRow(
         row.name,
@@ -105,6 +107,7 @@ def _present_session(row: SessionStatus, unread: UnreadReports | None) -> Sessio
         row.in_flight,
         row.disabled,
         None if unread is None else unread.age_ms,
+        rejected_reports,
     )
 
 

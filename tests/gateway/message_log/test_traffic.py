@@ -77,7 +77,8 @@ async def test_grep_finds_the_reject_that_refers_to_a_match_but_not_one_after_a_
     ]
     for text in ("wanted", "ClOrdID=wanted", "|11=wanted|"):
         assert sorted(heads(await show(running, grep=text))) == expected
-    assert heads(await show(running, grep="Reject")) == ["out Reject(3) MsgSeqNum(34)=2"] * 2
+    rejects = ["out Reject(3) MsgSeqNum(34)=2", "out BusinessMessageReject(j) MsgSeqNum(34)=3"]
+    assert heads(await show(running, grep="Reject")) == rejects * 2
 
 
 async def test_unauthenticated_peers_name_no_file_and_displace_no_history() -> None:

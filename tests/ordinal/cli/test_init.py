@@ -129,6 +129,17 @@ def test_config_comes_from_the_environment_unless_it_is_given(
     assert capsys.readouterr().err.lower().startswith(f"{config}: no such file or directory")
 
 
+def test_a_missing_config_in_a_checkout_points_to_the_demo(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("ORDINAL_CONFIG", raising=False)
+    (tmp_path / "config").mkdir()
+    (tmp_path / "config" / "demo.toml").touch()
+    assert run_command(["status"]) == 2
+    assert "; the config of `make run` is config/demo.toml\n" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("line", ["run", "status", "book BTC/USD", "audit sym-1", "apply", "ledger assets"])
 def test_config_defaults_to_the_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], line: str

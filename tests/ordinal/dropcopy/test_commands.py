@@ -121,7 +121,7 @@ def test_a_bust_of_an_unknown_fill_fails_health(database, command):
         ("status --db mysql://host/books", 2, "is not allowed"),
         ("status --db postgresql://127.0.0.1:1/books", 3, "is unavailable"),
         ("run --connect venue", 2, "expected HOST:PORT"),
-        ("run --http 127.0.0.1:{port}", 2, "address already in use"),
+        ("run --http 127.0.0.1:{port}", 2, "address already in use; if an earlier ingester still runs"),
         ("consume --only reporting", 2, "allowed: trades"),
         ("reconcile x.csv --hole 1", 2, "--by: missing"),
         ("accept-loss --by a --why b", 2, "give one of --hole, --position,"),

@@ -39,6 +39,7 @@ SHORT_WINDOWS = (
     ("ordinal_dropcopy_ready[1m]", "ordinal_dropcopy_ready[2s]"),
     ('"report_rejected"}[5m]', '"report_rejected"}[5s]'),
     ("offset 5m", "offset 5s"),
+    ("unread_seconds[5m]", "unread_seconds[2s]"),
 )
 GATE_CLOSED = "OrdinalIngesterGateClosed"
 LIMITS = "\n[limits]\ntick_interval_ms = 1_000\nstall_timeout_ms = 120_000\nhang_timeout_s = 120\n"
@@ -136,7 +137,7 @@ async def fill(venue: RunningVenue, seller: str, symbol: str) -> None:
 
 async def check_faulty_readers(prometheus: Prometheus, venue: RunningVenue) -> None:
     """BOLT's drop copy first leaves a fill unread, and then rejects it."""
-    prometheus.shorten_rules(0, *SHORT_WINDOWS, ("unread_seconds) > 60", "unread_seconds) > 2"))
+    prometheus.shorten_rules(0, *SHORT_WINDOWS, (") > 60", ") > 2"))
     reader = await venue.logged_on("BOLT-DC", port=venue.drop_copy_port)
     await fill(venue, "CRUX-1", "ALFA")
     prometheus.wait_for_alerts("OrdinalDropCopyUnread BOLT-DC")

@@ -60,3 +60,13 @@ def test_status_names_a_drop_copy_with_an_overdue_report_once() -> None:
         "drop copy ACME-DC: a report has been unread for 95 s",
         "sessions",
     ]
+
+
+def test_status_names_a_session_whose_client_has_rejected_reports() -> None:
+    sessions = [
+        SessionSummary("gateway-1", name, "ACME", True, 2, 2, 0, rejected_reports=count)
+        for name, count in (("ACME-1", 0), ("ACME-DC", 2))
+    ]
+    out = StringIO()
+    print_status(VenueStatus([], [], [], {}, [], sessions, [], [], [], Health("ok", ())), Console(file=out, width=100))
+    assert out.getvalue().splitlines()[1:3] == ["session ACME-DC: its client has rejected 2 of its reports", "sessions"]

@@ -28,11 +28,12 @@ const LOGON_COLUMNS = [
 
 function sessionState(session) {
   if (session.disabled) return status("idle", "Disabled");
-  if (session.unread_ms > OVERDUE_MS) {
-    const connection = session.gateway ? "Connected" : "Not connected";
-    return status("warning", `${connection}, unread for ${grouped(Math.floor(session.unread_ms / 60_000))} min`);
-  }
-  return session.gateway ? status("ok", "Connected") : status("idle", "Not connected");
+  const connection = session.gateway ? "Connected" : "Not connected";
+  const faults = [];
+  if (session.unread_ms > OVERDUE_MS) faults.push(`unread for ${grouped(Math.floor(session.unread_ms / 60_000))} min`);
+  if (session.rejected_reports) faults.push(`rejected ${grouped(session.rejected_reports)} of its reports`);
+  if (faults.length) return status("warning", [connection, ...faults].join(", "));
+  return status(session.gateway ? "ok" : "idle", connection);
 }
 
 export function showSessions(root, query, signal) {
