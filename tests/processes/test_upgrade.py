@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.exchange.matching.matcher import VERSION
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
@@ -360,10 +361,10 @@ async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(old_releas
         try:
             os.kill(nodes["n3"], signal.SIGKILL)
             wait_for(lambda: venue.health()["status"], "failed")
-            activate = partial(run_activate, venue, "matcher", "sym-1", "--version", "12", "--why", "release")
+            activate = partial(run_activate, venue, "matcher", "sym-1", "--version", str(VERSION), "--why", "release")
             status, error = activate()
             assert status == 3
-            assert error.endswith("activate matcher sym-1 --version 12 --lost-node n3 --why TEXT\n")
+            assert error.endswith(f"activate matcher sym-1 --version {VERSION} --lost-node n3 --why TEXT\n")
             reachable = "--lost-node: n2 is not lost, as it can be reached; omit the option\n"
             assert activate("--lost-node", "n2") == (2, reachable)
             assert activate("--lost-node", "n4") == (2, "--lost-node: n4 is not a node; allowed: n1, n2, n3\n")
