@@ -6,6 +6,7 @@ import re
 import socket
 import ssl
 from collections.abc import Callable
+from typing import Any
 
 from aiohttp import web
 
@@ -137,6 +138,21 @@ class _HttpProtocol(web.RequestHandler):
         response = error_response(ApiError("malformed_http", f"the request cannot be parsed; allowed: {allowed}"))
         response.force_close()
         return response
+
+
+class MeteredWebSocket(web.WebSocketResponse):
+    """The WebSocket of every API. Each message needs a turn, as a request does, however many one read has brought."""
+
+    async def prepare(self, request: web.BaseRequest) -> Any:
+        """Answer the handshake."""
+        self._share = get_share(request)
+        return await super().prepare(request)
+
+    async def receive(self, timeout: float | None = None) -> Any:  # noqa: ASYNC109 - overrides aiohttp
+        """Return the next message, in a turn."""
+        message = await super().receive(timeout)
+        await self._share.wait_for_turn()
+        return message
 
 
 class ConnectionTable:

@@ -12,7 +12,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.tasks import start_awaited
 from ordinal.exchange.operating_system import set_send_timeout
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.http.connections import get_share, renew_connection
+from ordinal.gateway.http.connections import MeteredWebSocket, get_share, renew_connection
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, parse_message
@@ -46,7 +46,7 @@ class WebSocketConnection:
         self._limits = limits
         self._timeout_s = limits.http_client_timeout_ms / 1000
         # Compression would run once per connection. aiohttp's size limit is exclusive.
-        self._socket = web.WebSocketResponse(
+        self._socket = MeteredWebSocket(
             timeout=_SLOW_CLOSE_S,
             autoping=False,
             compress=False,
@@ -148,7 +148,6 @@ class WebSocketConnection:
 
     async def _answer(self, text: str) -> None:
         """Reply to a message, and wait until the reply is written, so that the queue holds at most one snapshot."""
-        await self._share.wait_for_turn()
         if self._closing.done():  # the feed may have ended
             return
         request = parse_message(text)

@@ -4,6 +4,10 @@ Work for a connection starts only in a *turn*, and is short. One iteration of th
 orders and operator commands wait for one round at most. The next turn goes to the next lane, to the peer in it that has
 used the least time, and to the connection of that peer that has used the least.
 
+A handler cannot avoid this by forgetting to ask. Its coroutines run inside `Share.meter`, which sees each *step*, from
+one wait to the next. A turn gives the connection a small *credit* for such steps. Once they have used it up, its next
+step waits for a turn, in whichever of its tasks that is.
+
 This decides who uses the loop next. `FairQueue` has another job: it shares a slot that a request keeps while it waits.
 """
 
@@ -13,6 +17,7 @@ import itertools
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Generator
+from functools import partial
 from typing import Any, Generic, TypeVar, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
@@ -35,6 +40,8 @@ _ROUND_NS, _LONGEST_ROUND_NS = 1_000_000, 4_000_000
 """A round lasts as long as the loop's other work since the last one, within these bounds."""
 _MIN_TURN_NS = 200_000
 """The part of a round that a turn takes at least. The request that it has read runs in a later iteration."""
+_CREDIT_NS = 1_000_000
+"""The time for the steps that follow a turn. An ordinary request needs no more, and so waits only once."""
 _OVERHEAD_NS = 20_000
 """Charged for each turn, for the system calls that the loop makes before and after it."""
 _HEAD_START_NS = 4_000_000
@@ -284,7 +291,10 @@ class Share(_Entrant):
         self._ticket: int | None = None
         self._has_turn = False
         """Whether a task may start. The turn in which a request is read also pays for starting it."""
-        self._granted: asyncio.Future[None] | None = None
+        self._credit_ns = _CREDIT_NS
+        self._requested: set[asyncio.Future[None]] = set()
+        """The turns for which tasks wait."""
+        self._delayed_steps = 0
         self._starter: Peer | None = None
         """Set during the step in which a task uses a turn: the peer whose turn it was."""
         self._is_closed = False
@@ -311,19 +321,30 @@ class Share(_Entrant):
         return False
 
     async def wait_for_turn(self) -> None:
-        """Wait until a task may do its next piece of work. Call it inside `meter`. It returns once closed, too."""
-        while not (self._is_closed or (self._has_turn and self._turns.may_start())):
-            granted = self._granted = asyncio.get_running_loop().create_future()
-            if self._turns.may_start():
-                self.run_in_turn(self._grant)
-            else:
-                self._work.append(self._grant)
-                self._join_queue()
-            await granted
+        """Wait until a task may begin a new piece of work. Call it inside `meter`. It returns once closed, too."""
+        has_turn = self._has_turn
+        while not (self._is_closed or (has_turn and self._turns.may_start())):
+            await self._request_turn(may_be_at_once=self._turns.may_start())
+            has_turn = True
         self._has_turn, self._starter = False, self.peer
 
+    def delay_step(self) -> asyncio.Future[None] | None:
+        """Return the turn for which a step must wait, if any. Call `end_delay` after that. Only `meter` calls these."""
+        # While one step waits, later ones do too, so that a connection's requests do not pass each other.
+        if (self._credit_ns > 0 and not self._delayed_steps) or self._is_closed or self._turns.is_measuring:
+            return None
+        turn = self._request_turn(may_be_at_once=not self._delayed_steps)
+        if turn.done():
+            return None
+        self._delayed_steps += 1
+        return turn
+
+    def end_delay(self) -> None:
+        """Note that a delayed step runs, or has been cancelled."""
+        self._delayed_steps -= 1
+
     def meter(self, work: Coroutine[Any, Any, _Result]) -> Coroutine[Any, Any, _Result]:
-        """Return a coroutine that runs `work`, and charges the time for which that holds the loop."""
+        """Return a coroutine that runs `work` within the turns, and charges the time for which that holds the loop."""
         return _Metered(work, self)
 
     def measure(self, work: Callable[..., _Result], *arguments: object) -> _Result:
@@ -337,14 +358,17 @@ class Share(_Entrant):
         finally:
             turns.is_measuring = False
             del arguments  # a thrown exception refers to this frame through its traceback
-            self._charge(time.thread_time_ns() - cpu_began_ns, began)
+            cpu_ns = time.thread_time_ns() - cpu_began_ns
+            self._credit_ns -= cpu_ns
+            self._charge(cpu_ns, began)
 
     def close(self) -> None:
-        """Drop the waiting work, and wake the waiting task."""
+        """Drop the waiting work, and wake the waiting tasks."""
         self._is_closed = True
         self._work.clear()
         self._leave_queue()
-        self._grant()
+        for turn in list(self._requested):
+            self._grant(turn)
 
     def use_turn(self) -> None:
         """Do the oldest waiting work. Only `Turns` calls this."""
@@ -352,12 +376,24 @@ class Share(_Entrant):
         self._run(self._work.popleft())
         self._join_queue()
 
-    def _grant(self) -> None:
-        if self._granted is not None and not self._granted.done():
-            self._granted.set_result(None)
+    def _request_turn(self, may_be_at_once: bool) -> asyncio.Future[None]:
+        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._requested.add(turn)
+        if may_be_at_once:
+            self.run_in_turn(partial(self._grant, turn))
+        else:
+            self._work.append(partial(self._grant, turn))
+            self._join_queue()
+        return turn
+
+    def _grant(self, turn: asyncio.Future[None]) -> None:
+        self._requested.discard(turn)
+        if not turn.done():
+            turn.set_result(None)
 
     def _run(self, work: Callable[[], object]) -> None:
-        self._has_turn, cpu_began_ns, began = True, time.thread_time_ns(), MonotonicNs(time.monotonic_ns())
+        self._has_turn, self._credit_ns = True, _CREDIT_NS
+        cpu_began_ns, began = time.thread_time_ns(), MonotonicNs(time.monotonic_ns())
         was_measuring, self._turns.is_measuring = self._turns.is_measuring, True
         try:
             work()
@@ -400,26 +436,42 @@ class Share(_Entrant):
 
 
 class _Metered(Coroutine[Any, Any, _Result]):
-    """A coroutine whose steps are charged to a connection. Its waits are free."""
+    """A coroutine whose steps are charged to a connection, and wait for a turn if that has no credit left.
+
+    An exception, such as a cancellation or a timeout, is not delayed.
+    """
 
     def __init__(self, work: Coroutine[Any, Any, _Result], share: Share) -> None:
         self._work = work
         self._share = share
+        self._is_delayed = False
 
     def __await__(self) -> Generator[Any, Any, _Result]:
         return cast(Generator[Any, Any, _Result], self)
 
     def __next__(self) -> Any:
-        return self._share.measure(self._work.send, None)
+        return self.send(None)
 
     def send(self, value: Any) -> Any:
+        if self._is_delayed:
+            self._end_delay()
+        elif (turn := self._share.delay_step()) is not None:
+            self._is_delayed = True
+            return next(iter(turn))  # as `await turn` does; a task only ever sends None
         return self._share.measure(self._work.send, value)
 
     def throw(self, *error: Any) -> Any:
+        self._end_delay()
         try:
             return self._share.measure(self._work.throw, *error)
         finally:
             del error  # it refers to this frame through its traceback
 
     def close(self) -> None:
+        self._end_delay()
         self._work.close()
+
+    def _end_delay(self) -> None:
+        if self._is_delayed:
+            self._is_delayed = False
+            self._share.end_delay()

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import fairness, floods
+from bench import fairness, floods, runaway
 from bench.options import Options
 
 
@@ -22,3 +22,9 @@ def test_halt_cancel_order_and_health_succeed_beside_http_floods(tmp_path: Path)
     (table,) = floods.measure(Options(scale=0.5), tmp_path, forms, [("single", False)])
     assert [row[0] for row in table.rows] == forms
     assert '"event": "busy peer slowed down", "peer": "127.0.0.1"' in (tmp_path / "flood-0" / "data.log").read_text()
+
+
+@pytest.mark.long
+def test_kill_switch_stops_a_runaway_bot(tmp_path: Path) -> None:
+    (table,) = runaway.measure(Options(scale=0.2), tmp_path, ["single"])
+    assert [row[0] for row in table.rows] == ["single"]

@@ -22,7 +22,7 @@ from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.gateway.http.application import attempt_secret, to_api_error
-from ordinal.gateway.http.connections import gather_output, get_share, renew_connection
+from ordinal.gateway.http.connections import MeteredWebSocket, gather_output, get_share, renew_connection
 from ordinal.gateway.http.schemas import decode_body
 from ordinal.gateway.http.tokens import check_role, name_holder
 from ordinal.web.member_api.members import TokenAccess, present_member
@@ -83,7 +83,7 @@ class MemberConnection:
         self._turns = turns
         self._timeout_s = timeout_ms / 1000
         # aiohttp's size limit is exclusive.
-        self._socket = web.WebSocketResponse(
+        self._socket = MeteredWebSocket(
             timeout=_CLOSE_S, compress=False, max_msg_size=MEMBER_MESSAGE_BYTES + 1, writer_limit=_BUFFER_BYTES,
             autoping=False,
         )  # fmt: skip

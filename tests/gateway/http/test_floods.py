@@ -15,11 +15,12 @@ import trustme
 from aiohttp import web
 
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.connections import HttpConnection
+from ordinal.gateway.http.connections import HttpConnection, MeteredWebSocket, get_share
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.tokens import hash_token
+from ordinal.gateway.transport.turns import Share, get_turns
 from tests.kit.load.http_flood import create_client_context, request
 from tests.kit.macos import needs_linux
 from tests.kit.ports import HOST
@@ -50,18 +51,36 @@ class Server:
     async def handle(self, received: web.Request) -> web.StreamResponse:
         address = received.remote or ""
         if received.path == "/costly":
-            end = time.thread_time() + 0.002
-            while time.thread_time() < end:
-                pass
-            self.done[address] += 1
+            self.work(address)
+        elif received.path == "/steps":
+            await self.work_in_steps(address)
+        elif received.path == "/tasks":
+            await asyncio.gather(*(get_share(received).meter(self.work_in_steps(address)) for _ in range(5)))
+        elif received.path == "/costly-socket":
+            await (stream := MeteredWebSocket()).prepare(received)
+            async for _ in stream:
+                self.work(address)
+            return stream
         elif received.path == "/socket":
-            await (stream := web.WebSocketResponse()).prepare(received)
+            await (stream := MeteredWebSocket()).prepare(received)
             async for _ in stream:
                 self.done[address] += 1
             return stream
         while chunk := await received.content.readany():
             self.done[address] += len(chunk)
         return web.Response(headers={"Done": str(self.done.total())})
+
+    def work(self, address: str) -> None:
+        end = time.thread_time() + 0.002
+        while time.thread_time() < end:
+            pass
+        self.done[address] += 1
+
+    async def work_in_steps(self, address: str) -> None:
+        """Work as a handler does that knows nothing of turns."""
+        for _ in range(30):
+            await asyncio.sleep(0)
+            self.work(address)
 
     async def connect(self, address: str = HOST) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         reader, writer = await asyncio.open_connection(HOST, self.port, ssl=self.tls, local_addr=(address, 0))
@@ -115,6 +134,37 @@ async def test_request_overtakes_a_flood(first: bytes, repeated: bytes, count: i
         for writer in writers:
             writer.write(repeated * count)
         assert await server.probe() < CONNECTIONS * count / 2
+
+
+@pytest.mark.parametrize(
+    ("sent", "work"),
+    [
+        pytest.param(request("/costly-socket", UPGRADE + BOLT) + b"\x81\x80\0\0\0\0" * 30, 480, id="messages"),
+        pytest.param(request("/steps", BOLT), 480, id="steps of a handler"),
+        pytest.param(request("/tasks", BOLT), 2_400, id="tasks of a handler"),
+    ],
+)
+async def test_request_overtakes_a_handler_that_never_asks_for_a_turn(sent: bytes, work: int) -> None:
+    async with serve() as server:
+        connections = server.pile_up(16, sent)
+        while (before := await server.probe()) < 32:
+            pass
+        assert await server.probe(headers=ACME) - before < 60 < work - before
+        for connection in connections:
+            connection.close()
+
+
+async def test_delayed_steps_keep_their_order_and_survive_a_cancellation() -> None:
+    share, server = Share(get_turns().authenticated.find_peer("bot")), Server(AsyncExitStack(), None)
+
+    async def work(name: str) -> None:
+        server.work(name)
+
+    tasks = [asyncio.ensure_future(share.meter(work(name))) for name in "abcdefghijkl"]
+    await asyncio.sleep(0)
+    tasks[9].cancel()
+    await asyncio.wait(tasks, timeout=DEADLINE_S)
+    assert "".join(server.done) == "abcdefghikl"
 
 
 async def test_request_overtakes_one_byte_tls_records() -> None:
