@@ -12,6 +12,8 @@ import sys
 from collections.abc import MutableMapping
 from typing import Any, Protocol, cast
 
+from ordinal.output import queue_output, write_stderr
+
 _STDERR = 2
 _ROUTINE_EVENTS = frozenset(
     (
@@ -63,11 +65,7 @@ class _StderrLines:
     """Writes each line in one system call, so that lines from several processes do not interleave. Never raises."""
 
     def msg(self, message: str) -> None:
-        try:
-            os.write(_STDERR, message.encode() + b"\n")
-        except OSError:
-            # A closed log pipe must not stop the exchange.
-            return
+        write_stderr(message.encode() + b"\n")
 
     info = warning = error = exception = msg
 
@@ -158,6 +156,12 @@ def set_up_logging(process: str, level: str = "info") -> None:
     )
     # Without a handler, Python writes to stderr. A command that hides its log thus still shows such an exception.
     logging.getLogger("asyncio").handlers = [] if level == "critical" else [_AsyncioEvents()]
+
+
+def set_up_server_logging(process: str, level: str = "info") -> None:
+    """Do what `set_up_logging` does, for a long-running process. From now on, no output waits for its reader."""
+    set_up_logging(process, level)
+    queue_output(lambda lines: logger().warning("log lines dropped", lines=lines))
 
 
 def logger(**values: object) -> Logger:

@@ -26,7 +26,7 @@ class LinkStatus(Struct):
 
 
 class ProcessStatus(Struct, kw_only=True):
-    """The fields of every status document. Its source sets the first two. A service's lacks the last two."""
+    """The fields of every status document. Its source sets the first two. A service's lacks those after `now`."""
 
     ready: bool
     sequencers: dict[str, LinkStatus] = {}
@@ -38,6 +38,10 @@ class ProcessStatus(Struct, kw_only=True):
     """Wall time of this document."""
     rss_bytes: int = 0
     cpu_us: int = 0
+    dropped_lines: int = 0
+    """The lines of its log that could not be written."""
+    changed_files: str = ""
+    """How its installed files have changed since it started, if they have."""
 
 
 # --- sequencers and committers

@@ -18,6 +18,8 @@ import msgspec
 
 from ordinal.exchange.operating_system import connect_unix, listen_unix, read_resident_bytes
 from ordinal.exchange.telemetry.status import ProcessStatus, StatusDocument
+from ordinal.installation import INSTALLATION
+from ordinal.output import count_dropped_lines
 
 _READ_BYTES = 65_536
 _DECODER: msgspec.json.Decoder[StatusDocument] = msgspec.json.Decoder(StatusDocument)
@@ -49,6 +51,8 @@ async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus
             now=time.time_ns(),
             rss_bytes=read_resident_bytes(),
             cpu_us=int((usage.ru_utime + usage.ru_stime) * 1_000_000),
+            dropped_lines=count_dropped_lines(),
+            changed_files=INSTALLATION.find_change(),
         )
 
     return await listen_unix(lambda: StatusProtocol(document), path)

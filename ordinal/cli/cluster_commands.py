@@ -11,7 +11,7 @@ from ordinal.config.demo_credentials import check_demo_credentials
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import join_address, nats_store_dir
 from ordinal.errors import UsageError
-from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.monitor.safe_mode import describe_safe_mode
@@ -60,7 +60,7 @@ def run_cluster(
         print_banner(venue.name, lines)
 
     hide_routine_events(True)
-    set_up_logging("cluster")
+    set_up_server_logging("cluster")
     uvloop.run(run_local_cluster(venue, data_dir, program, announce, bot_plan, safe_mode))
 
 

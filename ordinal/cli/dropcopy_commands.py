@@ -30,6 +30,7 @@ from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, In
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.files import warn_if_readable
+from ordinal.output import queue_output
 from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
@@ -418,6 +419,7 @@ def _open(file: Path, db: str | None) -> Iterator[tuple["DropCopyConfig", "Datab
 def _serve(config: "DropCopyConfig", roles: Sequence[str], http: bool) -> None:
     from ordinal.dropcopy.service import create_role, run_until_signal
 
+    queue_output(lambda lines: logging.getLogger("ordinal.dropcopy").warning("%d log lines dropped", lines))
     handler = logging.StreamHandler()
     handler.setFormatter(LogFormatter())
     logging.basicConfig(handlers=[handler])

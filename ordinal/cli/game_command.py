@@ -19,7 +19,7 @@ from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.files import make_output_private
 from ordinal.monitor.safe_mode import describe_safe_mode
@@ -63,7 +63,7 @@ def game(
         print_banner("the game", [*lines, *describe_safe_mode(in_force)])
 
     hide_routine_events(True)
-    set_up_logging(NODE)
+    set_up_server_logging(NODE)
     uvloop.run(run_venue(venue, data_dir, announce, host_module=_SERVER_MODULE))
 
 

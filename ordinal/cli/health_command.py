@@ -11,6 +11,7 @@ from ordinal.cli.invocation import invoke_alone
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import (
+    DEGRADED,
     FAILED,
     OK,
     ChildStatus,
@@ -72,11 +73,12 @@ async def _check_node(data: Path) -> str:
     for child, status in zip(node.processes, statuses, strict=True):
         if isinstance(status, UnreachableError) and child.name in node.disk_waits:
             raise UnreachableError([*status.lines, describe_disk_stall(child.name)])
+    results = {_judge(node)}
     for status in statuses:
         if isinstance(status, BaseException):
             raise status
-        _judge(status)
-    return OK
+        results.add(_judge(status))
+    return DEGRADED if DEGRADED in results else OK
 
 
 async def _check_process(data: Path, name: str) -> str:
@@ -96,7 +98,9 @@ def _judge(status: _ProbedStatus) -> str:
         reasons = [f"{name}: {link.reason}" for name, link in status.sequencers.items() if not link.connected]
         reasons += [f"{name}: {failure.reason}" for name, failure in status.failures.items()]
         raise CheckFailedError([f"{status.name} is not ready", *reasons])
-    return OK if status.health is None else _judge_health(status.health)
+    if status.health is not None:
+        return _judge_health(status.health)
+    return DEGRADED if status.changed_files else OK
 
 
 def _judge_health(health: Health) -> str:

@@ -76,7 +76,7 @@ def _run(
     # Imported here, so that the other commands do not load the whole venue.
     from ordinal.cli.venue_command import print_banner
     from ordinal.exchange.hosting.termination import exit_with_supervisor
-    from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+    from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
     from ordinal.sandbox.rules import InvalidRulesError, Rules, load_example
     from ordinal.sandbox.server import Sandbox
     from ordinal.sandbox.tls import AUTHORITY_NAME
@@ -87,7 +87,7 @@ def _run(
     except InvalidRulesError as error:
         raise UsageError(f"{rules_file}: {line}" for line in str(error).splitlines()) from error
     hide_routine_events(True)
-    set_up_logging("sandbox")
+    set_up_server_logging("sandbox")
     with ExitStack() as stack:
         directory = (data or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ordinal-")))).absolute()
 

@@ -1,6 +1,5 @@
 """`ordinal run`. The console script loads it without the other commands, because the supervisor keeps running."""
 
-import errno
 import secrets
 import sys
 from dataclasses import replace
@@ -9,7 +8,7 @@ from pathlib import Path
 import uvloop
 
 from ordinal.admin.attribution import Attribution, build_attribution
-from ordinal.cli.invocation import discard_stdout, invoke_alone
+from ordinal.cli.invocation import invoke_alone
 from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase, SafeMode
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
@@ -19,7 +18,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.record_text import printable
-from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
@@ -64,7 +63,7 @@ def run(
             print_banner(name, [*lines, *describe_safe_mode(in_force)])
 
         hide_routine_events(True)
-        set_up_logging(NODE if node is None else f"{NODE}-{node}")
+        set_up_server_logging(NODE if node is None else f"{NODE}-{node}")
         uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node, safe_mode=attribute_safe_mode(safe_mode)))
     except CommandError as error:
         if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
@@ -133,12 +132,7 @@ def describe_pending(rows: list[PendingRow], data_dir: Path) -> list[str]:
 
 def print_banner(name: str, lines: list[str]) -> None:
     """Announce that a venue or node is open."""
-    try:
-        print("\n".join([f"{name} is open", *lines, "Ctrl-C stops it"]), flush=True)
-    except OSError as error:
-        if error.errno != errno.EIO:  # EIO: the terminal was closed during the start
-            raise
-        discard_stdout()
+    print("\n".join([f"{name} is open", *lines, "Ctrl-C stops it\n"]), end="", flush=True)
 
 
 def run_command(arguments: list[str]) -> int:

@@ -1,4 +1,4 @@
-"""The HTTP endpoints and Prometheus metrics. All come from the database, so each process reports on all components.
+"""The HTTP endpoints and Prometheus metrics. Health comes from the database, so each process reports on all components.
 
 Metric labels never come from traffic.
 """
@@ -18,11 +18,21 @@ from ordinal.api.errors import ApiError
 from ordinal.dropcopy.config import Address, DropCopyConfig, Monitoring
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
-from ordinal.dropcopy.health import ConsumerFacts, Facts, IngestionHealth, assess_health, read_facts, report_outage
+from ordinal.dropcopy.health import (
+    ConsumerFacts,
+    Facts,
+    IngestionHealth,
+    add_changed_files,
+    assess_health,
+    read_facts,
+    report_outage,
+)
 from ordinal.gateway.http.connections import error_response
 from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.sites import ANY_HOST, Site, check_fetch_site, list_hosts, protect_site
+from ordinal.installation import INSTALLATION
+from ordinal.output import count_dropped_lines
 
 READ_TIMEOUT_S = 2
 _LIMITS = ListenerLimits(
@@ -43,7 +53,8 @@ class HealthProbe:
             self._query = asyncio.get_running_loop().run_in_executor(None, self._read_facts)
         done, _ = await asyncio.wait([self._query], timeout=READ_TIMEOUT_S)
         facts = done.pop().result() if done else f"{self._database.name} did not answer within {READ_TIMEOUT_S} s"
-        return report_outage(facts) if isinstance(facts, str) else assess_health(facts, self._config, time.time_ns())
+        health = report_outage(facts) if isinstance(facts, str) else assess_health(facts, self._config, time.time_ns())
+        return add_changed_files(health, INSTALLATION.find_change())
 
     def _read_facts(self) -> Facts | str:
         try:
@@ -136,6 +147,7 @@ def render_metrics(health: IngestionHealth) -> bytes:
     checks = health.checks
     add("ready", "1 if the order gate is open.", health.is_ready)
     add("database_up", "1 if the database can be read.", health.last_position is not None)
+    add("log_lines_dropped", "Lines that this process could not write to stderr.", count_dropped_lines())
     if health.last_position is not None:
         add("log_position", "The last position of the log.", health.last_position)
         add("open_holes", "Holes without a resolution.", len(health.holes))
@@ -151,7 +163,8 @@ def render_metrics(health: IngestionHealth) -> bytes:
             problem.labels(check.name, check.code).set(1)
     # The database has no row for a consumer that has never run, and keeps that of one that is no longer enabled.
     stored = {consumer.name: consumer for consumer in health.consumers}
-    consumers = [stored.get(it.name, ConsumerFacts(it.name)) for it in checks if it.name not in ("source", "database")]
+    names = [check.name for check in checks if check.name not in ("source", "database", "installation")]
+    consumers = [stored.get(name, ConsumerFacts(name)) for name in names]
     running = {check.name for check in checks if check.connected}
     stops = {it.name: bool(it.stop_code) for it in consumers if it.stop_code or it.name in running}
     add_each("watermark", "The last position processed.", "consumer", {it.name: it.watermark for it in consumers})

@@ -3,7 +3,7 @@
 `database/schema.py` describes the facts. An operator's confirmation of a quiet feed is one of them.
 """
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Any, Literal, TypeVar
 
 from sqlalchemy import Connection, insert, select
@@ -164,6 +164,15 @@ def assess_health(facts: Facts, config: DropCopyConfig, now: UtcNs) -> Ingestion
         _find_resend_window(config.profile, facts.source.in_sync_at or now, now),
         facts.order_mismatches,
     )
+
+
+def add_changed_files(health: IngestionHealth, change: str) -> IngestionHealth:
+    """Add that this process's installed files have changed, if they have. That does not close the order gate."""
+    if not change:
+        return health
+    reason = f"{change}; restart this process, or install its release again"
+    check = ComponentCheck("installation", True, True, False, None, "FILES_CHANGED", reason)
+    return replace(health, status="degraded" if health.is_ready else "failed", checks=(*health.checks, check))
 
 
 def report_outage(reason: str) -> IngestionHealth:

@@ -177,7 +177,7 @@ class HealthEvaluator:
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers, *committers)
         clock = _check_clock(polled)
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
-        checks += tuple(_check_scrubs(polled))
+        checks += (*_check_scrubs(polled), *_check_installations(polled))
         states = tuple(self._states.differences.values())
         differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)
@@ -439,6 +439,15 @@ def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Check]:
         if failure := _join_reasons(log.scrub_failure for log in logs if log is not None):
             reason = f"the log is no longer checked for damage: {failure}; restart {process}"
             yield Check(f"{process} scrub", True, True, False, 0.0, reason)
+
+
+def _check_installations(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+    """Yield a check that names the processes whose files have been replaced or removed, if there are any."""
+    statuses = select_statuses(polled, ProcessStatus)
+    if changes := {name: status.changed_files for name, status in statuses.items() if status.changed_files}:
+        problem = f"the files of {', '.join(changes)} have changed since their start ({next(iter(changes.values()))})"
+        remedy = "restart them, or install their release again (docs/venue/upgrade.md, Install the release)"
+        yield Check("installation", True, True, False, 0.0, f"{problem}; {remedy}")
 
 
 def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:

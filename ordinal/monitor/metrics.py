@@ -214,6 +214,10 @@ def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[st
         "process_cpu_seconds", "CPU time used.", label,
         (((name,), status.cpu_us * MICROSECOND_NS / SECOND_NS) for name, status in processes.items()),
     )  # fmt: skip
+    yield _counter(
+        "log_lines_dropped", "Lines that a process or a supervisor could not write to stderr or stdout.", label,
+        (((name,), status.dropped_lines) for name, status in select_statuses(polled, ProcessStatus).items()),
+    )  # fmt: skip
     yield _gauge(
         "service_start_time_seconds", "When a service of a process started, in seconds UTC.", (*label, "service"),
         (

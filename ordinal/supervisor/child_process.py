@@ -12,6 +12,8 @@ from ordinal.exchange.operating_system import wait_for_exit
 
 HOST_MODULE = "ordinal.supervisor.host"
 """The module that every venue process runs."""
+_SCRIPT = Path(sys.argv[0]).absolute()
+_FIRST_SCRIPT = Path(os.path.realpath(_SCRIPT))
 
 
 def command_line(module: str, config: Path) -> list[str]:
@@ -19,11 +21,26 @@ def command_line(module: str, config: Path) -> list[str]:
     return [sys.executable, "-P", "-m", module, str(config)]
 
 
+def find_interpreter() -> str:
+    """Return the Python for a new child: this one, unless the link that started `ordinal` now leads elsewhere.
+
+    An upgrade installs into a second environment, and then moves that link. The result is free of it, so that a child
+    keeps its files at the next move.
+    """
+    script = Path(os.path.realpath(_SCRIPT))
+    python = script.with_name("python")
+    has_moved = script != _FIRST_SCRIPT and script.name == "ordinal" and os.access(python, os.X_OK)
+    return str(python) if has_moved else sys.executable
+
+
 class ChildProcess:
     """A running child. It inherits stdout and stderr, and must call `exit_with_supervisor` to die with its parent."""
 
     def __init__(self, command: list[str], discard_stdout: bool = False) -> None:
         """Start the process. Raise OSError on failure."""
+        if command[0] == sys.executable:
+            python = find_interpreter()
+            command = [python if word == sys.executable else word for word in command]
         # Importing aiohttp loads the system's CA certificates, 2 MiB. A venue trusts only the CAs in its config.
         environment = os.environ | {SUPERVISOR_PID: str(os.getpid()), "SSL_CERT_FILE": os.devnull}
         # With a separate process group, Ctrl-C reaches only the parent, which stops its children in order.

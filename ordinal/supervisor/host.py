@@ -24,7 +24,7 @@ from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART, Body
 from ordinal.exchange.hosting.termination import STOP_GATEWAY, exit_with_supervisor, handle_stop_signals
 from ordinal.exchange.operating_system import raise_descriptor_limit
 from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.exchange.telemetry.log import last_error, logger, set_up_logging
+from ordinal.exchange.telemetry.log import last_error, logger, set_up_server_logging
 from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
 from ordinal.exchange.telemetry.status import HostStatus, ServiceFailure
 from ordinal.exchange.telemetry.status_socket import serve_status
@@ -239,7 +239,7 @@ def main(replacements: Mapping[str, Body] | None = None, log_level: str = "info"
         config = load_process_config(Path(sys.argv[1]))
     except (OSError, ValueError) as error:
         sys.exit(f"{sys.argv[1]}: not a process config: {reason_of(error)}")
-    set_up_logging(config.name, log_level)
+    set_up_server_logging(config.name, log_level)
     keep_freed_memory()
     raise_descriptor_limit()
     # Keep the committer thread's wait for the GIL shorter than a group commit.

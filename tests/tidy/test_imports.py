@@ -58,6 +58,8 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
         "api",
         "exchange",
         "files",
+        "installation",
+        "output",
         "times",
     }
 

@@ -18,7 +18,7 @@ from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import BOTS
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.termination import exit_with_supervisor
-from ordinal.exchange.telemetry.log import logger, set_up_logging
+from ordinal.exchange.telemetry.log import logger, set_up_server_logging
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
@@ -174,5 +174,5 @@ async def _run_until_signal(plan: BotPlan) -> int:
 
 if __name__ == "__main__":
     exit_with_supervisor()
-    set_up_logging(BOTS)
+    set_up_server_logging(BOTS)
     sys.exit(uvloop.run(_run_until_signal(msgspec.json.decode(Path(sys.argv[1]).read_bytes(), type=BotPlan))))

@@ -1,0 +1,75 @@
+"""Notices when the installed files of a running process are replaced or removed, as `pip install` does.
+
+Such a process still has its old code in memory, but fails whenever it needs a file: for a late import, a page of the
+console, or a child that answers a query.
+
+The installer's RECORD lists each file with its hash. It is read once, at the start, and each check then looks at the
+next few files. A file is read only if it has been touched since, so only other contents raise an alarm. Bytecode has no
+hash there. An editable checkout has no RECORD beside it and is not watched, because its files are meant to change.
+"""
+
+import base64
+import csv
+import hashlib
+import time
+from collections import deque
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from ordinal.times import UtcNs
+
+_FILES_PER_CHECK = 32
+_RECORD = "ordinal_exchange-*.dist-info/RECORD"
+
+
+class _File(NamedTuple):
+    name: str
+    digest: str
+    touched: UtcNs | None
+    """The ctime at which the contents were last found to be right. None until then."""
+
+
+class Installation:
+    """The files of the package in the directory `site`, as they are now."""
+
+    def __init__(self, site: Path) -> None:
+        self._site = site
+        self._started = time.time_ns()
+        self._files: deque[_File] = deque()
+        self._record = next(site.glob(_RECORD), None)
+        if self._record is not None:
+            with suppress(OSError), self._record.open(newline="", encoding="utf-8") as record:
+                rows = (row for row in csv.reader(record) if row and row[0].startswith("ordinal/"))
+                self._files.extend(_File(name, digest, None) for name, digest, _ in rows if digest)
+
+    def find_change(self) -> str:
+        """Return what has changed, or "". Another release is noticed at once, and a single file within some calls."""
+        if self._record is None or not self._files:
+            return ""
+        try:
+            self._record.stat()  # its directory is named after the release
+            for _ in range(_FILES_PER_CHECK):
+                file = self._files[0]
+                path = self._site / file.name
+                touched = path.stat().st_ctime_ns
+                if touched > self._started and touched != file.touched:
+                    if _hash(path, file.digest.partition("=")[0]) != file.digest:
+                        return f"{path} has been replaced"  # it stays first, until it is right again
+                    self._files[0] = file._replace(touched=touched)
+                self._files.rotate(-1)
+        except (FileNotFoundError, NotADirectoryError) as error:
+            return f"{error.filename} has been removed"
+        except OSError:  # such as a lack of descriptors, which says nothing about the file
+            self._files.rotate(-1)
+        return ""
+
+
+def _hash(path: Path, algorithm: str) -> str:
+    """Return a file's hash in the format of RECORD."""
+    digest = hashlib.new(algorithm, path.read_bytes()).digest()
+    return f"{algorithm}={base64.urlsafe_b64encode(digest).rstrip(b'=').decode()}"
+
+
+INSTALLATION = Installation(Path(__file__).parents[1])
+"""That of this process."""

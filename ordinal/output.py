@@ -1,0 +1,149 @@
+"""The standard streams of a long-running process, which must go on when nobody reads them.
+
+A write to a full pipe, to a terminal after Ctrl-S or to a stalled disk waits for ever, and would stop the event loop.
+O_NONBLOCK does not help: it has no effect on a file, and it would change the stream for the shell and for every other
+process that shares it. So only a thread writes, and everything else puts its lines in that thread's queue. If the queue
+is full or the write fails, lines are dropped and counted.
+
+A command whose output is its result does not use this. It must wait for its reader.
+"""
+
+import atexit
+import io
+import os
+import select
+import signal
+import sys
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+OUTPUT_QUEUE_BYTES = 1024 * 1024
+"""The lines that wait for a stream's reader. Further ones are dropped."""
+_HANDOVER_S = 0.002
+"""How long a line is waited for if no other is queued. With a healthy reader, a crash then loses no line."""
+_EXIT_S = 1.0
+"""How long an exit waits for the queue. The time for which the stream has already been stuck counts."""
+_STDERR = 2
+
+
+class OutputQueue(io.RawIOBase):
+    """Writes to a descriptor on a thread. Once output flows again, that calls `on_dropped` with the lines lost."""
+
+    def __init__(self, descriptor: int, on_dropped: Callable[[int], object]) -> None:
+        self.dropped_lines = 0
+        self._descriptor = descriptor
+        self._on_dropped = on_dropped
+        self._reported_lines = 0
+        self._queue: deque[bytes] = deque()
+        """The first entry is being written."""
+        self._queued_bytes = 0
+        self._write_began = 0.0
+        self._changed = threading.Condition()  # reentrant, because a finalizer or a signal handler may print
+        self._is_finished = False
+        threading.Thread(target=self._write_forever, name="output", daemon=True).start()
+
+    def fileno(self) -> int:
+        """Return the descriptor."""
+        return self._descriptor
+
+    def isatty(self) -> bool:
+        """Return whether the descriptor is a terminal."""
+        return os.isatty(self._descriptor)
+
+    def writable(self) -> bool:
+        """Return True."""
+        return True
+
+    def write(self, data: Any) -> int:
+        """Queue lines, or drop them. They are written in one system call, so that processes do not interleave."""
+        lines = bytes(data)
+        if self._is_finished:  # the interpreter may have ended the thread while that held the lock
+            if not self._queue and select.select([], [self._descriptor], [], 0)[1]:
+                _write_all(self._descriptor, lines)
+            return len(lines)
+        with self._changed:
+            if self._queued_bytes >= OUTPUT_QUEUE_BYTES:
+                self.dropped_lines += lines.count(b"\n")
+                return len(lines)
+            self._queue.append(lines)
+            self._queued_bytes += len(lines)
+            if len(self._queue) == 1:
+                self._write_began = time.monotonic()
+                self._changed.notify_all()
+                self._changed.wait_for(lambda: not self._queue, _HANDOVER_S)
+        return len(lines)
+
+    def finish(self) -> None:
+        """Wait briefly for the queued lines. Call this when the process exits."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._queue, self._write_began + _EXIT_S - time.monotonic())
+            self._is_finished = True
+
+    def _write_forever(self) -> None:
+        # With `stty tostop`, SIGTTOU would otherwise suspend a process that is not in the terminal's foreground.
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTTOU])
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._queue)
+                lines = self._queue[0]
+            is_written = _write_all(self._descriptor, lines)
+            with self._changed:
+                self._queued_bytes -= len(lines)
+                if not is_written:
+                    self.dropped_lines += lines.count(b"\n")
+                has_room = is_written and self._queued_bytes < OUTPUT_QUEUE_BYTES // 2
+                unreported = self.dropped_lines - self._reported_lines if has_room else 0
+                self._reported_lines += unreported
+            if unreported:  # before the queue looks empty, so that an exit waits for this line too
+                self._on_dropped(unreported)
+            with self._changed:
+                self._queue.popleft()
+                self._write_began = time.monotonic()
+                self._changed.notify_all()
+
+
+def _write_all(descriptor: int, data: bytes) -> bool:
+    """Write, and return whether that succeeded. A closed pipe or a full disk must not stop the process."""
+    while data:
+        try:
+            data = data[os.write(descriptor, data) :]
+        except BlockingIOError:  # another process has set O_NONBLOCK
+            select.select([], [descriptor], [])
+        except OSError:
+            return False
+    return True
+
+
+_queues: dict[int, OutputQueue] = {}
+
+
+def queue_output(on_dropped: Callable[[int], object]) -> None:
+    """Put a queue behind `sys.stdout` and `sys.stderr`, which `print`, `logging`, warnings and tracebacks all use.
+
+    A stream that has been replaced already, as in a program that embeds this one, is left alone.
+    """
+    for name in ("stdout", "stderr"):
+        stream = getattr(sys, name)
+        if stream is not None and stream is getattr(sys, f"__{name}__"):
+            with suppress(OSError):
+                stream.flush()
+            queue = _queues[stream.fileno()] = OutputQueue(stream.fileno(), on_dropped)
+            atexit.register(queue.finish)
+            setattr(sys, name, io.TextIOWrapper(queue, stream.encoding, "backslashreplace", line_buffering=True))
+
+
+def write_stderr(lines: bytes) -> None:
+    """Write whole lines to stderr, through its queue if it has one. Never raises."""
+    if _STDERR in _queues:
+        _queues[_STDERR].write(lines)
+    else:
+        _write_all(_STDERR, lines)
+
+
+def count_dropped_lines() -> int:
+    """Return the number of lines that this process has dropped."""
+    return sum(queue.dropped_lines for queue in _queues.values())
