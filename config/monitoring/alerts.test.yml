@@ -465,6 +465,30 @@ tests:
       - {alertname: OrdinalReportsRejected, eval_time: 16m, exp_alerts: []}
       - {alertname: OrdinalReportsRejected, eval_time: 29m, exp_alerts: []}
 
+  - name: a rejected report counts after an outage, and after a restart that leads to the same count
+    interval: 1m
+    input_series:
+      - series: 'ordinal_client_events_total{job="ordinal-outage",instance="m",gateway="g",event="report_rejected"}'
+        values: '0x9 stale _x9 1x20'
+      - series: 'ordinal_session_events_total{job="ordinal",instance="m",gateway="g",session="ACME-DC",event="report_rejected"}'
+        values: '1x18 stale 1x20'
+      - series: 'ordinal_service_start_time_seconds{job="ordinal",instance="m",process="g",service="gateway"}'
+        values: '0x18 stale 1170x20'
+    alert_rule_test:
+      - {alertname: OrdinalReportsRejected, eval_time: 18m, exp_alerts: []}
+      - alertname: OrdinalReportsRejected
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {job: ordinal, session: ACME-DC, severity: critical}
+            exp_annotations:
+              summary: "ACME-DC has rejected a report, and so may lack a fill."
+              runbook: docs/venue/monitoring.md#ordinalreportsrejected
+          - exp_labels: {job: ordinal-outage, severity: critical}
+            exp_annotations:
+              summary: "A FIX client has rejected a report, and so may lack a fill."
+              runbook: docs/venue/monitoring.md#ordinalreportsrejected
+      - {alertname: OrdinalReportsRejected, eval_time: 27m, exp_alerts: []}
+
   - name: only a new clearing alert counts
     interval: 1m
     input_series:

@@ -159,18 +159,31 @@ groups:
           summary: "{{ or $labels.session \"A drop copy\" }} has left a report unread for more than a minute."
           runbook: docs/venue/monitoring.md#ordinaldropcopyunread
 
-      # `increase` misses what a series has counted before its first sample, so a new series above 0 counts too.
+      # `increase` misses what was counted before a series' first sample, or during a gap. So any count above 0 is new,
+      # unless the series had the same count five minutes ago and its gateway has not restarted since.
       - alert: OrdinalReportsRejected
         expr: |
           max by (job, session) (
             increase(ordinal_session_events_total{event="report_rejected"}[5m]) > 0
-            or ordinal_session_events_total{event="report_rejected"} > 0
-            unless last_over_time(ordinal_session_events_total{event="report_rejected"}[1h] offset 5m)
+            or ordinal_session_events_total{event="report_rejected"} > 0 unless (
+              ordinal_session_events_total == last_over_time(ordinal_session_events_total{event="report_rejected"}[1d] offset 5m)
+              unless on (job, instance, gateway) label_replace(
+                ordinal_service_start_time_seconds{service="gateway"}
+                != last_over_time(ordinal_service_start_time_seconds{service="gateway"}[1d] offset 5m),
+                "gateway", "$1", "process", "(.*)"
+              )
+            )
           )
           or on (job) max by (job) (
             increase(ordinal_client_events_total{event="report_rejected"}[5m]) > 0
-            or ordinal_client_events_total{event="report_rejected"} > 0
-            unless last_over_time(ordinal_client_events_total{event="report_rejected"}[1h] offset 5m)
+            or ordinal_client_events_total{event="report_rejected"} > 0 unless (
+              ordinal_client_events_total == last_over_time(ordinal_client_events_total{event="report_rejected"}[1d] offset 5m)
+              unless on (job, instance, gateway) label_replace(
+                ordinal_service_start_time_seconds{service="gateway"}
+                != last_over_time(ordinal_service_start_time_seconds{service="gateway"}[1d] offset 5m),
+                "gateway", "$1", "process", "(.*)"
+              )
+            )
           )
         labels: {severity: critical}
         annotations:
