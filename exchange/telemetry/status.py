@@ -90,6 +90,8 @@ class RetentionStatus(Struct):
     history: str
     free_point: int
     segments: int
+    failure: str = ""
+    """Why the latest attempt to archive failed, if it did."""
 
 
 class CommitterLinkStatus(Struct):
@@ -217,6 +219,8 @@ class CheckpointStatus(Struct):
     longest_pause_ns: int
     child_failures: int = 0
     """Checkpoints that failed because their child process could not start, died or was stuck."""
+    failure: str = ""
+    """Why the latest checkpoint failed, if several in a row have."""
 
 
 class TradingStatus(Struct):

@@ -178,6 +178,7 @@ class HealthEvaluator:
         clock = _check_clock(polled)
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
         checks += (*_check_scrubs(polled), *_check_installations(polled))
+        checks += (*_check_retention(polled), *_check_checkpoints(polled))
         states = tuple(self._states.differences.values())
         differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)
@@ -448,6 +449,26 @@ def _check_installations(polled: Mapping[str, PollResult]) -> Iterator[Check]:
         problem = f"the files of {', '.join(changes)} have changed since their start ({next(iter(changes.values()))})"
         remedy = "restart them, or install their release again (docs/venue/upgrade.md, Install the release)"
         yield Check("installation", True, True, False, 0.0, f"{problem}; {remedy}")
+
+
+def _check_retention(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+    """Yield a failing check for each sequencer that cannot archive its next segment."""
+    for process, status in select_statuses(polled, SequencerStatus).items():
+        if status.retention is not None and status.retention.failure:
+            reason = f"retention has stopped at {status.retention.failure}"
+            yield Check(f"{process} retention", True, True, False, 0.0, reason)
+
+
+def _check_checkpoints(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+    """Yield a failing check for each process with a replica whose checkpoints keep failing."""
+    for process, host in select_statuses(polled, DecoderHostStatus).items():
+        reason = _join_reasons(
+            f"the checkpoints of {replica.kind} {replica.partition} keep failing: {replica.checkpoint.failure}"
+            for replica in host.decoders
+            if replica.checkpoint is not None and replica.checkpoint.failure
+        )
+        if reason:
+            yield Check(f"{process} checkpoints", True, True, False, 0.0, reason)
 
 
 def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:

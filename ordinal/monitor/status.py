@@ -125,7 +125,7 @@ class LedgerRow(Struct):
 
 
 class RetentionRow(Struct):
-    """A sequencer's name and the fields of its RetentionStatus."""
+    """A sequencer's name, and the policy and progress of its retention."""
 
     sequencer: str
     history: str

@@ -48,6 +48,8 @@ _MAX_REUSE = 64
 """The most checkpoints that share an immutable part. Until it is written again, it pins all later history."""
 _MIN_SHARED_BYTES = 2_048
 """Any other part is shared in the same way while it is unchanged, unless it is too small to be worth that."""
+_REPORTED_FAILURES = 3
+"""This many failed checkpoints in a row degrade health. The next checkpoint makes up for a single one."""
 _DIGESTS_KEPT = 16
 
 Encode = Callable[[Iterable[Part], Container[str]], Awaitable[Sequence[EncodedPart]]]
@@ -116,6 +118,8 @@ class Checkpointer:
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
         self._child_failures = 0
+        self._failures_in_a_row = 0
+        self._last_failure = ""
         self._full_snapshot_every = max(1, min(max_reuse, _MAX_REUSE))
         self._digests: dict[int, str] = {}
         self._log = logger(decoder=kind, partition=partition, tag=tag)
@@ -234,8 +238,11 @@ class Checkpointer:
         except (ChildFailedError, ConnectionError) as error:
             if isinstance(error, ChildFailedError):
                 self._child_failures += 1
-            self._log.warning("checkpoint failed", position=cut.end, reason=reason_of(error))
+            self._failures_in_a_row += 1
+            self._last_failure = reason_of(error)
+            self._log.warning("checkpoint failed", position=cut.end, reason=self._last_failure)
         else:
+            self._failures_in_a_row = 0
             digest = digest_of(stored)
             first_part_position = min(part.at for part in stored)
             record = Checkpoint(
@@ -306,4 +313,7 @@ class Checkpointer:
 
     def status(self, longest_pause_ns: int) -> CheckpointStatus:
         """Return the checkpoint status, with the longest pause that the driver has measured."""
-        return CheckpointStatus(self.latest.cut.end, dict(self._digests), longest_pause_ns, self._child_failures)
+        failure = self._last_failure if self._failures_in_a_row >= _REPORTED_FAILURES else ""
+        return CheckpointStatus(
+            self.latest.cut.end, dict(self._digests), longest_pause_ns, self._child_failures, failure
+        )

@@ -179,7 +179,11 @@ async def test_replica_continues_if_it_cannot_fork(tmp_path: Path, monkeypatch: 
     async with echo_venue(tmp_path) as venue, echo_replica(venue) as driver:
         with monkeypatch.context() as patches:
             patches.setattr(os, "fork", fail)
-            await venue.publish(12)
-            await until(lambda: driver.status().checkpoint.child_failures == 1)
+            for failures, records in enumerate((12, 10, 10), 1):
+                assert driver.status().checkpoint.failure == ""
+                await venue.publish(records)
+                await until(lambda count=failures: driver.status().checkpoint.child_failures == count)
+            assert "Cannot allocate memory" in driver.status().checkpoint.failure
         await venue.publish(10)
-        await until(lambda: driver.status().checkpoint.end == 20)
+        await until(lambda: driver.status().checkpoint.end == 40)
+        assert driver.status().checkpoint.failure == ""

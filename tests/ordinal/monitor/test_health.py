@@ -249,6 +249,18 @@ def test_a_stopped_scrub_is_degraded() -> None:
     )
 
 
+def test_failing_retention_and_checkpoints_are_degraded() -> None:
+    results = round_at(1.0)
+    results["sequencer"].status.retention.failure = "segment-00000002.log: Permission denied"
+    decoders_of(results, "matcher-a")[1].checkpoint = CheckpointStatus(10, {}, 0, 3, "out of memory")
+    health = HealthEvaluator(monitor_config()).evaluate(results, 1.0)
+    assert health.status == "degraded"
+    assert [(check.name, check.reason) for check in unhealthy(health)] == [
+        ("sequencer retention", "retention has stopped at segment-00000002.log: Permission denied"),
+        ("matcher-a checkpoints", "the checkpoints of matcher sym-2 keep failing: out of memory"),
+    ]
+
+
 def test_stalled_committer_required_for_settling_is_failed() -> None:
     assert with_committer(2, 99.0).status == "ok"
     health = with_committer(2, 4.0)

@@ -156,18 +156,21 @@ class Retainer:
         self._now = now
         self._processed = 0
         self._free_point = 0
+        self._failure = ""
         self._loop = asyncio.get_running_loop()
         self._worker = None if retention.history == KEEP else source.reader.disk.worker()
 
     async def run(self) -> None:
-        """Poll for expired segments until cancelled. A failure is logged and retried at the next poll."""
+        """Poll for expired segments until cancelled. A failure is reported, and retried at the next poll."""
         while self._worker is not None:
             await asyncio.sleep(self._poll_s)
             try:
                 await self._archive_expired(self._worker)
+                self._failure = ""
             except Exception as error:
                 # A problem with old history must not stop trading.
                 segment = self._log.reader.segments[self._processed]
+                self._failure = f"{segment.path.name}: {reason_of(error)}"
                 unexpected = not isinstance(error, LogError | OSError)
                 log.warning(
                     "segment not archived", segment=str(segment.path), reason=reason_of(error), exc_info=unexpected
@@ -212,8 +215,8 @@ class Retainer:
         self._loop.call_soon_threadsafe(_resolve, done, outcome)
 
     def status(self) -> RetentionStatus:
-        """Return the policy, the free point as last computed, and the number of segments processed."""
-        return RetentionStatus(history=self.retention.history, free_point=self._free_point, segments=self._processed)
+        """Return the policy, the free point as last computed, the number of segments processed and any failure."""
+        return RetentionStatus(self.retention.history, self._free_point, self._processed, self._failure)
 
 
 def _resolve(done: asyncio.Future[bool], outcome: bool | Exception) -> None:

@@ -142,6 +142,23 @@ async def test_failed_archiving_is_retried_at_the_next_poll(tmp_path: Path) -> N
     assert read_all(tmp_path) == written
 
 
+async def test_status_has_the_failure_until_archiving_succeeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*arguments: object) -> None:
+        raise OSError("the archive is read-only")
+
+    await write(tmp_path)
+    async with sequencer(tmp_path, LIMITS) as running:
+        retainer = Retainer(running.log, Retention(ARCHIVE), lambda: running.committed, lambda: 2**62, poll_s=0.001)
+        running_retainer = asyncio.ensure_future(retainer.run())
+        with monkeypatch.context() as patches:
+            patches.setattr("ordinal.exchange.streams.local.storage.retainer.write_archive", fail)
+            await until(lambda: retainer.status().failure)
+            assert retainer.status().failure == "segment-00000001.log: the archive is read-only"
+        await until(lambda: not retainer.status().failure)
+        assert retainer.status().segments == SEALED
+        running_retainer.cancel()
+
+
 async def test_nothing_is_removed_before_the_ends_of_journals_are_durable(tmp_path: Path) -> None:
     await write(tmp_path)
     async with sequencer(tmp_path, LIMITS) as running:
