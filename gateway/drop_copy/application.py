@@ -26,7 +26,7 @@ from ordinal.gateway.drop_copy.encoder import (
     resolve_participant,
     restrict_to_scope,
 )
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
+from ordinal.gateway.drop_copy.feed_state import MAX_UNPROVED_LOGOUTS, DropCopyFeedState
 from ordinal.gateway.drop_copy.renderer import DropCopyRenderer
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import (
@@ -53,13 +53,15 @@ from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import PauseReason
-from ordinal.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs
+from ordinal.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, LogTimeNs
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
 
 ACK_INTERVAL_S = 20
 """The longest wait before a drop copy is asked to acknowledge a report, whatever its HeartBtInt(108)."""
+_EARLY_ACK_NS = 200 * MILLISECOND_NS
+"""That wait after a Logon, for a client whose connections have been too short for it. Some backlog is sent by then."""
 
 _REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID, APPLICATION_MESSAGE_REQUEST: Tag.APPL_REQ_ID}
 """The request ID tag of each replay request type. Responses echo the ID."""
@@ -152,6 +154,8 @@ class DropCopyHandler(SessionHandler):
         self._session = session
         self._owned = owned
         self._connection = owned.connection
+        self._earlier_acked_ends = owned.receipts.acked_ends
+        """What the client had acknowledged before this connection."""
         self._feed_heartbeat_at: DeadlineNs | None = None
         self._status_requests: deque[_StatusRequest] = deque()
         """Status requests not yet published: at most those of one read, because reading pauses meanwhile."""
@@ -166,16 +170,26 @@ class DropCopyHandler(SessionHandler):
         self._feed_state.scopes = scopes
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
-        self._feed_state.client.has_logged_on = True
+        client = self._feed_state.client
+        client.has_logged_on = True
+        if client.has_logged_out:
+            client.has_logged_out = False
+            self._owned.request_state()  # the client and this gateway may fail together
+        if client.unproved_logouts >= MAX_UNPROVED_LOGOUTS:
+            self._owned.fix.request_ack_at(now.monotonic + _EARLY_ACK_NS)
         self._renderer.on_logon(self.reports, now)
         self._session.check_in_flight()
         self._schedule_feed_heartbeat(now)
 
     def on_logout(self, end: ConnectionEnd) -> None:
         del self._application.handlers[self._session]
-        if self._owned.fix.has_peer_left_in_order:
-            ends = self._feed_state.client.logout_ends
-            ends.update({stream: max(end, ends.get(stream, 0)) for stream, end in self._owned.sent_ends.items()})
+        client, owned = self._feed_state.client, self._owned
+        client.has_logged_out |= owned.has_received_logout
+        acked_ends = owned.receipts.acked_ends
+        if any(end > self._earlier_acked_ends.get(stream, 0) for stream, end in acked_ends.items()):
+            client.unproved_logouts = 0
+        if owned.fix.has_peer_left_in_order and acked_ends != owned.sent_ends:
+            client.on_unproved_logout(owned.sent_ends)
 
     async def wait_settled(self) -> None:
         for writer in tuple(self._writers.values()):

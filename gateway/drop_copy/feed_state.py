@@ -42,16 +42,31 @@ from ordinal.times import MonotonicNs, UtcNs
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""
 
+MAX_UNPROVED_LOGOUTS = 3
+"""The Logouts that may stand in for an acknowledgement. A client that fails on a report can log out for ever."""
+
 
 class ClientHistory(msgspec.Struct, array_like=True):
     """What is known of a session's client besides its acknowledgements. A sequence reset does not change it.
 
     `logout_ends` is keyed by user stream. It has the end of the reports sent before the client's latest own Logout.
     They are not acknowledged, but they do not count as unread.
+    `unproved_logouts` counts such Logouts that left reports unacknowledged, since the client last acknowledged any.
+    `has_logged_out` is true if its last connection ended with a Logout from it, whoever began the exchange.
     """
 
     has_logged_on: bool = False
     logout_ends: dict[str, int] = {}
+    unproved_logouts: int = 0
+    has_logged_out: bool = False
+
+    def on_unproved_logout(self, sent_ends: Mapping[str, int]) -> None:
+        """Count the reports up to `sent_ends` as received, unless the client keeps leaving without any proof."""
+        self.unproved_logouts += 1
+        if self.unproved_logouts > MAX_UNPROVED_LOGOUTS:
+            self.logout_ends = {}
+        else:
+            self.logout_ends |= {name: max(end, self.logout_ends.get(name, 0)) for name, end in sent_ends.items()}
 
 
 class _SavedState(msgspec.Struct, array_like=True, frozen=True):

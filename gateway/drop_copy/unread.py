@@ -4,7 +4,8 @@ A socket accepts megabytes that nobody reads, and a session that is not logged o
 therefore uses neither. It compares two things in the log, so it survives a restart and needs no owner:
 
 1. The session's journal says up to which position of each user stream the client has received its reports. That takes
-   an acknowledgement, which the owner journals at once, or a Logout that the client began.
+   an acknowledgement, which the owner journals at once, or a Logout that the client began. A few Logouts in a row
+   without any acknowledgement prove nothing.
 2. The first record in scope from that position on is the stream's oldest unread report.
 
 Every gateway with a drop-copy port measures every drop copy. It remembers how far it has searched each stream, and
@@ -23,11 +24,11 @@ from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.trade_tape import TapeRecord
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
-from ordinal.exchange.reference.trading_calendar import find_period
+from ordinal.exchange.reference.trading_calendar import ScheduledPhase, find_period
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClient
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy.feed_state import read_client_history
+from ordinal.gateway.drop_copy.feed_state import ClientHistory, read_client_history
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import Feed
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
@@ -44,6 +45,8 @@ _RECORDS_PER_TURN = 5_000
 _TURN_TIMEOUT_S = 10
 _VALID_NS = 30 * SECOND_NS
 """A gateway that has not reached the journals for this long reports nothing, and leaves that to the others."""
+_CLOSING_NS = 60 * SECOND_NS
+"""Reports this soon after the close belong to the trading hours, such as the fills of the closing auction."""
 
 
 @dataclass(slots=True)
@@ -68,6 +71,7 @@ class _SessionSearch:
 
     receipts: Receipts | None = None
     journal_end: int = 0
+    client: ClientHistory = field(default_factory=ClientHistory)
     streams: dict[str, _StreamSearch] = field(default_factory=dict)
 
 
@@ -107,10 +111,9 @@ class UnreadMeter:
             return UnreadReports()
         age_ns = now - min(since for since, _ in unread)
         if (schedule := self._schedule_of(session.entry)) is not None:
-            open_ns = _measure_time_open(schedule, self._read_venue_time())
-            if open_ns is None:
+            age_ns = _limit_to_hours(age_ns, schedule, self._read_venue_time(), search.client.has_logged_out)
+            if age_ns < 0:
                 return UnreadReports()
-            age_ns = min(age_ns, open_ns)  # a client need not log on before the market opens
         return UnreadReports(age_ns // MILLISECOND_NS, sum(it.feed.end - it.position for _, it in unread))
 
     async def run(self) -> None:
@@ -143,9 +146,15 @@ class UnreadMeter:
         if _is_exempt(session):
             return
         receipts = await self._read_receipts(session, search, journal_end)
-        received = None if receipts is None else _find_received_ends(receipts)
-        if received is None:
+        if receipts is None:
             return
+        client = read_client_history(receipts.application_state)
+        if search.client.logout_ends and not client.logout_ends:  # the reports before them are unread again
+            search.streams.clear()
+        search.client = client
+        if not receipts.is_used and not client.has_logged_on:
+            return
+        received = _find_received_ends(receipts.acked_ends, client)
         reader, scopes = self._create_reader(session), self._scopes_of(session.entry)
         feeds = [feed for participant in sorted(scopes.owners()) for feed in reader.feeds_of(participant)]
         if (owned := session.owned) is not None:  # live delivery has filtered these records, so spare the search
@@ -196,20 +205,28 @@ def _is_exempt(session: SessionContext) -> bool:
     return session.disabled or entry.occasional_reader
 
 
-def _find_received_ends(receipts: Receipts) -> dict[str, int] | None:
-    """Return the end up to which the client has received each user stream, or None if it has never logged on."""
-    history, acked = read_client_history(receipts.application_state), receipts.acked_ends
-    if not receipts.is_used and not history.has_logged_on:
-        return None
-    return acked | {stream: max(end, acked.get(stream, 0)) for stream, end in history.logout_ends.items()}
+def _find_received_ends(acked: dict[str, int], client: ClientHistory) -> dict[str, int]:
+    """Return the end up to which the client has received each user stream."""
+    return acked | {stream: max(end, acked.get(stream, 0)) for stream, end in client.logout_ends.items()}
 
 
-def _measure_time_open(schedule: Schedule, now: UtcNs) -> int | None:
-    """Return the nanoseconds since the market opened, or None while it is closed."""
-    opened: UtcNs | None = None
+def _limit_to_hours(age_ns: int, schedule: Schedule, now: UtcNs, has_logged_out: bool) -> int:
+    """Return the part of a report's age for which the client had to read. It is negative until the market opens.
+
+    A client need not log on while the market is closed. But the close does not excuse one that has failed, and so
+    lacks reports from the trading hours.
+    """
+    closed = _find_last_closed(schedule, now)
+    if closed is None or (not has_logged_out and now - age_ns < closed.start + _CLOSING_NS):
+        return age_ns
+    return min(age_ns, now - closed.end)
+
+
+def _find_last_closed(schedule: Schedule, time: UtcNs) -> ScheduledPhase | None:
+    """Return the closed period that contains a time, or else the one before that day's trading, if there is one."""
     for _ in schedule.transitions:
-        period = find_period(schedule, now if opened is None else opened - 1)
+        period = find_period(schedule, time)
         if period.phase is TradingPhase.CLOSED:
-            break
-        opened = period.start
-    return None if opened is None else now - opened
+            return period
+        time = period.start - 1
+    return None

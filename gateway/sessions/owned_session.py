@@ -71,6 +71,8 @@ class OwnedSession:
         """Whether new messages may be sent as they arise: no resend, backlog, slow client or lagging journal."""
         self.end: ConnectionEnd | None = None
         """Why the connection is ending, once that is known."""
+        self.has_received_logout = False
+        """Whether the client has sent a Logout, or has answered the venue's."""
         self.must_abort = False
         """Set this to have the next `flush` journal its output and abort the connection instead of sending."""
         self.batch_size = batch_size(limits.unsettled_seq_nums)
@@ -345,6 +347,7 @@ class OwnedSession:
             case LoggedOut():
                 log.info("logged out", session=name, text=event.text.decode("ascii", "replace"))
                 self._count(ClientEvent.LOGOUT)
+                self.has_received_logout = True
                 self.end = self.end or ConnectionEnd.LOGOUT
                 self.suspend()
             case ResendRequested():

@@ -336,7 +336,7 @@ class MessageReceiver:
         if msg_type not in ADMIN_MSG_TYPES:
             self._deliver(msg_seq_num, fields)
         elif msg_type == HEARTBEAT:
-            state.acks.on_heartbeat(fields.get(Tag.TEST_REQ_ID, b""))
+            state.acks.on_heartbeat(fields.get(Tag.TEST_REQ_ID, b""), state.last_application)
         elif msg_type == TEST_REQUEST:
             self._writer.send(HEARTBEAT, encode_fields((Tag.TEST_REQ_ID, fields[Tag.TEST_REQ_ID])), now)
         elif msg_type == RESEND_REQUEST:

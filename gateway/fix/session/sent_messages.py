@@ -98,11 +98,13 @@ class AckTracker:
         self.request_at = 0
         return test_req_id
 
-    def on_heartbeat(self, test_req_id: bytes) -> None:
+    def on_heartbeat(self, test_req_id: bytes, last_application: int) -> None:
         """Handle a Heartbeat. `test_req_id` is empty if it had no TestReqID."""
         if msg_seq_num := self._requests.pop(test_req_id, 0):
             self.acknowledge(msg_seq_num)
             self._resend_requested = False
+            if self.acked_seq_num >= last_application:
+                self.request_at = 0
 
     def acknowledge(self, msg_seq_num: int) -> None:
         """Acknowledge all messages up to and including `msg_seq_num`."""

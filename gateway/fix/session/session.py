@@ -114,6 +114,7 @@ class HeartbeatTimer:
         test_req_id = self._state.acks.start_request(self._state.next_out)
         body = encode_fields((Tag.TEST_REQ_ID, test_req_id if self._state.has_unacked_messages else b"TEST"))
         self._writer.send(TEST_REQUEST, body, now)
+        self._state.repeat_ack_request(now)
 
 
 class Session:
@@ -425,6 +426,10 @@ class Session:
     def probe(self, now: Instant) -> None:
         """Send a TestRequest if the peer is idle. Call this when another connection tries to log on to the session."""
         self._heartbeats.probe(now)
+
+    def request_ack_at(self, deadline: DeadlineNs) -> None:
+        """Set the time of the next TestRequest that asks for an acknowledgement."""
+        self._state.acks.request_at = deadline
 
     def restart_inbound_timer(self, now: Instant) -> None:
         """Restart the inbound heartbeat timer. Call this while the driver has paused reading from the peer."""

@@ -114,7 +114,10 @@ class SessionSettings:
     allow_sequence_reset: bool = True
     """Whether the peer may send a SequenceReset in reset mode."""
     ack_interval_s: int = 0
-    """The longest wait before a TestRequest asks the peer to acknowledge a message. With 0, it is HeartBtInt(108)."""
+    """The longest wait before a TestRequest asks the peer to acknowledge a message, and before it is repeated.
+
+    With 0, the wait is HeartBtInt(108), and the peer is asked once.
+    """
     send_last_processed: bool = False
     """Whether Heartbeats, TestRequests, ResendRequests and Logouts carry LastMsgSeqNumProcessed(369)."""
     report_messages: bool = False

@@ -291,6 +291,11 @@ class ProtocolState:
         wait_s = min(self.heart_bt_int, self._settings.ack_interval_s or self.heart_bt_int)
         self.acks.request_at = now.monotonic + wait_s * SECOND_NS
 
+    def repeat_ack_request(self, now: Instant) -> None:
+        """Schedule the next TestRequest if the settings ask for one, in case a gap fill replaces the peer's reply."""
+        if self._settings.ack_interval_s and self.has_unacked_messages:
+            self.schedule_ack_request(now)
+
     def _create_gap(self) -> InboundGap:
         limits = self._settings.limits
         return InboundGap(limits.gap_queue_messages, limits.gap_queue_bytes, self._settings.resend_request_messages)

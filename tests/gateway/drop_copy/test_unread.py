@@ -11,7 +11,7 @@ from ordinal.exchange.records.trading.phases import UTC
 from ordinal.exchange.records.trading.reference_data import CalendarSet, SessionDisabled
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy import unread
+from ordinal.gateway.drop_copy import application, unread
 from ordinal.times import DAY_NS, SECOND_NS, Instant
 from tests.gateway.drop_copy.copies import trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
@@ -20,6 +20,8 @@ from tests.kit.in_process_venue import Venue, tick, venue
 from tests.kit.waiting import until
 
 MINUTE_NS = 60 * SECOND_NS
+DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
+HOURS = TradingHours(opening_auction="08:00", continuous="09:00", close="17:00", weekdays=DAYS)
 
 
 async def measure(running: Venue) -> UnreadReports:
@@ -49,13 +51,19 @@ async def enter_orders(running: Venue, count: int, session: str = "ACME-1") -> N
     await running.released(session)
 
 
-async def answer_test_request(running: Venue, copy: FixClient) -> None:
-    """Let 20 seconds pass for the session, and answer the TestRequest that is then due."""
+async def pass_time(running: Venue, copy: FixClient, seconds: int) -> str:
+    """Let time pass for the session, and return the ID of the TestRequest that is then due."""
     now, owned = instant(), running.session("ACME-DC").owned
-    owned.on_time(Instant(now.monotonic + 20 * SECOND_NS, now.wall))
+    next_out = owned.fix.next_out
+    owned.on_time(Instant(now.monotonic + seconds * SECOND_NS, now.wall))
+    assert owned.fix.next_out == next_out + 1
     (test_req_id,) = values((await copy.until("35=1|"))[-1:], 112)
-    await copy.send(copy.frame("0", f"112={test_req_id}|"))
-    await until(lambda: not owned.fix.has_unacked_messages)
+    return test_req_id
+
+
+async def answer_test_request(running: Venue, copy: FixClient, after_s: int = 20) -> None:
+    await copy.send(copy.frame("0", f"112={await pass_time(running, copy, after_s)}|"))
+    await until(lambda: not running.session("ACME-DC").owned.fix.has_unacked_messages)
 
 
 async def log_on_and_vanish(running: Venue) -> None:
@@ -201,12 +209,84 @@ async def test_retention_does_not_hide_unread_reports() -> None:
 
 async def test_age_counts_only_from_the_opening_of_the_market(running: Venue) -> None:
     await log_on_and_vanish(running)
-    await enter_orders(running, 1)
-    days = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
-    hours = TradingHours(opening_auction="08:00", continuous="09:00", close="17:00", weekdays=days)
-    await running.publish(CalendarSet(Calendar(schedule=hours), UTC))
     midnight_ns = DAY_NS - time.time_ns() % DAY_NS
+    await set_venue_time(running, midnight_ns + 60 * MINUTE_NS)
+    await enter_orders(running, 1)
+    await running.publish(CalendarSet(Calendar(schedule=HOURS), UTC))
     await set_venue_time(running, midnight_ns + 7 * 60 * MINUTE_NS)
     assert await measure(running) == UnreadReports(0, 0)
     await set_venue_time(running, midnight_ns + (10 * 60 + 30) * MINUTE_NS)
     assert (await measure(running)).age_ms // 3_600_000 == 2
+
+
+async def log_out(running: Venue, copy: FixClient) -> None:
+    await copy.send(copy.frame("5"))
+    await copy.until("35=5|")
+    copy.close()
+    await running.released("ACME-DC")
+
+
+async def trade_at_the_close(running: Venue) -> int:
+    """Make one report a second after a close at 17:00. Return what `set_venue_time` takes for that day's midnight."""
+    midnight_ns = DAY_NS - time.time_ns() % DAY_NS
+    await set_venue_time(running, midnight_ns + 17 * 60 * MINUTE_NS + SECOND_NS)
+    await enter_orders(running, 1)
+    await running.publish(CalendarSet(Calendar(schedule=HOURS), UTC))
+    return midnight_ns
+
+
+async def test_close_does_not_hide_a_reader_that_died_before_it(running: Venue) -> None:
+    await log_out(running, await running.logged_on("ACME-DC"))
+    await log_on_and_vanish(running)
+    midnight_ns = await trade_at_the_close(running)
+    for hour, age_h in ((19, 2), (24 + 8, 15)):
+        await set_venue_time(running, midnight_ns + (hour * 60 + 30) * MINUTE_NS)
+        await running.restart_gateway()
+        await set_venue_time(running, running.passed_ns)
+        assert (await measure(running)).age_ms // 3_600_000 == age_h
+
+
+async def test_reader_that_has_logged_out_may_stay_away_until_the_market_opens(running: Venue) -> None:
+    await log_out(running, await running.logged_on("ACME-DC"))
+    midnight_ns = await trade_at_the_close(running)
+    await running.restart_gateway()
+    await set_venue_time(running, midnight_ns + 19 * 60 * MINUTE_NS)
+    assert await measure(running) == UnreadReports(0, 0)
+    await set_venue_time(running, midnight_ns + ((24 + 9) * 60 + 30) * MINUTE_NS)
+    assert (await measure(running)).age_ms // 3_600_000 == 1
+
+
+async def test_loop_of_logons_and_logouts_proves_nothing(running: Venue) -> None:
+    await enter_orders(running, 2)
+    counts = []
+    for _ in range(5):
+        copy = await running.logged_on("ACME-DC")
+        await copy.frames(2)
+        await log_out(running, copy)
+        counts.append(await count_unread(running))
+    assert counts == [0, 0, 0, 2, 2]
+
+
+async def test_reader_with_short_connections_is_asked_early(running: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(application, "_EARLY_ACK_NS", 10 * SECOND_NS)
+    await enter_orders(running, 1)
+    for _ in range(2):
+        for _ in range(3):
+            copy = await running.logged_on("ACME-DC", heart_bt_int=300)
+            await copy.frames(1)
+            await log_out(running, copy)
+        assert await count_unread(running) == 0
+        copy = await running.logged_on("ACME-DC", heart_bt_int=300)
+        await copy.frames(1)
+        await answer_test_request(running, copy, after_s=10)
+        await log_out(running, copy)
+        await enter_orders(running, 1)
+
+
+async def test_reader_is_asked_again_if_its_answer_is_lost(running: Venue) -> None:
+    copy = await running.logged_on("ACME-DC", heart_bt_int=300)
+    await enter_orders(running, 1)
+    await copy.frames(1)
+    await pass_time(running, copy, 20)
+    await answer_test_request(running, copy, after_s=40)
+    assert await count_unread(running) == 0
