@@ -113,7 +113,8 @@ def test_cluster_of_an_earlier_release_is_restored_for_this_one(tmp_path: Path, 
     assert (refused.returncode, "jetstream.generation" in refused.stderr) == (2, True), refused.stderr
     with RunningVenue(data, config) as venue:
         restore(venue, backup)
-        assert run(venue, "process", "operator")[0] == 0
+        code, output = run(venue, "process", "operator")
+        assert code == 0, output
         asyncio.run(trade_after_restore(venue, acme))
         venue.wait_until_healthy()
         code, output = run(venue, "audit")
