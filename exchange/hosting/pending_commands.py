@@ -36,7 +36,7 @@ from ordinal.times import SECOND_NS, UtcNs
 FILE_NAME = "pending-commands"
 SPARE_DIRECTORY = Path("/var/tmp")
 """Survives a reboot, and is rarely on the data directory's file system."""
-DISK_TIMEOUT_S = 2.0
+_DISK_TIMEOUT_S = 2.0
 _SLOT_BYTES = 1024
 _RESERVED_SLOTS = 256
 _MAX_SLOTS = 4096
@@ -208,7 +208,7 @@ class PendingCommands:
             return os.geteuid()
 
 
-async def call_with_timeout(function: Callable[[], _Result], timeout_s: float = DISK_TIMEOUT_S) -> _Result:
+async def call_with_timeout(function: Callable[[], _Result], timeout_s: float = _DISK_TIMEOUT_S) -> _Result:
     """Call a function that uses a disk. Raise TimeoutError if it takes too long, although it may still complete.
 
     It has a thread of its own, because the loop joins those of its executor when it ends.

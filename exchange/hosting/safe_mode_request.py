@@ -1,10 +1,11 @@
 """A file in the data directory that makes the venue open in safe mode (docs/venue/safe-mode.md).
 
-`restore` and `accept-loss` cannot write to the plan log, because no sequencer runs. They leave this file, and the next
-start removes it once the log has the record. A process that no supervisor has held back may run before that, so the
-HTTP servers and the payment of results treat the file like the record.
+On one host, `restore` and `accept-loss` cannot write to the plan log, because no sequencer runs. They leave this file,
+and the next start removes it once the log has the record. A process that no supervisor has held back may run before
+that, so the HTTP servers and the payment of results treat the file like the record.
 """
 
+import os
 from pathlib import Path
 
 import msgspec
@@ -27,8 +28,11 @@ def save_request(data_dir: Path, request: SafeModeRequest) -> None:
 
 
 def has_request(data_dir: Path) -> bool:
-    """Return whether a request has yet to be recorded."""
-    return (data_dir / _NAME).exists()
+    """Return whether a request has yet to be recorded. Never raises.
+
+    A broken disk is no request: the monitor must go on serving kill switches, and one node must not stop a cluster.
+    """
+    return os.path.exists(data_dir / _NAME)  # noqa: PTH110 - Path.exists raises for a broken disk
 
 
 def load_request(data_dir: Path) -> SafeModeRequest | None:

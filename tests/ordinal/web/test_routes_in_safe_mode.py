@@ -70,6 +70,13 @@ async def test_only_the_listed_routes_can_change_anything(tmp_path: Path, is_rec
     assert not [path for _, path in list_routes(main) | list_routes(local) if "safe" in path]
 
 
+def test_data_directory_that_gives_errors_neither_breaks_health_nor_requests_safe_mode(tmp_path: Path) -> None:
+    broken = tmp_path / ("x" * 300)  # every call fails, and not with "no such file", as on a broken disk
+    monitor = Monitor(replace(monitor_config(), data_dir=str(broken)), StatusClient(tmp_path), dict)
+    monitor.tokens = {}
+    assert "safe mode" not in [check.name for check in monitor.health.checks]
+
+
 @pytest.mark.parametrize("routes", [ledger.ROUTES, game.GUARDED_ROUTES], ids=["ledger", "game"])
 def test_other_apis_serve_only_reads(routes: tuple[Route, ...]) -> None:
     assert {route.method for route in routes if route.is_served_in_safe_mode} == {"GET"}
