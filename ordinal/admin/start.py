@@ -7,7 +7,7 @@ from pathlib import Path
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.plan import Wanted, list_absent, plan_changes
-from ordinal.admin.safe_mode import enter_if_requested, enter_safe_mode
+from ordinal.admin.safe_mode import enter_if_requested, enter_safe_mode, tell_members
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.demo_credentials import check_stored_credentials
 from ordinal.config.entity_checks import Entities, check_entities, list_names
@@ -52,6 +52,7 @@ async def publish_reference_data(
     writer, errors = VenueWriter(venue, data_dir), ConfigErrors(venue.file)
     async with operator_peer(venue, data_dir) as peer:
         state = await writer.claim(peer)
+        earlier_safe_mode = state.safe_mode
         await enter_if_requested(peer, writer)
         if safe_mode is not None:
             await enter_safe_mode(peer, writer, safe_mode)
@@ -70,6 +71,9 @@ async def publish_reference_data(
         await writer.commit(peer, plan.records)
         check_stored_credentials(venue, writer.log.state)
         published = await writer.reconcile(peer)
+        # The restore of a cluster records safe mode in the plan log only, and leaves the rest to the first start.
+        if earlier_safe_mode is not None and any(earlier_safe_mode in each for each in published.records.values()):
+            await tell_members(peer, writer, earlier_safe_mode)
     log.info("reference data published", records=sum(map(len, published.records.values())))
     if warns and (differences := _list_differences(venue, writer.log.state)):
         more = len(differences) - _LISTED_DIFFERENCES

@@ -31,6 +31,7 @@ from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, has_requ
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading import news
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
 from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantSet, SafeModeSet, decode_reference_data
 from ordinal.exchange.records.trading.rules import Rules
@@ -400,6 +401,22 @@ async def test_requested_safe_mode_reaches_each_partition_before_all_that_the_st
         for partition in ("sym-1", "sym-2"):
             first, *others = map(decode_reference_data, await peer.read(partition, "refdata"))
             assert (first, SafeModeSet in map(type, others)) == (SafeModeSet(True, "user:ana", "it burnt"), False)
+
+
+async def test_members_hear_once_of_the_safe_mode_that_the_restore_of_a_cluster_has_recorded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            writer = VenueWriter(VENUE, tmp_path)
+            await writer.claim(peer)
+            await writer.commit(peer, [SafeModeSet(True, "user:ana", "it burnt")])
+        for _ in ("n1", "n2"):
+            await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            items = map(news.decode_published, await peer.read("sym-1", news.STREAM))
+        assert [item.headline for item in items] == ["SAFE_MODE"]
 
 
 async def test_safe_mode_is_refused_while_a_process_of_an_earlier_release_runs(
