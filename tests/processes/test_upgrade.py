@@ -1,6 +1,6 @@
-"""Upgrades a venue that release 1.0.0 itself has written, with the commands of docs/venue/upgrade.md.
+"""Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/upgrade.md.
 
-The tests take that release from the git history.
+The tests take the releases from the git history. Most start from 1.0.0, whose upgrade has the most steps.
 """
 
 import os
@@ -22,7 +22,7 @@ from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_o
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
 from tests.kit.program import environment, forked_commands, ordinal
-from tests.kit.releases import RELEASE_1_0_0, extract_release
+from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, extract_release
 from tests.kit.running_venue import RunningVenue, call, records, running_venue
 from tests.kit.waiting import wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
@@ -32,11 +32,13 @@ from tests.tidy.sources import ROOT
 pytestmark = pytest.mark.long
 
 GUIDE = Guide("docs/venue/upgrade.md")
-BACK_UP, ALL_NODES, ACTIVATE, CHECK, GO_BACK = (
+BACK_UP, ALL_NODES, ACTIVATE_MATCHER, CHECK, GO_BACK = (
     GUIDE.take(heading)[0]
     for heading in ("Prepare", "Upgrade with downtime", "Upgrade during trading", "Check the result", "Go back")
 )
-ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0]
+ACTIVATE_TRANSACTOR = GUIDE.take("Upgrade from release 1.0")[0].strip()
+ACTIVATE = ACTIVATE_MATCHER + ACTIVATE_TRANSACTOR
+ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0] + f"{ACTIVATE_TRANSACTOR} --lost-node n3"
 CONTRACT = """
 [[instrument]]
 symbol = "RAIN"
@@ -64,7 +66,7 @@ def old_release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
-    """Write a config of release 1.0.0 with fees, which the upgrade leaves as it is."""
+    """Write a config of the old release with fees, which the upgrade leaves as it is."""
     text = replace_once(
         (old_release / "config" / shipped.name).read_text(),
         DISTANT_DAY_END,
@@ -222,7 +224,7 @@ def restart_node(venue: RunningVenue, pid: int) -> None:
 def read_missing_steps(venue: RunningVenue) -> str:
     """Return what health says that the new rules wait for, or "" if it says nothing."""
     _, health = venue.http("/health/ready")
-    steps = re.search(r'the rules of release 1.0 still apply; those of \S+ follow once you ([^"]+)', health)
+    steps = re.search(r'the rules of release \S+ still apply; those of \S+ follow once you ([^"]+)', health)
     return steps[1] if steps else ""
 
 
@@ -247,6 +249,7 @@ def list_acme_fills(venue: RunningVenue) -> list[dict[str, str]]:
 
 
 def test_every_command_of_the_guide_is_followed() -> None:
+    GUIDE.take("Install the release")  # it needs a wheel and /opt; tests/ordinal/test_installation.py moves the link
     assert GUIDE.list_untested() == []
 
 
@@ -311,6 +314,33 @@ async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None
         )
         assert rollback.returncode != 0
         assert records(venue, "command", "operator") == decisions
+
+
+async def test_release_1_1_is_upgraded_during_trading(tmp_path: Path) -> None:
+    (previous := tmp_path / "release").mkdir()
+    extract_release(RELEASE_1_1_0, previous)
+    config, data = write_config(previous, tmp_path), tmp_path / "data"
+    with running_venue(data, config, install(tmp_path, previous)) as venue:
+        acme = await venue.logged_on("ACME-1")
+        assert "|150=0|" in await rest(acme, "OLD", "sell 5 ALFA 10.00")
+        await acme.heartbeat("JOURNALED")
+        follow(venue, BACK_UP, previous)
+        install(tmp_path, ROOT)
+        venue.kill("services")
+        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+
+        follow(venue, ACTIVATE_MATCHER)
+        wait_for(lambda: read_missing_steps(venue), "restart clearing-a, restart clearing-b, restart gateway-1")
+        venue.kill("clearing-a", "clearing-b", "gateway-1")
+        venue.wait_until_healthy()
+        acme = await venue.logged_on_again(acme)
+        await fill(await venue.logged_on("BOLT-1"), "NEW", "buy 5 ALFA 10.00")
+        assert values(await acme.until("|39=2|"), 11) == ["OLD"]
+        follow(venue, CHECK)
+
+    downgrade = ordinal("run", str(config), "--data", str(data), "--port-base", str(venue.port_base), sources=previous)
+    assert downgrade.returncode == 1
+    assert "command holds reference data that this version cannot read" in downgrade.stderr
 
 
 async def test_cluster_is_upgraded_node_by_node_while_it_trades(old_release: Path, tmp_path: Path) -> None:
