@@ -44,6 +44,7 @@ _HEADER_BYTES = 4
 """The CRC-32 of the rest of the slot, which is JSON and then zeros."""
 _STAMP_BYTES = 16
 _EMPTY_SLOT = bytes(_SLOT_BYTES)
+_OTHER_USER = "the venue may not accept a file of this user; run the command as the venue's user"
 
 _Result = TypeVar("_Result")
 
@@ -80,7 +81,8 @@ class PendingCommands:
     def __init__(self, data_dir: Path) -> None:
         self.path = data_dir / FILE_NAME
         digest = hashlib.sha256(os.fsencode(data_dir.resolve())).hexdigest()[:16]
-        self.spare_path = SPARE_DIRECTORY / f"ordinal-{digest}.{FILE_NAME}"
+        self.spare_path = SPARE_DIRECTORY / f"ordinal-{digest}" / FILE_NAME
+        """It has a private directory, because anyone may be able to make hard links to a file that they can reach."""
         self._run_dir = data_dir / "run"
 
     def reserve(self) -> None:
@@ -105,8 +107,11 @@ class PendingCommands:
 
     def read(self) -> list[PendingCommand]:
         """Return the commands, oldest first. Raises OSError."""
-        slots = (slot for path in (self.path, self.spare_path) for slot in _split(self._read(path)).values())
-        return sorted(dict.fromkeys(filter(None, map(_decode, slots))), key=lambda pending: pending.given_at)
+        return self._read_commands(self.path, self.spare_path)
+
+    def read_spare(self) -> list[PendingCommand]:
+        """Return the commands that the data directory could not take, oldest first. Raises OSError."""
+        return self._read_commands(self.spare_path)
 
     async def add(self, commands: Sequence[PendingCommand]) -> list[str]:
         """Store commands durably, except for repeats. Raises NotKeptError.
@@ -116,7 +121,7 @@ class PendingCommands:
         problems: list[str] = []
         for path in (self.path, self.spare_path):
             try:
-                await call_with_timeout(partial(self._add, path, commands))
+                await _change_with_timeout(partial(self._add, path, commands))
             except OSError as error:
                 problems.append(f"{path}: {system_reason_of(error)}")
             else:
@@ -127,11 +132,13 @@ class PendingCommands:
         """Remove commands durably, and return them. Raises OSError if any may remain."""
         removed: list[PendingCommand] = []
         for path in (self.spare_path, self.path):
-            removed += await call_with_timeout(partial(self._remove, path, is_selected))
+            removed += await _change_with_timeout(partial(self._remove, path, is_selected))
         return removed
 
-    def _add(self, path: Path, commands: Sequence[PendingCommand]) -> None:
+    def _add(self, path: Path, commands: Sequence[PendingCommand], is_abandoned: threading.Event) -> None:
         with self._open_for_adding(path) as descriptor:
+            if is_abandoned.is_set():
+                return
             held = {offset: it for offset, slot in _split(_read_all(descriptor)).items() if (it := _decode(slot))}
             known = {(it.subject, it.partition) for it in held.values()}
             new = [_encode(it) for it in commands if (it.subject, it.partition) not in known]
@@ -144,12 +151,16 @@ class PendingCommands:
             sync_file(descriptor)
         sync_directory(path.parent)
 
-    def _remove(self, path: Path, is_selected: Callable[[PendingCommand], bool]) -> list[PendingCommand]:
+    def _remove(
+        self, path: Path, is_selected: Callable[[PendingCommand], bool], is_abandoned: threading.Event
+    ) -> list[PendingCommand]:
         # The lock waits for a stalled write, which would bring its command back. Reading works on a read-only disk.
         with self._open_for_reading(path) as reading:
             if reading is None:
                 return []
             fcntl.flock(reading, fcntl.LOCK_EX)
+            if is_abandoned.is_set():
+                return []
             slots = _split(_read_all(reading))
             found = {offset: it for offset, slot in slots.items() if (it := _decode(slot)) and is_selected(it)}
             if found:
@@ -159,6 +170,10 @@ class PendingCommands:
                     sync_file(writing)
             return list(found.values())
 
+    def _read_commands(self, *paths: Path) -> list[PendingCommand]:
+        slots = (slot for path in paths for slot in _split(self._read(path)).values())
+        return sorted(dict.fromkeys(filter(None, map(_decode, slots))), key=lambda pending: pending.given_at)
+
     def _read(self, path: Path, size: int = _MAX_SLOTS * _SLOT_BYTES) -> bytes:
         with self._open_for_reading(path) as descriptor:
             return b"" if descriptor is None else os.pread(descriptor, size, 0)
@@ -167,8 +182,7 @@ class PendingCommands:
     def _open_for_reading(self, path: Path) -> Iterator[int | None]:
         """Yield None if the file does not exist, or is a spare file that another user may have written."""
         try:
-            # Only its owner can replace a file in a sticky directory, so it stays the one that was checked.
-            exists = self._is_trusted(path, path.lstat())
+            exists = (path == self.path or self._is_spare_private()) and bool(path.lstat())
         except (FileNotFoundError, NotADirectoryError):
             exists = False
         except OSError:
@@ -184,28 +198,59 @@ class PendingCommands:
     @contextmanager
     def _open_for_adding(self, path: Path) -> Iterator[int]:
         """Create the file if necessary, and lock it."""
+        if path == self.spare_path:
+            self._make_spare_directory()
         with suppress(FileExistsError), _open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as created:
             if os.geteuid() == 0:  # the venue must be able to read it
                 os.fchown(created, self._find_owner(), -1)
         with _open(path, os.O_RDWR) as descriptor:
-            if not self._is_trusted(path, os.fstat(descriptor)):
-                raise PermissionError("it is not a private file of the venue's user")
             fcntl.flock(descriptor, fcntl.LOCK_EX)
             yield descriptor
 
-    def _is_trusted(self, path: Path, file: os.stat_result) -> bool:
-        """Whoever can write to the data directory is trusted, but anyone can create a file in the spare's directory."""
-        if path == self.path:
-            return True
-        is_private = not file.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
-        return stat.S_ISREG(file.st_mode) and file.st_nlink == 1 and is_private and file.st_uid == self._find_owner()
+    def _make_spare_directory(self) -> None:
+        """Raise OSError unless the venue will trust what this process writes there."""
+        directory, owner = self.spare_path.parent, self._find_owner()
+        if os.geteuid() not in (0, owner):
+            raise PermissionError(_OTHER_USER)
+        with suppress(FileExistsError):
+            directory.mkdir(0o700)
+            os.chown(directory, owner, -1)
+        if not self._is_spare_private():
+            raise PermissionError("its directory is not private to the venue's user")
+        sync_directory(SPARE_DIRECTORY)
+
+    def _is_spare_private(self) -> bool:
+        # Only its owner can replace an entry of a sticky directory, so it stays the one that was checked.
+        found = self.spare_path.parent.lstat()
+        is_private = not found.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+        return stat.S_ISDIR(found.st_mode) and is_private and found.st_uid == self._find_owner()
 
     def _find_owner(self) -> int:
-        """Return the venue's Unix user, who has created the run directory. The data directory may be root's."""
+        """Return the venue's Unix user, who has created the run directory. The data directory may be root's.
+
+        Raises PermissionError if that is unknown, and need not be the user of this process.
+        """
         try:
             return self._run_dir.stat().st_uid
-        except OSError:
+        except (FileNotFoundError, NotADirectoryError):
             return os.geteuid()
+        except OSError as error:
+            # Whoever gets as far as a broken disk's error may enter the data directory, as root always may.
+            if isinstance(error, PermissionError) or os.geteuid() == 0:
+                raise PermissionError(_OTHER_USER) from error
+            return os.geteuid()
+
+
+async def _change_with_timeout(change: Callable[[threading.Event], _Result]) -> _Result:
+    """Call a function that changes a file, and set its event once nobody waits for it any longer.
+
+    If it gets the file's lock only then, it must change nothing: it could undo what the operator has done since.
+    """
+    is_abandoned = threading.Event()
+    try:
+        return await call_with_timeout(partial(change, is_abandoned))
+    finally:
+        is_abandoned.set()
 
 
 async def call_with_timeout(function: Callable[[], _Result], timeout_s: float = _DISK_TIMEOUT_S) -> _Result:

@@ -11,6 +11,7 @@ rejects the repeat. This cannot undo an `unkill` or a `resume`, because those re
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 
 from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
@@ -97,8 +98,10 @@ class PendingFeed:
             if self._problem != reason_of(error):
                 self._problem = reason_of(error)
                 log.error("pending commands cannot be read", reason=self._problem)
-        else:
-            self._append_waiting()
+            self._stamp, self._waiting = b"", []
+            with suppress(OSError):  # a broken data directory is what the spare file is for
+                self._waiting = [it for it in self._commands.read_spare() if it not in self._appended]
+        self._append_waiting()
 
     def _read(self) -> None:
         stamp = self._commands.read_stamp()

@@ -4,6 +4,7 @@ import errno
 import fcntl
 import os
 import stat
+import threading
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -35,6 +36,21 @@ def fail_syncs(monkeypatch: pytest.MonkeyPatch, *paths: Path) -> None:
             raise OSError(errno.EIO, "Input/output error")
 
     monkeypatch.setattr(pending_commands, "sync_file", sync)
+
+
+def hurry(monkeypatch: pytest.MonkeyPatch, path: Path) -> None:
+    call = pending_commands.call_with_timeout
+
+    async def call_briefly(function: partial[object]) -> object:
+        return await call(function, 0.01 if path in function.args else 60)
+
+    monkeypatch.setattr(pending_commands, "call_with_timeout", call_briefly)
+
+
+def join_stalled_threads() -> None:
+    for thread in threading.enumerate():
+        if thread.name == "pending-commands":
+            thread.join()
 
 
 async def test_repeat_keeps_the_first_command_and_a_start_keeps_all(store: PendingCommands) -> None:
@@ -79,18 +95,56 @@ async def test_failed_sync_uses_the_spare_file(store: PendingCommands, monkeypat
 
 
 async def test_stalled_disk_uses_the_spare_file(store: PendingCommands, monkeypatch: pytest.MonkeyPatch) -> None:
-    call = pending_commands.call_with_timeout
-
-    async def hurry(function: partial[object]) -> object:
-        return await call(function, 0.01 if store.path in function.args else 60)
-
-    monkeypatch.setattr(pending_commands, "call_with_timeout", hurry)
+    hurry(monkeypatch, store.path)
     with store.path.open("rb") as stalled_writer:
         fcntl.flock(stalled_writer, fcntl.LOCK_EX)
         assert await store.add([KILL]) == [f"{store.path}: the disk did not respond in 0.01 s"]
         assert store.read() == [KILL]
         with pytest.raises(TimeoutError):  # the stalled write may still complete
             await store.remove(lambda _: True)
+
+
+async def test_change_that_has_timed_out_undoes_no_later_one(
+    store: PendingCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await store.add([HALT])
+    hurry(monkeypatch, store.path)
+    with store.path.open("rb") as stalled_writer:
+        fcntl.flock(stalled_writer, fcntl.LOCK_EX)
+        await store.add([KILL])
+        with pytest.raises(TimeoutError):
+            await store.remove(lambda it: it == HALT)
+        store.spare_path.unlink()  # as an `unkill` that gets the lock first
+    join_stalled_threads()
+    assert store.read() == [HALT]
+
+
+async def test_hard_link_does_not_hide_the_spare_file(store: PendingCommands, tmp_path: Path) -> None:
+    store.path.unlink()
+    store.path.mkdir()
+    await store.add([KILL])
+    store.path.rmdir()
+    (tmp_path / "link").hardlink_to(store.spare_path)
+    assert store.read() == [KILL]
+
+
+@pytest.mark.parametrize(("user", "number"), [(12345, errno.EACCES), (0, errno.EIO), (12345, None)])
+async def test_command_is_not_kept_in_a_file_that_the_venue_would_ignore(
+    store: PendingCommands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, user: int, number: int | None
+) -> None:
+    find_status = Path.stat
+
+    def fail_for_run_directory(path: Path, *, follow_symlinks: bool = True) -> os.stat_result:
+        if path.name == "run" and number:
+            raise OSError(number, os.strerror(number))
+        return find_status(path, follow_symlinks=follow_symlinks)
+
+    fail_syncs(monkeypatch, store.path)
+    monkeypatch.setattr(Path, "stat", fail_for_run_directory)
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    with pytest.raises(NotKeptError, match="run the command as the venue's user"):
+        await store.add([KILL])
+    assert not list((tmp_path / "spare").iterdir())
 
 
 async def test_command_is_not_kept_if_both_files_fail(store: PendingCommands, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -110,14 +164,15 @@ def replace_by_link(path: Path) -> None:
     path.symlink_to(path.rename(path.with_name("target")))
 
 
-@pytest.mark.parametrize("forge", [give_away, replace_by_link, lambda path: path.chmod(0o666)])
+@pytest.mark.parametrize("forge", [give_away, replace_by_link, lambda path: path.chmod(0o777)])
 async def test_spare_file_that_another_user_could_write_is_ignored(
     store: PendingCommands, forge: Callable[[Path], None]
 ) -> None:
     await store.add([KILL])
+    store.spare_path.parent.mkdir(0o700, exist_ok=True)
     store.path.rename(store.spare_path)
     assert store.read() == [KILL]
-    forge(store.spare_path)
+    forge(store.spare_path.parent)
     assert store.read() == []
     store.path.mkdir()
     with pytest.raises(NotKeptError):

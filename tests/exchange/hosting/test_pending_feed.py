@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.exchange.hosting import pending_commands
 from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from ordinal.exchange.hosting.pending_feed import PendingFeed
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet
@@ -70,3 +71,17 @@ async def test_what_no_partition_here_can_take_stays_pending(venue: Venue, tmp_p
     start_feed(venue, store)
     await until(lambda: store.read() == others)
     assert count_pending_records(venue) == [0, 1]
+
+
+async def test_spare_file_counts_while_the_data_directory_cannot_be_read(
+    venue: Venue, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pending_commands, "SPARE_DIRECTORY", tmp_path)
+    store = PendingCommands(tmp_path)
+    start_feed(venue, store)
+    client = await venue.logged_on("ACME-1")
+    store.path.mkdir()
+    await store.add([PendingCommand(KILL, "sym-1", 1)])
+    venue.passed_ns += 100_000_000
+    await client.order("A1", "buy 10 ALFA 9.90")
+    assert summarize_reports(await client.frames(1)) == [("8", "KILL_SWITCH")]
