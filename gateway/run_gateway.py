@@ -15,6 +15,7 @@ from ordinal.api.tasks import log_failure, spawn, start_awaited
 from ordinal.exchange.hosting.cpu_wake_ups import keep_awake_while_busy
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import GatewayEntry, ProcessConfig
+from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.hosting.service import Service, sequencer_status
 from ordinal.exchange.market_data.feed import MarketDataFeed, MarketDataLimits
 from ordinal.exchange.matching.limits import MatcherLimits
@@ -148,7 +149,8 @@ class Gateway:
         )
 
     def _is_in_safe_mode(self) -> bool:
-        return any(reader.state.safe_mode is not None for reader in self._references.values())
+        is_recorded = any(reader.state.safe_mode is not None for reader in self._references.values())
+        return is_recorded or has_request(Path(self._config.data_dir))
 
     def _is_upgrading(self) -> bool:
         """Return whether a monitor may still run release 1.0. The rules change once no process does (decision 157)."""

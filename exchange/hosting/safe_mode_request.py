@@ -1,8 +1,9 @@
 """A file in the data directory that makes the venue open in safe mode (docs/venue/safe-mode.md).
 
 On one host, `restore` and `accept-loss` cannot write to the plan log, because no sequencer runs. They leave this file,
-and the next start removes it once the log has the record. A process that no supervisor has held back may run before
-that, so the HTTP servers and the payment of results treat the file like the record.
+and the next start records it. A process that no supervisor has held back may run before that, or read the record late.
+So the HTTP servers, the gateways and the payment of results treat the file like the record, and it stays until safe
+mode is left.
 """
 
 import os
@@ -28,7 +29,7 @@ def save_request(data_dir: Path, request: SafeModeRequest) -> None:
 
 
 def has_request(data_dir: Path) -> bool:
-    """Return whether a request has yet to be recorded. Never raises.
+    """Return whether there is a request, recorded or not. Never raises.
 
     A broken disk is no request: the monitor must go on serving kill switches, and one node must not stop a cluster.
     """
@@ -47,5 +48,6 @@ def load_request(data_dir: Path) -> SafeModeRequest | None:
 
 def remove_request(data_dir: Path) -> None:
     """Remove the request durably, so that a crash cannot bring safe mode back. Raises OSError."""
-    (data_dir / _NAME).unlink(missing_ok=True)
-    sync_directory(data_dir)
+    if has_request(data_dir):  # a cluster has none, and its operator need not have a data directory
+        (data_dir / _NAME).unlink(missing_ok=True)
+        sync_directory(data_dir)

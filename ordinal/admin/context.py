@@ -68,6 +68,8 @@ class Context:
 
     Call it after a wait.
     """
+    is_served_in_safe_mode: bool = False
+    """Whether a token may make the request in safe mode."""
     creates_only: bool = False
     """Whether the request has the header `If-None-Match: *`."""
     idempotency_key: str = ""

@@ -134,12 +134,14 @@ async def claim_venue(context: Context) -> AsyncIterator[OperatorPeer]:
 
 
 async def claim_log(context: Context, peer: OperatorPeer) -> VenueState:
-    """Become the writer of the plan log. Reject a request whose token was revoked while it waited."""
+    """Become the writer of the plan log. Reject a token that was revoked, or stopped by safe mode, while it waited."""
     state = await context.writer.claim(peer)
     context.authorize()
     author = Author.decode(context.who)
     if author.origin is Origin.TOKEN and author.name not in state.tokens:  # this process's tokens can be behind the log
         raise ApiError("unauthorized", f"token {author.name} was revoked; nothing was changed")
+    if author.origin is Origin.TOKEN and state.safe_mode is not None and not context.is_served_in_safe_mode:
+        raise ApiError("safe_mode", "the venue has entered safe mode; nothing was changed")
     return state
 
 

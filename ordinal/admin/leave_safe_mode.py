@@ -1,13 +1,17 @@
 """`ordinal admin leave-safe-mode`. It has no route, so that no token can end safe mode."""
 
+import time
+
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.clock import estimate_venue_time
 from ordinal.admin.context import Context, wait_for_tokens
 from ordinal.admin.entity_routes import claim_venue, publish_plan
 from ordinal.admin.safe_mode import enter_if_requested, tell_members
-from ordinal.errors import UsageError
+from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.hosting.safe_mode_request import remove_request
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
+from ordinal.exchange.telemetry.reasons import system_reason_of
 
 _REMEDY = (
     "safe mode stays on, because leaving it would pay for good; to replace a result, run `instrument settle SYMBOL"
@@ -32,10 +36,15 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
         due = [
             f"{result.symbol}: the announced result {result.price} has been due since {time_text(result.settles_at)}"
             for result in results
-            if result.settles_at <= now
+            if result.settles_at <= max(now, time.time_ns())  # after an old backup, venue time awaits `accept-clock`
         ]
         if due and not confirm:
             raise UsageError([*due, _REMEDY])
+        try:
+            remove_request(context.data_dir)  # first, or a crash in between would bring safe mode back
+        except OSError as error:
+            problem = f"{error.filename or context.data_dir}: {system_reason_of(error)}"
+            raise CheckFailedError(f"{problem}; safe mode stays on, so correct that and repeat the command") from error
         await publish_plan(context, peer, [record])
         await tell_members(peer, context.writer, record)
         warning = await wait_for_tokens(peer, context.writer.log.end)

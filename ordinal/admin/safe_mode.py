@@ -15,7 +15,7 @@ from ordinal.admin.rules import list_outdated_processes
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.safe_mode_request import load_request, remove_request
+from ordinal.exchange.hosting.safe_mode_request import load_request
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.trading import news
@@ -61,10 +61,9 @@ async def tell_members(peer: OperatorPeer, writer: VenueWriter, record: SafeMode
 
 
 async def enter_if_requested(peer: OperatorPeer, writer: VenueWriter) -> None:
-    """Do as `enter_safe_mode` if `restore` or `accept-loss` has left a request, and then remove that."""
+    """Do as `enter_safe_mode` if `restore` or `accept-loss` has left a request."""
     if (request := load_request(peer.data_dir)) is not None:
         await enter_safe_mode(peer, writer, Attribution(request.who, request.why))
-        remove_request(peer.data_dir)
 
 
 async def fetch_safe_mode(venue: Venue, data_dir: Path) -> SafeModeStatus | None:

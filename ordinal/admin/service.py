@@ -77,6 +77,7 @@ class OperatorService:
             who=who,
             queries=queries,
             authorize=authorize,
+            is_served_in_safe_mode=route.is_served_in_safe_mode,
             creates_only=call.creates_only,
             idempotency_key=call.idempotency_key,
         )
@@ -109,11 +110,11 @@ class OperatorService:
         """See `leave_safe_mode` in ordinal.admin.leave_safe_mode. Only the command line may call this."""
         return await leave_safe_mode(replace(self._context, who=who), why, confirm)
 
-    async def record_requested_safe_mode(self) -> None:
+    async def record_requested_safe_mode(self, monitor: Monitor) -> None:
         """Enter safe mode after a loss that no start has followed, as when only the sequencer was restarted."""
         while True:
             await asyncio.sleep(_RULES_INTERVAL_S)
-            if has_request(self.data_dir):
+            if monitor.entities.safe_mode is None and has_request(self.data_dir):
                 with suppress(CommandError, ForeignRecordsError, LogError, OSError):  # health reports it meanwhile
                     async with claim_venue(self._context) as peer:
                         await enter_if_requested(peer, self._writer)

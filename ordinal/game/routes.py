@@ -203,7 +203,7 @@ async def download_results(context: Context, parameters: _ByGame) -> CsvFile:
 OPEN_ROUTES = (Route("GET", _PREFIX, get_game, ANYONE), Route("GET", f"{_PREFIX}/invitation", get_invitation, ANYONE))
 GUARDED_ROUTES = (
     Route("GET", f"{_PREFIX}/player", get_player, "viewer", scoped=True),
-    Route("GET", f"{_PREFIX}/teacher", get_teacher, "administrator"),
+    Route("GET", f"{_PREFIX}/teacher", get_teacher, "administrator", in_safe_mode=False),  # it has the join code
     Route("POST", f"{_PREFIX}/start", start_round, "administrator"),
     Route("POST", f"{_PREFIX}/pause", pause_round, "administrator"),
     Route("POST", f"{_PREFIX}/end-round", end_round, "administrator"),

@@ -141,7 +141,7 @@ async def _serve_http(
         monitor.describe_feed_failure = lambda: source.failure
         work = [monitor.watch(), source.run(), members.run(), members.gateways.run()]
         work += (operator.complete_plans(monitor.plan_committed), operator.adopt_rules(monitor))
-        work += (operator.pay_results(monitor), operator.record_requested_safe_mode())
+        work += (operator.pay_results(monitor), operator.record_requested_safe_mode(monitor))
         if deployment.venue.nodes:
             work.append(operator.follow_requests())
         tasks = [start_awaited(each) for each in work]

@@ -7,11 +7,14 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgpack
 import pytest
 from msgspec import structs
 
+from ordinal.admin import entity_routes
+from ordinal.admin import leave_safe_mode as leaving
 from ordinal.admin import operator_peer as peers
 from ordinal.admin import start as starts
 from ordinal.admin.attribution import Attribution
@@ -33,7 +36,13 @@ from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading import news
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
-from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantSet, SafeModeSet, decode_reference_data
+from ordinal.exchange.records.trading.reference_data import (
+    LimitSet,
+    ParticipantSet,
+    ResultAnnounced,
+    SafeModeSet,
+    decode_reference_data,
+)
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import HostStatus
@@ -396,7 +405,6 @@ async def test_requested_safe_mode_reaches_each_partition_before_all_that_the_st
     save_request(tmp_path, SafeModeRequest("user:ana", "it burnt"))
     async with running(engine, tmp_path, monkeypatch), operator_peer(VENUE, tmp_path) as peer:
         assert await publish_reference_data(VENUE, tmp_path)
-        assert not has_request(tmp_path)
         await publish_reference_data(VENUE, tmp_path, safe_mode=Attribution("user:bo", "again"))
         for partition in ("sym-1", "sym-2"):
             first, *others = map(decode_reference_data, await peer.read(partition, "refdata"))
@@ -437,3 +445,44 @@ async def test_safe_mode_is_refused_while_a_process_of_an_earlier_release_runs(
         assert await fetch_safe_mode(VENUE, tmp_path) is None
         await enter()
         assert await fetch_safe_mode(VENUE, tmp_path) is not None
+
+
+async def test_token_that_a_lagging_monitor_has_admitted_can_only_restrict(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    venue = replace(VENUE, tokens={hash_token("secret"): Token(name="demo", role="administrator")})
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(venue, tmp_path, safe_mode=Attribution("user:ana", ""))
+        client = AdminClient(partial(OperatorService(resolve_deployment(VENUE, tmp_path)).call, "token:demo"))
+        with pytest.raises(ApiError, match="safe_mode: the venue has entered safe mode"):
+            await client.set_token(Token(name="foothold", role="treasury"))
+        assert (await client.revoke_token("demo")).message == "token demo revoked"
+
+
+async def test_request_covers_lagging_servers_until_safe_mode_is_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save_request(tmp_path, SafeModeRequest("user:ana", ""))
+    monkeypatch.setattr(leaving, "estimate_venue_time", AsyncMock(return_value=1))
+    monkeypatch.setattr(entity_routes, "wait_for_gateways", AsyncMock())
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        assert has_request(tmp_path)
+        await OperatorService(resolve_deployment(VENUE, tmp_path)).leave_safe_mode("user:ana", "", False)
+        await publish_reference_data(VENUE, tmp_path)
+        assert (has_request(tmp_path), await fetch_safe_mode(VENUE, tmp_path)) == (False, None)
+
+
+async def test_result_is_due_although_venue_time_is_still_that_of_an_old_backup(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(leaving, "estimate_venue_time", AsyncMock(return_value=1))
+    monkeypatch.setattr(entity_routes, "wait_for_gateways", AsyncMock())
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path, safe_mode=Attribution("user:ana", ""))
+        writer = VenueWriter(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            await writer.claim(peer)
+            await writer.commit(peer, [ResultAnnounced(symbol="ALFA", price="1", settles_at=2)])
+        with pytest.raises(UsageError, match="ALFA: the announced result 1 has been due since"):
+            await OperatorService(resolve_deployment(VENUE, tmp_path)).leave_safe_mode("user:ana", "", False)

@@ -80,3 +80,7 @@ def test_data_directory_that_gives_errors_neither_breaks_health_nor_requests_saf
 @pytest.mark.parametrize("routes", [ledger.ROUTES, game.GUARDED_ROUTES], ids=["ledger", "game"])
 def test_other_apis_serve_only_reads(routes: tuple[Route, ...]) -> None:
     assert {route.method for route in routes if route.is_served_in_safe_mode} == {"GET"}
+
+
+def test_game_does_not_show_its_join_code() -> None:
+    assert game.get_teacher not in [route.handler for route in game.GUARDED_ROUTES if route.is_served_in_safe_mode]
