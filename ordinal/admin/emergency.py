@@ -313,7 +313,7 @@ async def _find_name(
             task.cancel()
     if silent:
         problem = f"cannot look up the {kind} {name}, because a partition does not respond"
-        raise UnreachableError([f"{problem}; nothing was published, so repeat the command", *silent])
+        raise UnreachableError([problem, *silent])  # the keeper adds whether the command must be repeated
     allowed = dict.fromkeys(each for partition in peers for each in known[partition])
     raise UnknownNameError(f"no {kind} {name}; allowed: {list_names(allowed)}")
 

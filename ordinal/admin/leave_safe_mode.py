@@ -49,7 +49,8 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
         await tell_members(peer, context.writer, record)
         warning = await wait_for_tokens(peer, context.writer.log.end)
     payments = [
-        f"{it.symbol} is paid at {it.price} " + ("now" if it.settles_at <= now else f"at {time_text(it.settles_at)}")
+        f"{it.symbol} will be paid at {it.price} "
+        + ("now" if it.settles_at <= now else f"at {time_text(it.settles_at)}")
         for it in results
     ]
     return [f"safe mode left{warning}; halts and kill switches stay, and ordinal status lists them", *payments]

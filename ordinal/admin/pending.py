@@ -157,7 +157,8 @@ async def lift_command(deployment: Deployment, command: EmergencyCommand, lift: 
     except (RejectedError, UnknownNameError) as error:
         return f"{done}\n{error}"  # it had not reached the log
     except (CheckFailedError, UnreachableError) as error:
-        raise type(error)([f"{done}, but the log may have it too", *error.lines]) from error
+        heading = f"{done}, but the log may have it too; repeat the command once the venue responds"
+        raise type(error)([heading, *error.lines]) from error
 
 
 def is_pending_halt(data_dir: Path, symbol: str) -> bool:

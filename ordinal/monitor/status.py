@@ -73,7 +73,7 @@ class UnsupervisedProcess(Struct):
     name: str
     pid: int | None
     state: ProcessState | Literal["unknown"]
-    """Unknown if its node does not answer: a node that is only cut off still runs its processes."""
+    """Unknown if it hangs, or if its node does not answer: a node that is only cut off still runs its processes."""
     roles: tuple[str, ...]
 
 
@@ -308,16 +308,15 @@ def _processes(deployment: Deployment, polled: Mapping[str, PollResult]) -> Sequ
         if isinstance(supervisor, NodeStatus):
             rows += supervisor.processes
         else:
-            rows += [_unsupervised(it, polled[it.name].status) for it in processes if it.node == node]
+            rows += [_unsupervised(it, polled[it.name]) for it in processes if it.node == node]
     return rows
 
 
-def _unsupervised(process: Process, status: ProcessStatus | None) -> UnsupervisedProcess:
-    roles = tuple(map(str, process.roles))
+def _unsupervised(process: Process, result: PollResult) -> UnsupervisedProcess:
+    roles, status = tuple(map(str, process.roles)), result.status
     if status is None:
-        return UnsupervisedProcess(
-            process.name, None, ProcessState.STOPPED if process.node is None else "unknown", roles
-        )
+        is_stopped = result.is_stopped and process.node is None
+        return UnsupervisedProcess(process.name, None, ProcessState.STOPPED if is_stopped else "unknown", roles)
     state = ProcessState.RUNNING if status.ready else ProcessState.STARTING
     return UnsupervisedProcess(process.name, status.pid, state, roles)
 

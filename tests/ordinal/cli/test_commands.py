@@ -326,6 +326,18 @@ def test_an_interrupted_command_exits_with_1() -> None:
 
 
 @pytest.mark.long
+def test_status_does_not_call_a_frozen_venue_stopped(tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", SINGLE) as venue, venue.paused("venue"):
+        venue.process.send_signal(signal.SIGSTOP)
+        try:
+            status = json.loads(venue.run("status", "--json").stdout)
+        finally:
+            venue.process.send_signal(signal.SIGCONT)
+    assert [process["state"] for process in status["processes"]] == ["unknown"]
+    assert status["health"]["reason"] == "no process responds"
+
+
+@pytest.mark.long
 def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", SINGLE) as venue:
         venue.stop()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.admin import emergency
+from ordinal.admin import emergency, pending
 from ordinal.admin import operator_peer as peers
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.cli.app import run_command
@@ -114,6 +114,28 @@ async def test_command_is_pending_while_it_still_waits(tmp_path: Path, monkeypat
     assert waiting.cancel()
     await asyncio.wait((waiting,))
     assert [(it.command, it.partition) for it in store.read()] == [(KILL_ACME, "sym-1"), (KILL_ACME, "sym-2")]
+
+
+async def test_hung_venue_gets_one_instruction_for_each_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def explain_no_stop(*_: object) -> str:
+        return ""
+
+    monkeypatch.setattr(peers, "TIMEOUT_S", 0.05)
+    for module in (emergency, pending):
+        monkeypatch.setattr(module, "explain_stop", explain_no_stop)
+    (tmp_path / "run").mkdir()
+    deployment = resolve_deployment(load_venue(write_demo(tmp_path)), tmp_path)
+    with pytest.raises(UnreachableError, match="PENDING: ") as killed:
+        await run_emergency_command(deployment, KILL_ACME)
+    assert killed.value.lines[0] == "cannot look up the participant ACME, because a partition does not respond"
+    with pytest.raises(UnreachableError) as lifted:
+        await run_emergency_command(deployment, KillSwitchSet(KillScope.PARTICIPANT, "ACME", False, "ana", ""))
+    assert lifted.value.lines[0] == (
+        "pending kill switch of participant ACME removed, but the log may have it too; "
+        "repeat the command once the venue responds"
+    )
 
 
 def test_cluster_says_that_it_keeps_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
