@@ -436,6 +436,7 @@ class Gateway:
             user_partitions={name: dispatcher.status() for name, dispatcher in self._dispatchers.items()},
             stalled_partitions=self._stalled_partitions,
             full_ports=[port.acceptor.port for port in ports if port.acceptor.is_full()],
+            unmeasured_drop_copies=self.unread.count_unmeasured(),
             certificate_problem=self._validity.explain(datetime.now(UTC)),
             rejections=dict(rejections),
             counters=GatewayCounters(

@@ -434,6 +434,8 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """The part of that total that no longer waits for the disk."""
     stale_market_data: list[str] = []
     """The partitions that it has reported to its market data subscribers as stale."""
+    unmeasured_drop_copies: int = 0
+    """The number of drop copies whose unread reports it has failed to measure for some time."""
     order_latency: Histogram | None = None
     """None without an order-entry port."""
     certificate_problem: str = ""

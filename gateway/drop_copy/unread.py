@@ -26,6 +26,7 @@ from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase, find_period
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClient
+from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.feed_state import ClientHistory, read_client_history
@@ -47,6 +48,7 @@ _VALID_NS = 30 * SECOND_NS
 """A gateway that has not reached the journals for this long reports nothing, and leaves that to the others."""
 _CLOSING_NS = 60 * SECOND_NS
 """Reports this soon after the close belong to the trading hours, such as the fills of the closing auction."""
+log = logger()
 
 
 @dataclass(slots=True)
@@ -67,12 +69,16 @@ class _StreamSearch:
 
 @dataclass(slots=True)
 class _SessionSearch:
-    """The searches of one session by user stream, and its journal as last read, up to `journal_end`."""
+    """The searches of one session by user stream, and its journal as last read, up to `journal_end`.
+
+    `failing_since` is set while its measurements fail. The age is then only a lower bound, which may be 0.
+    """
 
     receipts: Receipts | None = None
     journal_end: int = 0
     client: ClientHistory = field(default_factory=ClientHistory)
     streams: dict[str, _StreamSearch] = field(default_factory=dict)
+    failing_since: MonotonicNs | None = None
 
 
 class UnreadMeter:
@@ -116,6 +122,11 @@ class UnreadMeter:
                 return UnreadReports()
         return UnreadReports(age_ns // MILLISECOND_NS, sum(it.feed.end - it.position for _, it in unread))
 
+    def count_unmeasured(self) -> int:
+        """Return the number of sessions whose measurements keep failing. Health reports them, as no alert can."""
+        limit = instant().monotonic - _VALID_NS
+        return sum(it.failing_since is not None and it.failing_since <= limit for it in self._searches.values())
+
     async def run(self) -> None:
         """Measure until cancelled."""
         while True:
@@ -135,9 +146,14 @@ class UnreadMeter:
         ends = (await self._client.state(SESSION, tuple(self._sessions))).settled_stream_ends
         for session in list(self._sessions.values()):
             search = self._searches.get(session) or _SessionSearch()
-            with suppress(LogError, TimeoutError):  # health reports a log that is damaged or does not respond
+            try:
                 async with asyncio.timeout(_TURN_TIMEOUT_S):
                     await self._measure_session(session, search, ends.get(session.name, 0))
+                search.failing_since = None
+            except (LogError, TimeoutError) as error:
+                if search.failing_since is None:
+                    search.failing_since = instant().monotonic
+                    log.warning("drop copy cannot be measured", session=session.name, reason=str(error) or "timed out")
             self._searches[session] = search
             if self._client.connected:
                 self._measured_at = instant().monotonic

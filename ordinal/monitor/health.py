@@ -339,6 +339,9 @@ class HealthEvaluator:
         checks += [Check(each, True, True, True, 0.0, "has stale market data") for each in status.stale_market_data]
         full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
         checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in status.full_ports]
+        if status.unmeasured_drop_copies:
+            unmeasured = 'cannot be measured, so it raises no alert: see the log line "drop copy cannot be measured"'
+            checks.append(Check("a drop copy", True, True, True, 0.0, unmeasured))
         return Check(
             name,
             True,

@@ -9,6 +9,7 @@ from ordinal.exchange.records.trading.entities import Calendar, TradingHours
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, SessionReset
 from ordinal.exchange.records.trading.phases import UTC
 from ordinal.exchange.records.trading.reference_data import CalendarSet, SessionDisabled
+from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy import application, unread
@@ -205,6 +206,23 @@ async def test_retention_does_not_hide_unread_reports() -> None:
         reports = await reports_in_closed_segments(running, await running.logged_on())
         remove(report_only_segments(running))
         assert await count_unread(running) == len(reports)
+
+
+async def test_measurement_that_keeps_failing_is_reported(running: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail_to_read(*_: object) -> None:
+        raise LogError("the block is damaged")
+
+    await log_on_and_vanish(running)
+    await enter_orders(running, 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(unread, "read_state", fail_to_read)
+        await measure(running)
+        assert running.gateway.status().unmeasured_drop_copies == 0
+        patch.setattr(unread, "instant", lambda: Instant(instant().monotonic + MINUTE_NS, instant().wall))
+        assert running.gateway.status().unmeasured_drop_copies == 1
+    assert await count_unread(running) == 1
+    monkeypatch.setattr(unread, "instant", lambda: Instant(instant().monotonic + MINUTE_NS, instant().wall))
+    assert running.gateway.status().unmeasured_drop_copies == 0
 
 
 async def test_age_counts_only_from_the_opening_of_the_market(running: Venue) -> None:

@@ -281,6 +281,19 @@ def test_stalled_partition_is_failed() -> None:
     assert unhealthy(health) == [Check("gateway-1", True, True, False, 0.0, "sym-2 is stalled: orders are rejected")]
 
 
+def test_drop_copy_that_cannot_be_measured_is_degraded() -> None:
+    def fail_measurement(results: Round, now: float) -> None:
+        status = results["gateway-1"].status
+        assert status is not None
+        status.unmeasured_drop_copies = 1
+
+    health = evaluate_with(fail_measurement)
+    assert health.status == "degraded"
+    assert [check.reason for check in unhealthy(health)] == [
+        'a drop copy cannot be measured, so it raises no alert: see the log line "drop copy cannot be measured"'
+    ]
+
+
 def test_a_full_port_is_degraded() -> None:
     def fill_port(results: Round, now: float) -> None:
         status = results["gateway-1"].status
