@@ -106,7 +106,7 @@ class CommandKeeper:
             f"`ordinal status` shows it, and `ordinal admin {undo}` removes it",
         ]
         if not self._store.is_reserved():
-            lines.append("WARNING: only release 1.2 or later applies it, and no such release has started here yet")
+            lines.append("WARNING: only a sequencer of release 1.2 or later applies it, and none has started here yet")
         if self._spare_reasons:
             lines += [
                 f"WARNING: it is kept only in {self._store.spare_path}, because of {self._spare_reasons[0]}",

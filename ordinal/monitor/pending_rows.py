@@ -1,6 +1,7 @@
 """The pending commands, as `ordinal status` and a start show them."""
 
 import time
+from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Literal
@@ -8,7 +9,7 @@ from typing import Literal
 from msgspec import Struct
 
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.hosting.pending_commands import PendingCommands
+from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.exchange.telemetry.reasons import system_reason_of
@@ -38,11 +39,18 @@ class PendingRow(Struct):
 
 def list_pending_commands(data_dir: Path) -> list[PendingRow]:
     """Return the pending commands, oldest first. Raises CheckFailedError."""
-    store, now = PendingCommands(data_dir), time.time_ns()
+    store = PendingCommands(data_dir)
     try:
-        found = store.read()
+        return _build_rows(store.read())
     except OSError as error:
-        raise CheckFailedError(f"{error.filename or store.path}: {system_reason_of(error)}") from error
+        lines = [f"{error.filename or store.path}: {system_reason_of(error)}"]
+        with suppress(OSError):  # a broken data directory is what the spare file is for
+            lines += (f"pending: {row}" for row in _build_rows(store.read_spare()))
+        raise CheckFailedError(lines) from error
+
+
+def _build_rows(found: list[PendingCommand]) -> list[PendingRow]:
+    now = time.time_ns()
     rows: dict[str, PendingRow] = {}
     for pending in found:
         command = pending.command

@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 import signal
+import time
 from pathlib import Path
 
 import pytest
@@ -14,9 +15,11 @@ from ordinal.admin.emergency import run_emergency_command
 from ordinal.cli.app import run_command
 from ordinal.config.deployment import resolve_deployment
 from ordinal.config.loader import load_venue
-from ordinal.errors import UnreachableError
-from ordinal.exchange.hosting.pending_commands import PendingCommands
+from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.hosting import pending_commands
+from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from ordinal.monitor.pending_rows import list_pending_commands
 from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
 from tests.kit.fix_client import summarize_reports
 from tests.kit.operations import USER, admin
@@ -138,6 +141,16 @@ async def test_hung_venue_gets_one_instruction_for_each_command(
     )
 
 
+def test_only_the_start_of_a_sequencer_shows_that_commands_will_be_applied(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "execv", lambda *_: None)
+    config, data_dir = write_demo(tmp_path), tmp_path / "data"
+    for name, expected in (("gateway-1", False), ("sequencer", True)):
+        assert run_command(["process", str(config), name, "--data", str(data_dir)]) == 0
+        assert PendingCommands(data_dir).is_reserved() is expected
+
+
 def test_cluster_says_that_it_keeps_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "run").mkdir()
     arguments = ["admin", str(write_cluster(tmp_path)), "kill", "venue", "--data", str(tmp_path), "--port-base", "1"]
@@ -152,3 +165,17 @@ def test_url_says_that_it_keeps_nothing(capsys: pytest.CaptureFixture[str], monk
     assert capsys.readouterr().err.endswith(
         "NOT KEPT: with --url, nothing is pending. Run the command on the venue's host, without --url\n"
     )
+
+
+async def test_broken_data_directory_does_not_hide_the_spare_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pending_commands, "SPARE_DIRECTORY", tmp_path)
+    store = PendingCommands(tmp_path)
+    store.path.mkdir()
+    await store.add([PendingCommand(KILL_ACME, "sym-1", time.time_ns())])
+    with pytest.raises(CheckFailedError) as caught:
+        list_pending_commands(tmp_path)
+    problem, listed = caught.value.lines
+    assert problem == f"{store.path}: Is a directory"
+    assert listed.startswith("pending: kill participant ACME, given ")
