@@ -77,14 +77,15 @@ mypy-linux mypy-darwin: mypy-%:
 short-tests:
 	$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 4
 
-# The cluster tests run alone: three nodes need both cores to keep their timeouts.
+# These run alone: three nodes, or a class of 130 members, need both cores to keep the product's timeouts.
+ALONE := tests/cluster tests/processes/test_class_of_consoles.py
 test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX) bytecode
 	@$(MAKE) --no-print-directory --jobs 2 long-tests long-simulations
-	$(BIN)/pytest -m "long and not soak" tests/cluster
+	$(BIN)/pytest -m "long and not soak" $(ALONE)
 
 .PHONY: long-tests long-simulations
 long-tests:
-	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 --ignore tests/cluster --ignore tests/simulation
+	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) tests/simulation)
 
 # Simulated time has no deadlines, so these use the CPU time that the other tests leave.
 long-simulations:

@@ -36,6 +36,7 @@ ConnectionType=initiator
 NonStopSession=Y
 ReconnectInterval=1
 HeartBtInt=30
+LogonTimeout=120
 UseDataDictionary=Y
 ValidateFieldsOutOfRange=Y
 ValidateUserDefinedFields=Y

@@ -200,6 +200,7 @@ async def test_third_party_engines_stay_in_sync_across_disconnects(scratch: Path
             async with asyncio.TaskGroup() as group:
                 for member in members:
                     group.create_task(member.trade())
+            print("disconnects:", Counter((it["session"], it["reason"]) for it in venue.events("disconnected")))
             reports = await asyncio.to_thread(reports_in, venue.data, ("user-1", "user-2"))
             for member in members:
                 await assert_in_sync(member, states_in(expected_reports(member.comp_id, reports)))
