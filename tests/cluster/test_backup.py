@@ -16,7 +16,7 @@ from tests.kit.operations import administer, edit_config
 from tests.kit.program import ordinal
 from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, extract_release
 from tests.kit.running_venue import RunningVenue, running_venue
-from tests.kit.waiting import wait_until
+from tests.kit.waiting import wait_for, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -115,6 +115,8 @@ def test_cluster_of_an_earlier_release_is_restored_for_this_one(tmp_path: Path, 
         restore(venue, backup)
         code, output = run(venue, "process", "operator")
         assert code == 0, output
+        # No matcher ran before that activation, so the gateways reject orders until they see its first tick.
+        wait_for(lambda: len(venue.events("gate closed")) - len(venue.events("gate open")), 0)
         asyncio.run(trade_after_restore(venue, acme))
         venue.wait_until_healthy()
         code, output = run(venue, "audit")
