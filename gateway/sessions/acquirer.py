@@ -93,6 +93,9 @@ class SessionAcquirer:
             if not writer.next:
                 # The loss may include this journal, so the member's sequence numbers may be ahead.
                 state.mark_resets_applied({cause: number for cause, number in resets.items() if cause != LOSS})
+            if LOSS in resets and resets[LOSS] >= state.applied_resets.get(LOSS, 0):
+                # Even a journal that looks complete may have lost its last records, as a backup's has.
+                await self._mark_poss_resend(state, cause_end=resets[LOSS])
             state.participant, state.application = entry.participant, entry.purpose
             wire_format = select_wire_format(begin_string, entry.dialect, entry.time_decimals)
             if state.wire_format.begin_string == begin_string or state.is_fresh:
@@ -205,11 +208,17 @@ class SessionAcquirer:
         log.warning("session reset after journal loss", session=entry.comp_id, records=lost)
         return state
 
-    async def _mark_poss_resend(self, state: JournalState) -> None:
-        """Send reports of all events so far with PossResend(97)=Y: the journal may not list all that were sent."""
+    async def _mark_poss_resend(self, state: JournalState, cause_end: int | None = None) -> None:
+        """Send reports of all events so far with PossResend(97)=Y: the journal may not list all that were sent.
+
+        With `cause_end`, only the events below that position of their symbol partition are marked.
+        """
+        marked = state.poss_resend_below_cause
         for partition in self._symbol_partitions:
             fetch_state = partial(self._clients[partition].state, partition, ())
-            state.poss_resend_below_cause[partition] = (await retry_until_connected(fetch_state)).settled
+            settled = (await retry_until_connected(fetch_state)).settled
+            end = settled if cause_end is None else min(settled, cause_end)
+            marked[partition] = max(end, marked.get(partition, 0))
 
     def _is_journal_complete(self, state: SessionState, is_last: bool) -> bool:
         """Return whether the journal has every sequence number that was used (architecture, sessions: owners).

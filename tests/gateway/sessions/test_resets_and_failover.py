@@ -149,3 +149,20 @@ async def test_reset_by_the_client_is_not_repeated(name: str, moment: str, days:
         client = await running.logged_on(name)
         await kill_after_request(running, client, moment)
         await check_recovery(running, client)
+
+
+@pytest.mark.parametrize("name", ["ACME-1", "ACME-DC"])
+async def test_reports_from_before_a_loss_are_possible_resends(running: Venue, name: str) -> None:
+    """The journal shows them as unsent, but the records of their delivery may be among the lost ones."""
+    acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await acme.frames(1)
+    await acme.log_off()
+    await running.released()
+    await bolt.order("B1", "sell 10 ALFA 9.90")
+    await bolt.until("|150=F|")
+    loss = RecordsLost("ana", "", 0, 0, running.sequencer.appenders["sym-1"].end)
+    end = await running.command("sym-1", "operator", [encode(loss)])
+    await until(lambda: running.gateway._references["sym-1"].commands_end == end)
+    client = await running.logging_on(name, 1, RESET_FLAG)
+    assert values((await client.until("|150=F|"))[-1:], 97) == ["Y"]
