@@ -39,7 +39,9 @@ def run_cluster(
     program = find_server()
     data_dir = prepare_data_dir(venue, data)
     bot_plan = plan_bots(venue, data_dir) if bots else None
-    is_new = not any(any(nats_store_dir(venue, data_dir / node).glob("*")) for node in venue.server_nodes)
+    has_store = any(any(nats_store_dir(venue, data_dir / node).glob("*")) for node in venue.server_nodes)
+    is_restored = venue.jetstream is not None and venue.jetstream.generation > 0  # such a cluster never starts empty
+    is_new = not has_store and not is_restored
 
     def announce(pids: Mapping[str, int], in_force: SafeModeStatus | None) -> None:
         lines = list_endpoints(venue, None, bots)

@@ -33,6 +33,7 @@ def restore(venue: RunningVenue, backup: Path) -> None:
     code, output = wait_until(lambda: run(venue, "restore", str(backup)), lambda result: result[0] != 3)
     assert code == 0, output
     venue.wait_for_banner()
+    assert re.findall(r"history +(.*)", venue.printed)[-1] == "continued from the cluster's log"
 
 
 async def trade(seller: FixClient, buyer: FixClient) -> str:
