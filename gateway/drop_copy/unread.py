@@ -27,6 +27,7 @@ from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase, find_period
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClient
 from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.feed_state import ClientHistory, read_client_history
@@ -153,7 +154,7 @@ class UnreadMeter:
             except (LogError, TimeoutError) as error:
                 if search.failing_since is None:
                     search.failing_since = instant().monotonic
-                    log.warning("drop copy cannot be measured", session=session.name, reason=str(error) or "timed out")
+                    log.warning("drop copy cannot be measured", session=session.name, reason=reason_of(error))
             self._searches[session] = search
             if self._client.connected:
                 self._measured_at = instant().monotonic
