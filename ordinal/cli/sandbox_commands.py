@@ -77,9 +77,9 @@ def _run(
     from ordinal.cli.venue_command import print_banner
     from ordinal.exchange.hosting.termination import exit_with_supervisor
     from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
-    from ordinal.sandbox.rules import InvalidRulesError, Rules, load_example
+    from ordinal.sandbox.proxy.tls import AUTHORITY_NAME
+    from ordinal.sandbox.rules.rules import InvalidRulesError, Rules, load_example
     from ordinal.sandbox.server import Sandbox
-    from ordinal.sandbox.tls import AUTHORITY_NAME
 
     exit_with_supervisor()  # such as a test's process
     try:

@@ -22,8 +22,8 @@ from ordinal.gateway.order_entry.field_parsers import (
     InvalidTermError,
     UnitParser,
 )
-from ordinal.sandbox.instruments import Description, Use, parse_name
-from ordinal.sandbox.quotes import QUOTE_SIZE, build_order, build_withdrawal
+from ordinal.sandbox.orders.instruments import Description, Use, parse_name
+from ordinal.sandbox.orders.quotes import QUOTE_SIZE, build_order, build_withdrawal
 from ordinal.sandbox.venue import SandboxVenue
 
 _FEED_WAIT_S, _POLL_S = 2.0, 0.002

@@ -25,17 +25,25 @@ from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.sandbox import house
 from ordinal.sandbox.envelope import Address
-from ordinal.sandbox.faults import Fault
-from ordinal.sandbox.kept import KeptOrder, format_number
-from ordinal.sandbox.numbers import Numbers
-from ordinal.sandbox.orders import Order, as_kept, is_busted
-from ordinal.sandbox.rules import MAX_RULES_BYTES, Action, InvalidRulesError, Rules, Step, load_defaults, parse_json
+from ordinal.sandbox.orders.kept import KeptOrder, format_number
+from ordinal.sandbox.orders.orders import Order, as_kept, is_busted
+from ordinal.sandbox.proxy.faults import Fault
+from ordinal.sandbox.proxy.numbers import Numbers
+from ordinal.sandbox.proxy.wire_log import LoggedMessage, present_entry, selects
+from ordinal.sandbox.rules.rules import (
+    MAX_RULES_BYTES,
+    Action,
+    InvalidRulesError,
+    Rules,
+    Step,
+    load_defaults,
+    parse_json,
+)
+from ordinal.sandbox.rules.steps import FIX_ONLY, StepError, explain_fix_only
+from ordinal.sandbox.rules.templates import parse_template
 from ordinal.sandbox.run_ids import RunIds
-from ordinal.sandbox.steps import FIX_ONLY, StepError, explain_fix_only
-from ordinal.sandbox.templates import parse_template
 from ordinal.sandbox.venue import SandboxVenue
 from ordinal.sandbox.wire import index_fields
-from ordinal.sandbox.wire_log import LoggedMessage, present_entry, selects
 
 _Table = TypeVar("_Table", bound=Table)
 _SIDE_NAMES = {f"{side:d}": side.name.lower() for side in Side}

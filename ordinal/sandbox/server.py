@@ -30,11 +30,11 @@ from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.sites import check_fetch_site
 from ordinal.gateway.message_log.files import UNIDENTIFIED
-from ordinal.sandbox.proxy import Handover, Proxy
+from ordinal.sandbox.proxy.proxy import Handover, Proxy
+from ordinal.sandbox.proxy.tls import TlsPorts
 from ordinal.sandbox.routes import ROUTES, Context
-from ordinal.sandbox.rules import Rules
-from ordinal.sandbox.steps import StepError
-from ordinal.sandbox.tls import TlsPorts
+from ordinal.sandbox.rules.rules import Rules
+from ordinal.sandbox.rules.steps import StepError
 from ordinal.sandbox.venue import SandboxVenue, declare_entities, write_config
 from ordinal.supervisor.node import lock_data_dir
 

@@ -36,13 +36,13 @@ from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.run_gateway import Gateway, run_gateway
 from ordinal.gateway.sessions.ports.registry import Application
 from ordinal.monitor.monitor import Monitor
-from ordinal.sandbox.balances import SandboxValuer
 from ordinal.sandbox.combined_port import CombinedApplication
-from ordinal.sandbox.driver import RuleDriver
-from ordinal.sandbox.first_use import PASSWORD_HASH, FirstUse
-from ordinal.sandbox.members import SandboxMembers
-from ordinal.sandbox.proxy import LOGON_TIMEOUT_S, Handover, Proxy
-from ordinal.sandbox.rules import Rules
+from ordinal.sandbox.members.api import SandboxMembers
+from ordinal.sandbox.members.balances import SandboxValuer
+from ordinal.sandbox.orders.driver import RuleDriver
+from ordinal.sandbox.proxy.first_use import PASSWORD_HASH, FirstUse
+from ordinal.sandbox.proxy.proxy import LOGON_TIMEOUT_S, Handover, Proxy
+from ordinal.sandbox.rules.rules import Rules
 from ordinal.sandbox.run_ids import RunIds, create_suffix
 from ordinal.supervisor.data_directory import write_deployment
 from ordinal.supervisor.host import Host, import_bodies

@@ -160,7 +160,7 @@ async def test_killed_sandbox_continues_from_its_data(tmp_path: Path) -> None:
 @pytest.mark.long
 async def test_fault_does_not_wait_for_a_report_that_has_passed() -> None:
     """All sessions wait with a fault. Here the wait has no timeout, so a needless one fails the test."""
-    code = "from ordinal.sandbox import proxy; proxy._REPORT_WAIT_S = None; import ordinal.cli.console_script as it"
+    code = "import ordinal.sandbox.proxy.proxy as p; p._REPORT_WAIT_S = None; import ordinal.cli.console_script as it"
     with run_sandbox(program=(sys.executable, "-c", f"{code}; it.main()")) as (sandbox, _):
         client = await sandbox.start(rule('"accept"', more="nth = 1") + rule('"duplicate", "accept"'))
         await client.order()

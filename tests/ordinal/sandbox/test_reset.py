@@ -10,7 +10,7 @@ import pytest
 
 from ordinal.api.errors import ApiError
 from ordinal.errors import CheckFailedError
-from ordinal.sandbox.numbers import Numbers, adopt_numbers
+from ordinal.sandbox.proxy.numbers import Numbers, adopt_numbers
 from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.wire import Frame
 from tests.kit.fix_client import FixClient, numbers, utc_now, values

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from ordinal.exchange.records.trading.order_entry import OrdStatus, TimeInForce
 from ordinal.gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_CANCEL_REJECT, Tag
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.kept import (
+from ordinal.sandbox.orders.kept import (
     OVERNIGHT_CODES,
     REPLACED,
     KeptOrder,
@@ -17,10 +17,10 @@ from ordinal.sandbox.kept import (
     parse_number,
     set_terms,
 )
-from ordinal.sandbox.requests import Request
-from ordinal.sandbox.rules import ACCEPT, Settings, Step
+from ordinal.sandbox.rules.requests import Request
+from ordinal.sandbox.rules.rules import ACCEPT, Settings, Step
+from ordinal.sandbox.rules.steps import ENDINGS, OrderEndedError, StepError, choose_reason, count_share, select_fill
 from ordinal.sandbox.run_ids import new_id
-from ordinal.sandbox.steps import ENDINGS, OrderEndedError, StepError, choose_reason, count_share, select_fill
 from ordinal.sandbox.wire import NO_SYMBOL, UNPRICED_TYPES, index_fields, list_echoed
 
 _TERMS = (

@@ -50,13 +50,12 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.sandbox.envelope import MAX_MESSAGE_BYTES, Address, Envelope, apply_patch, build_carrier
 from ordinal.sandbox.groups import MEMBERS, Field
-from ordinal.sandbox.kept import KeptOrder, format_number, is_answer
-from ordinal.sandbox.kept_script import KeptScript, Report, count_quantity
-from ordinal.sandbox.orders import IDENTIFIER_TAGS, ClientOrder, Order, as_kept, identify_trade, is_busted
-from ordinal.sandbox.requests import KINDS, Request
-from ordinal.sandbox.rules import ACCEPT, PRINTABLE, Settings, Step
-from ordinal.sandbox.run_ids import new_id
-from ordinal.sandbox.steps import (
+from ordinal.sandbox.orders.kept import KeptOrder, format_number, is_answer
+from ordinal.sandbox.orders.kept_script import KeptScript, Report, count_quantity
+from ordinal.sandbox.orders.orders import IDENTIFIER_TAGS, ClientOrder, Order, as_kept, identify_trade, is_busted
+from ordinal.sandbox.rules.requests import KINDS, Request
+from ordinal.sandbox.rules.rules import ACCEPT, PRINTABLE, Settings, Step
+from ordinal.sandbox.rules.steps import (
     ENDINGS,
     OrderEndedError,
     StepError,
@@ -66,7 +65,8 @@ from ordinal.sandbox.steps import (
     list_changes,
     select_fill,
 )
-from ordinal.sandbox.templates import parse_template, substitute
+from ordinal.sandbox.rules.templates import parse_template, substitute
+from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.wire import (
     Frame,
     append_echo,

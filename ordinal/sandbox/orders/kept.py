@@ -23,7 +23,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.sandbox.groups import Field, add_members, split_group
-from ordinal.sandbox.requests import Request, find_pending_status
+from ordinal.sandbox.rules.requests import Request, find_pending_status
 
 _NUMBER = re.compile(rb"-?(\d{1,30}\.?\d{0,30}|\.\d{1,30})")
 _DECIMALS = 12

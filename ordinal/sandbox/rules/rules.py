@@ -40,8 +40,8 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
-from ordinal.sandbox.requests import KINDS
-from ordinal.sandbox.templates import TemplateError, parse_template
+from ordinal.sandbox.rules.requests import KINDS
+from ordinal.sandbox.rules.templates import TemplateError, parse_template
 
 MAX_RULES_BYTES = 256 * 1024
 MAX_DELAY_S = 3_600

@@ -52,26 +52,34 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.sandbox.client_session import SUB_ID_TAGS, ClientSession
-from ordinal.sandbox.driver import RuleDriver
-from ordinal.sandbox.engines import find_remedy, refuse_version
 from ordinal.sandbox.envelope import Address, encode_carried_fields, open_envelope
-from ordinal.sandbox.faults import Fault, FaultScript
-from ordinal.sandbox.first_use import MAX_SESSIONS, FirstUse, Identity
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.market_data import omit_unserved
-from ordinal.sandbox.naming import FILTERING_TYPES, WATCHING_TYPES, Symbols, add_qualifiers, list_named, name_by_symbols
-from ordinal.sandbox.numbers import (
+from ordinal.sandbox.orders.driver import RuleDriver
+from ordinal.sandbox.proxy.client_session import SUB_ID_TAGS, ClientSession
+from ordinal.sandbox.proxy.engines import find_remedy, refuse_version
+from ordinal.sandbox.proxy.faults import Fault, FaultScript
+from ordinal.sandbox.proxy.first_use import MAX_SESSIONS, FirstUse, Identity
+from ordinal.sandbox.proxy.market_data import omit_unserved
+from ordinal.sandbox.proxy.naming import (
+    FILTERING_TYPES,
+    WATCHING_TYPES,
+    Symbols,
+    add_qualifiers,
+    list_named,
+    name_by_symbols,
+)
+from ordinal.sandbox.proxy.numbers import (
     NextLogons,
     NumberedApplication,
     Numbers,
     find_expected_number,
     read_number,
 )
-from ordinal.sandbox.outbox import Outbox
-from ordinal.sandbox.rules import SERVED_TYPES, Step
+from ordinal.sandbox.proxy.outbox import Outbox
+from ordinal.sandbox.proxy.wire_log import WireLog
+from ordinal.sandbox.rules.rules import SERVED_TYPES, Step
+from ordinal.sandbox.rules.steps import NotLoggedOnError, StepError
 from ordinal.sandbox.run_ids import RunIds
-from ordinal.sandbox.steps import NotLoggedOnError, StepError
 from ordinal.sandbox.wire import (
     VENUE_COMP_ID,
     Frame,
@@ -84,7 +92,6 @@ from ordinal.sandbox.wire import (
     rename,
     take_frames,
 )
-from ordinal.sandbox.wire_log import WireLog
 
 LOOPBACK = "127.0.0.1"
 LOGON_TIMEOUT_S = 120

@@ -55,9 +55,9 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.sandbox.envelope import Address, Envelope, apply_patch, read_envelope
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.holdings import Holdings
-from ordinal.sandbox.instruments import Instruments, describe, may_mean
-from ordinal.sandbox.kept import (
+from ordinal.sandbox.orders.holdings import Holdings
+from ordinal.sandbox.orders.instruments import Instruments, describe, may_mean
+from ordinal.sandbox.orders.kept import (
     OVERNIGHT_CODES,
     KeptFill,
     KeptOrder,
@@ -67,9 +67,9 @@ from ordinal.sandbox.kept import (
     merge_terms,
     set_terms,
 )
-from ordinal.sandbox.quotes import HouseBook
-from ordinal.sandbox.requests import Request, find_pending_status, read_request
-from ordinal.sandbox.rules import ACCEPT
+from ordinal.sandbox.orders.quotes import HouseBook
+from ordinal.sandbox.rules.requests import Request, find_pending_status, read_request
+from ordinal.sandbox.rules.rules import ACCEPT
 from ordinal.sandbox.wire import Frame, index_fields, to_fix_4_4
 from ordinal.times import UtcNs
 

@@ -8,8 +8,8 @@ from msgspec import Meta
 from ordinal.exchange.records.tables import Problem, Table, not_allowed
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
 from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Tag
-from ordinal.sandbox.rules import FAULT_ACTIONS, MAX_DELAY_S, Seconds
-from ordinal.sandbox.steps import StepError
+from ordinal.sandbox.rules.rules import FAULT_ACTIONS, MAX_DELAY_S, Seconds
+from ordinal.sandbox.rules.steps import StepError
 from ordinal.sandbox.wire import Frame
 
 MAX_PENDING_FAULTS = 1_000

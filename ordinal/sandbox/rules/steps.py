@@ -8,7 +8,7 @@ from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.dictionary.field_table import expand_ranges
 from ordinal.sandbox.groups import MEMBERS, Field, add_members, take_entry
-from ordinal.sandbox.rules import Step
+from ordinal.sandbox.rules.rules import Step
 from ordinal.sandbox.wire import split_fields
 
 ENDINGS = {

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.sandbox.numbers import read_number
+from ordinal.sandbox.proxy.numbers import read_number
 from ordinal.sandbox.wire import parse_frame
 
 MAX_QUEUED_BYTES = 1024 * 1024

@@ -13,7 +13,7 @@ from ordinal.files import write_private_file
 from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked, Holding
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
-from ordinal.sandbox.proxy import Proxy
+from ordinal.sandbox.proxy.proxy import Proxy
 from ordinal.web.valuation import Valuer
 
 MAX_DEPOSITS = 10_000

@@ -10,10 +10,10 @@ from ordinal.errors import CommandError
 from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Tag
-from ordinal.sandbox.client_session import ClientSession
-from ordinal.sandbox.instruments import ALIAS_PREFIX, Description, Use
-from ordinal.sandbox.naming import Symbols
-from ordinal.sandbox.proxy import Proxy, Relay
+from ordinal.sandbox.orders.instruments import ALIAS_PREFIX, Description, Use
+from ordinal.sandbox.proxy.client_session import ClientSession
+from ordinal.sandbox.proxy.naming import Symbols
+from ordinal.sandbox.proxy.proxy import Proxy, Relay
 from ordinal.sandbox.wire import Frame, adapt_inbound, parse_frame
 
 log = logger()

@@ -24,8 +24,8 @@ from ordinal.exchange.records.trading.scripts import COUNTERPARTY
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.files import write_private_file
 from ordinal.gateway.http.tokens import DEMO, hash_token
-from ordinal.sandbox.instruments import Description, Instruments, Listing, Use, build_alias
-from ordinal.sandbox.script import AUTHOR
+from ordinal.sandbox.orders.instruments import Description, Instruments, Listing, Use, build_alias
+from ordinal.sandbox.orders.script import AUTHOR
 
 MAX_SESSIONS = 500
 PASSWORD_HASH = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash(DEMO, salt=b"sandbox-salt")

@@ -33,11 +33,11 @@ from ordinal.gateway.http.tokens import DEMO_MEMBERS, hash_token, read_secret
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
 from ordinal.sandbox.envelope import is_carrier_reject
-from ordinal.sandbox.faults import Fault
-from ordinal.sandbox.proxy import Proxy
-from ordinal.sandbox.rules import Step
-from ordinal.sandbox.steps import FIX_ONLY, StepError, explain_fix_only
-from ordinal.sandbox.token_relay import TokenRelay, open_symbols
+from ordinal.sandbox.members.token_relay import TokenRelay, open_symbols
+from ordinal.sandbox.proxy.faults import Fault
+from ordinal.sandbox.proxy.proxy import Proxy
+from ordinal.sandbox.rules.rules import Step
+from ordinal.sandbox.rules.steps import FIX_ONLY, StepError, explain_fix_only
 from ordinal.web.member_api.gateways import Gateways, Link
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.reports import MemberReports, Positions, ReportStream, UserPartitionReader

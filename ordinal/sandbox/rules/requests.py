@@ -56,9 +56,9 @@ from ordinal.sandbox.wire import (
 )
 
 if TYPE_CHECKING:
-    from ordinal.sandbox.kept import KeptOrder
-    from ordinal.sandbox.orders import ClientOrder
-    from ordinal.sandbox.rules import Step
+    from ordinal.sandbox.orders.kept import KeptOrder
+    from ordinal.sandbox.orders.orders import ClientOrder
+    from ordinal.sandbox.rules.rules import Step
 
 MAX_LIST_BYTES = 1024 * 1024
 """Maximum size of a list's orders together. Each of them has the fields that they share."""

@@ -12,7 +12,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.instruments import COMPONENT_TAGS, QUALIFIER_TAGS, Description, Use, describe
+from ordinal.sandbox.orders.instruments import COMPONENT_TAGS, QUALIFIER_TAGS, Description, Use, describe
 from ordinal.sandbox.wire import Frame
 
 Symbols = Mapping[Description, bytes]

@@ -14,7 +14,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.messages.trade_capture import SUBSCRIBE, UNSUBSCRIBE, TradeRejectReason
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.numbers import read_number
+from ordinal.sandbox.proxy.numbers import read_number
 from ordinal.sandbox.wire import Frame
 
 MAX_KEPT_SUBSCRIPTIONS = 5_000

@@ -44,12 +44,12 @@ from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.instruments import Instruments
-from ordinal.sandbox.orders import ClientOrder, ClientOrders, Order, as_kept, follow
-from ordinal.sandbox.requests import Request, build_free_request
-from ordinal.sandbox.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
-from ordinal.sandbox.script import Script, check_fill_quantity
-from ordinal.sandbox.steps import FIX_ONLY, NotLoggedOnError, OrderEndedError, StepError, explain_fix_only
+from ordinal.sandbox.orders.instruments import Instruments
+from ordinal.sandbox.orders.orders import ClientOrder, ClientOrders, Order, as_kept, follow
+from ordinal.sandbox.orders.script import Script, check_fill_quantity
+from ordinal.sandbox.rules.requests import Request, build_free_request
+from ordinal.sandbox.rules.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
+from ordinal.sandbox.rules.steps import FIX_ONLY, NotLoggedOnError, OrderEndedError, StepError, explain_fix_only
 from ordinal.sandbox.wire import Frame, index_fields
 
 MAX_WAITING_SCRIPTS = 10_000

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from ordinal.sandbox.rules import InvalidRulesError, Rules, load_example
+from ordinal.sandbox.rules.rules import InvalidRulesError, Rules, load_example
 from ordinal.sandbox.wire import index_fields, split_fields
 from tests.tidy.sources import ROOT
 

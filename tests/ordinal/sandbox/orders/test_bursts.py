@@ -42,7 +42,7 @@ async def test_burst_of_orders_that_the_sandbox_keeps_is_batched_too(sandbox: Ru
 
 async def test_fault_that_waits_for_its_client_holds_up_nothing_else() -> None:
     """The wait has no timeout here, so it lasts until the reset."""
-    code = "from ordinal.sandbox import proxy; proxy._REPORT_WAIT_S = None; import ordinal.cli.console_script as it"
+    code = "import ordinal.sandbox.proxy.proxy as p; p._REPORT_WAIT_S = None; import ordinal.cli.console_script as it"
     with run_sandbox(program=(sys.executable, "-c", f"{code}; it.main()")) as (sandbox, _):
         stuck = await sandbox.start(rule('"accept", "skip", "fill"', more="nth = 151") + rule('"accept"'))
         sandbox.call("POST", "/sessions/OMS/faults", {"fault": "delay_all", "seconds": 600})

@@ -3,7 +3,7 @@
 import pytest
 
 from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
-from ordinal.sandbox.instruments import Instruments, Use, parse_name
+from ordinal.sandbox.orders.instruments import Instruments, Use, parse_name
 from tests.kit.dictionaries import stock_dictionaries, validate_frame
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, rows, rule

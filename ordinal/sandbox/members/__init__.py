@@ -1,0 +1,1 @@
+"""The member API of a sandbox."""

@@ -1,0 +1,1 @@
+"""The proxy between a sandbox's FIX clients and its gateway."""
