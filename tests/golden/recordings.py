@@ -58,6 +58,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "marketdata-contracts": ("contracts-sym-1", partial(MarketDataDecoder, "sym-1")),
     "transactor-contracts": ("contracts-clearing", partial(Transactor, "clearing")),
     "risk": ("credit-clearing", RiskDecoder),
+    "transactor-freeze": ("freeze", partial(Transactor, "clearing")),
     "transactor-functions": ("functions", partial(Transactor, "clearing")),
     **{
         f"projection-{key}-{partition}": _projection(ProjectionEntry(partition, "user-1", key, value))

@@ -10,6 +10,7 @@ from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
+    FreezeAccount,
     OpenAccount,
     Operation,
     PlaceHold,
@@ -54,6 +55,18 @@ def clearing_program(seed: int, length: int) -> list[Record]:
             for _ in range(1 + (draw > 0.9)):
                 partition.put(OPERATIONS, _submission(choice, operation, reference, partition.now))
     return partition.records
+
+
+def freeze_program() -> list[Record]:
+    """Return the inputs of an account that is frozen before the rules of release 1.2, and gets funds under both."""
+    partition = funded(Rules.RELEASE_1_0, ACME=5, BOLT=5)
+    payout = partition.submit(Withdrawal("ACME", "USD", 5))
+    partition.submit(FreezeAccount("ACME"))
+    for rules in (Rules.RELEASE_1_1, Rules.RELEASE_1_2):
+        partition.set_limit(RULES, rules)
+        for operation in (Deposit("ACME", "USD", 5), payout.reversal(), Transfer("BOLT", "ACME", "USD", 5)):
+            partition.submit(operation)
+    return [record for record in partition.records if record.stream != "transactions"]
 
 
 def _submission(choice: random.Random, operation: Operation, reference: str, now: int) -> Submission:

@@ -32,13 +32,11 @@ from tests.tidy.sources import ROOT
 pytestmark = pytest.mark.long
 
 GUIDE = Guide("docs/venue/upgrade.md")
-BACK_UP, ALL_NODES, ACTIVATE_MATCHER, CHECK, GO_BACK = (
+BACK_UP, ALL_NODES, ACTIVATE, CHECK, GO_BACK = (
     GUIDE.take(heading)[0]
     for heading in ("Prepare", "Upgrade with downtime", "Upgrade during trading", "Check the result", "Go back")
 )
-ACTIVATE_TRANSACTOR = GUIDE.take("Upgrade from release 1.0")[0].strip()
-ACTIVATE = ACTIVATE_MATCHER + ACTIVATE_TRANSACTOR
-ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0] + f"{ACTIVATE_TRANSACTOR} --lost-node n3"
+ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0]
 CONTRACT = """
 [[instrument]]
 symbol = "RAIN"
@@ -329,9 +327,9 @@ async def test_release_1_1_is_upgraded_during_trading(tmp_path: Path) -> None:
         venue.kill("services")
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
 
-        follow(venue, ACTIVATE_MATCHER)
-        wait_for(lambda: read_missing_steps(venue), "restart clearing-a, restart clearing-b, restart gateway-1")
-        venue.kill("clearing-a", "clearing-b", "gateway-1")
+        follow(venue, ACTIVATE)
+        wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
+        venue.kill("gateway-1")
         venue.wait_until_healthy()
         acme = await venue.logged_on_again(acme)
         await fill(await venue.logged_on("BOLT-1"), "NEW", "buy 5 ALFA 10.00")

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from ordinal.exchange.records.ledger.operations import Withdrawal
+from ordinal.exchange.records.ledger.operations import Deposit, Withdrawal
 from ordinal.exchange.records.ledger.trades import (
     ConvertPositions,
     Remainder,
@@ -123,6 +123,8 @@ def _name_ledger_events(evidence: Evidence) -> Iterator[str]:
         elif isinstance(operation, Withdrawal) and transaction.status is Status.OK:
             if transaction.time > evidence.find_input(transaction).sequencing_time:
                 yield "withdrawal after a recall"
+        elif isinstance(operation, Deposit) and transaction.status is Status.OK and operation.account in frozen:
+            yield "deposit into a frozen account"
         elif transaction.status in (Status.ACCOUNT_FROZEN, Status.ACCOUNT_OVERDRAWN, Status.CONTRACT_ASSET):
             yield f"reject for {transaction.status.name}"
         elif isinstance(operation, TradeBusted | TradeCorrected) and operation.symbol in evidence.max_prices:

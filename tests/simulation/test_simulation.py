@@ -63,6 +63,7 @@ RARE_EVENTS = (
     "alert for ParticipantSet",
     "alert for TradeBusted",
     "crash during a settlement",
+    "deposit into a frozen account",
 )
 """CI, and one part of the soak, could miss these by chance."""
 ROOT = Path(__file__).parents[2]

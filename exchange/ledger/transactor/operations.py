@@ -80,7 +80,7 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
     else:
         _build_operation(builder, operation)
         if builder.state.frozen:
-            _check_not_frozen(builder, *(entry.account for entry in builder.entries[since.entries :] if entry.amount))
+            _check_frozen_entries(builder, since)
         builder.check(since)
         if builder.state.checked:
             builder.check_not_overdrawn(since)
@@ -223,6 +223,17 @@ def _set_frozen(builder: TransactionBuilder, account: str, frozen: bool) -> None
     builder.require_account(account)
     if (account in builder.state.frozen) != frozen:
         builder.effects.append(FreezeChanged(account, frozen))
+
+
+def _check_frozen_entries(builder: TransactionBuilder, since: Savepoint) -> None:
+    """Check that an operation moves no funds of a frozen account, unless they only arrive from outside.
+
+    Those are at the bank already, so a reject would refuse nothing. It would only leave them unbooked.
+    """
+    moved = [entry for entry in builder.entries[since.entries :] if entry.amount]
+    only_arrive = all(entry.account == EXTERNAL for entry in moved if int(entry.amount) < 0)
+    if not only_arrive or builder.state.rules < Rules.RELEASE_1_2:
+        _check_not_frozen(builder, *(entry.account for entry in moved))
 
 
 def _check_not_frozen(builder: TransactionBuilder, *accounts: str) -> None:

@@ -111,7 +111,7 @@ class Status(IntEnum):
     """The function returned a non-zero status."""
 
     ACCOUNT_FROZEN = 49
-    """The operation would debit or credit a frozen account, or place a hold from or for one."""
+    """The operation would debit a frozen account, credit one from another account, or place a hold from or for one."""
     LIMIT_EXCEEDED = 50
     """A table of the ledger is full, or the transaction is too large. Its size is checked last."""
     UNBALANCED = 51

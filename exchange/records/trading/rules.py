@@ -17,7 +17,7 @@ class Rules(IntEnum):
     RELEASE_1_0 = 1
     RELEASE_1_1 = 2
     RELEASE_1_2 = 3
-    """Decoders follow the rules of 1.1. Sessions may have settings that release 1.1 cannot read."""
+    """The changelog lists what decoders do differently. Entities may have settings that release 1.1 cannot read."""
 
     @property
     def release(self) -> str:

@@ -1,4 +1,4 @@
-"""Overdrawn members, forced operations and the guide's pending withdrawal, over HTTP."""
+"""Overdrawn members, forced operations and the guide's recipes, over HTTP."""
 
 import re
 from datetime import UTC, datetime, timedelta
@@ -76,10 +76,40 @@ async def test_nothing_is_forced_until_every_process_can_read_it(api: Api) -> No
     assert (status, "force: needs the rules of release 1.1" in str(reply)) == (503, True)
 
 
+def load_recipe(heading: str) -> SimpleNamespace:
+    section = (ROOT / "docs/venue/ledger.md").read_text().split(f"### {heading}")[1]
+    recipe = SimpleNamespace()
+    exec(re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0], vars(recipe))
+    return recipe
+
+
+async def test_guide_s_deposit_is_booked_once_whatever_the_account(api: Api) -> None:
+    book, now = load_recipe("Deposits from a bank").book_deposit, datetime.now(UTC)
+    await check_bob(api)
+    admin, bank = await api.connect(), await api.connect("bank")
+    await admin.submit_batch([op.OpenAccount("suspense"), op.FreezeAccount("bob")])
+    payments = ("1", "bob", "1"), ("2", "carol", "20"), ("3", "@external", "300")
+    assert [await book(bank, *it, "USD", now) for it in payments] == ["bob", "suspense", "suspense"]
+    await admin.submit(op.OpenAccount("carol"))
+    successor = await api.connect("bank-2")
+    assert [await book(successor, *it, "USD", now) for it in payments] == ["bob", "suspense", "suspense"]
+
+    with pytest.raises(ApiError, match=r"^reference_conflict"):
+        await book(bank, "1", "carol", "1", "USD", now)
+    for code, amount, asset, time in (
+        ("unknown_asset", "4000", "CHF", now),
+        ("invalid_amount", "4000.001", "USD", now),
+        ("created_in_future", "4000", "USD", now + timedelta(hours=1)),
+    ):
+        with pytest.raises(ApiError, match=f"^{code}"):
+            await book(bank, "4", "carol", amount, asset, time)
+    assert await book(bank, "4", "carol", "4000", "USD", now) == "carol"
+    totals = [(await bank.get_balances(name)).balances["USD"].total for name in ("bob", "suspense", "carol")]
+    assert totals == ["1.00", "320.00", "4000.00"]
+
+
 async def test_guide_s_pending_withdrawal_pays_once_and_never_to_a_debtor(api: Api) -> None:
-    section = (ROOT / "docs/venue/ledger.md").read_text().split("### A pending withdrawal")[1]
-    guide = SimpleNamespace()
-    exec(re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0], vars(guide))
+    guide = load_recipe("A pending withdrawal")
     await check_bob(api)
     ledger = await api.connect("write")
     await ledger.submit(op.OpenAccount("payouts"))

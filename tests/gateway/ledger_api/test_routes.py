@@ -312,7 +312,7 @@ async def test_memo_reversal_links_and_freeze_are_shown(api: Api, capsys: pytest
     await admin.submit(op.Reversal(5))
     await admin.submit(op.FreezeAccount("bob"))
     with pytest.raises(ApiError, match="account_frozen: account 'bob' is frozen since transaction 7"):
-        await admin.submit(op.Deposit("bob", "1", "USD"))
+        await admin.submit(op.Transfer("alice", "bob", "1", "USD"))
     history = await bob.list_history("bob")
     assert [(it.memo, it.reverses, it.reversed_by) for it in history.items] == [
         (None, (5,), None),

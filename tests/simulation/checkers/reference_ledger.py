@@ -224,8 +224,10 @@ class SlowLedger:
         before, first = Counter({key: self._available(key) for key in self.totals}), len(self._legs)
         totals = copy(self.totals)
         self._execute(operation, now)
+        payers = {account for account, _, amount in self._legs[first:] if amount < 0}
         for account, asset, amount in self._legs[first:]:
-            _require((account not in self._frozen or (is_forced and amount < 0)) and self._is_movable(asset))
+            ignores_freeze = (is_forced and amount < 0) or payers == {_EXTERNAL}
+            _require((account not in self._frozen or ignores_freeze) and self._is_movable(asset))
         keys = {*self.totals, *self.held}
         lowered = [key for key in keys if key[0] not in _UNLIMITED and self._available(key) < before[key]]
         _require(all(self._available(key) >= 0 for key in lowered))

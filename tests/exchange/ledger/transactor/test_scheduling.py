@@ -187,7 +187,7 @@ def test_freeze_stops_the_waiting_withdrawal_of_its_account() -> None:
 def test_freeze_that_waits_for_its_reference_keeps_only_later_operations_behind_it() -> None:
     run = Payouts()
     run.submit(Submission(pay("B"), "17", "bank"), pay("A"), Submission(FreezeAccount("A"), "17", "court"))
-    run.submit(Deposit("A", "USD", 1))
+    run.submit(Transfer("@fees", "A", "USD", 1))
     run.respond(1)
     assert run.outcomes == ["0 OK", "2 OK"]
     run.partition.tick(2)
@@ -197,7 +197,7 @@ def test_freeze_that_waits_for_its_reference_keeps_only_later_operations_behind_
 def test_operation_does_not_overtake_a_freeze_that_waits_for_its_reference() -> None:
     run = Payouts()
     run.submit(pay("A"), Submission(pay("B"), "17", "bank"), Submission(FreezeAccount("A"), "17", "court"))
-    run.submit(Deposit("A", "USD", 1))
+    run.submit(Transfer("@fees", "A", "USD", 1))
     run.respond(1)
     assert run.outcomes == ["0 OK"]
     run.respond()
