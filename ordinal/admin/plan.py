@@ -251,6 +251,8 @@ class _Planner:
         for name in RELEASE_1_1_KEYS[Instrument]:
             if getattr(new, name) is not None:
                 self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
+        if new.min_settlement_delay_s is not None:
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.min_settlement_delay_s")
         self._plan.notes += _describe_closing(old, new, now)
         if old is None:
             self._add(record, [Change(key, "added")])

@@ -31,6 +31,10 @@ def _always(old: object, state: VenueState) -> bool:
     return True
 
 
+def _is_positive(old: int, state: VenueState) -> bool:
+    return old > 0
+
+
 def _is_charge(old: str, state: VenueState) -> bool:
     """A fee that falls to zero loses money. A rebate that ends does not."""
     return parse_rate(old) > 0
@@ -66,6 +70,7 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
         "min_notional": _always,
         "max_position": _always,
         "closes_at": _always,
+        "min_settlement_delay_s": _is_positive,
         "maker_fee": _is_charge,
         "taker_fee": _is_charge,
     },

@@ -20,7 +20,6 @@ from ordinal.client.admin import AdminClient
 from ordinal.client.admin_messages import (
     DEFAULT_MAX_JOINED,
     MAX_JOINED,
-    MAX_SETTLEMENT_DELAY_S,
     Activate,
     CorrectTrade,
     InstrumentList,
@@ -47,6 +46,7 @@ from ordinal.exchange.records.tables import InvalidKeysError, Table, list_keys, 
 from ordinal.exchange.records.trading.entities import (
     DEFAULT_SYMBOL_PARTITION,
     DEFAULT_USER_PARTITION,
+    MAX_SETTLEMENT_DELAY_S,
     Instrument,
     Participant,
     Session,
@@ -131,6 +131,9 @@ async def add_instrument(
     max_position: Annotated[str | None, typer.Option(help="Largest long or short position of a member.")] = None,
     description: Annotated[str | None, typer.Option(help="Text for members, such as what decides the result.")] = None,
     closes_at: Annotated[str | None, typer.Option(help="When trading ends, such as 2027-03-01T17:00:00Z.")] = None,
+    min_settlement_delay_s: Annotated[
+        int | None, typer.Option(help="Shortest time from the announcement of a result to its payment.")
+    ] = None,
     confirm: Confirm = False,
     why: Why = "",
 ) -> Result:
@@ -141,6 +144,7 @@ async def add_instrument(
         "reference_price": reference_price, "volatility_auction_s": volatility_auction_s, "min_notional": min_notional,
         "name": name, "maker_fee": maker_fee, "taker_fee": taker_fee, "cash_settled": cash_settled,
         "max_price": max_price, "max_position": max_position, "description": description, "closes_at": closes_at,
+        "min_settlement_delay_s": min_settlement_delay_s,
     }  # fmt: skip
     instrument = _read_table(Instrument, f"instrument[{symbol}]", table)
     is_delisted = symbol in (await admin.list_instruments()).delisted

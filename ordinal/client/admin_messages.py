@@ -8,6 +8,7 @@ from msgspec import Meta, Struct, field
 
 from ordinal.api.schemas import Request, matching
 from ordinal.exchange.records.trading.entities import (
+    MAX_SETTLEMENT_DELAY_S,
     Account,
     Asset,
     Calendar,
@@ -103,10 +104,6 @@ class CorrectTrade(MoveFunds, frozen=True, kw_only=True):
     price: str | None = None
     quantity: str | None = None
     confirm: bool = False
-
-
-MAX_SETTLEMENT_DELAY_S = 30 * 86_400
-"""The longest time from the announcement of a result to its payment."""
 
 
 class Settle(MoveFunds, frozen=True, kw_only=True):

@@ -34,6 +34,9 @@ ALL_SYMBOLS = "*"
 DISPLAY_NAME_CHARACTERS = 40
 """The length of a display name, in Unicode code points."""
 
+MAX_SETTLEMENT_DELAY_S = 30 * DAY_S
+"""The longest time from the announcement of a result to its payment."""
+
 # Records omit default values, so these must not depend on the rest of the config.
 DEFAULT_SYMBOL_PARTITION = "sym-1"
 DEFAULT_USER_PARTITION = "user-1"
@@ -121,6 +124,7 @@ _CompId = Annotated[str, matching(f"{_NAME}(@{_NAME})?", "1 to 32 of A-Z a-z 0-9
 """Only the sessions of member tokens have the second part (`name_token_session`)."""
 _Owner = Annotated[str, matching(_NAME, "the name of a participant")]
 _Seconds = Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400")]
+_Delay = Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S, description=f"seconds, 0 to {MAX_SETTLEMENT_DELAY_S}")]
 
 Purpose = Literal["order_entry", "drop_copy", "market_data"]
 """The FIX port that a session uses."""
@@ -172,6 +176,7 @@ class Instrument(Table, frozen=True, kw_only=True):
     max_position: Quantity | None = None
     description: _Description | None = None
     closes_at: _Moment | None = None
+    min_settlement_delay_s: _Delay | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("tick", "lot", "price_band"):
@@ -186,8 +191,9 @@ class Instrument(Table, frozen=True, kw_only=True):
         yield from _check_notional("min_notional", self.min_notional)
         if self.cash_settled and self.base is not None:
             yield Problem("base", "not allowed with cash_settled, because a contract is its own asset; remove the key")
-        if self.max_price is not None and not self.cash_settled:
-            yield Problem("max_price", "unused without cash_settled; set cash_settled = true, or remove the key")
+        for key in ("max_price", "min_settlement_delay_s"):
+            if getattr(self, key) and not self.cash_settled:
+                yield Problem(key, "unused without cash_settled; set cash_settled = true, or remove the key")
         if self.max_price_ticks and (self.reference_ticks or 0) > self.max_price_ticks:
             yield not_allowed("reference_price", self.reference_price, f"at most max_price, which is {self.max_price}")
         if self.max_position is not None:
