@@ -38,7 +38,7 @@ PARTS = {
     "book": "bench.book:measure",
 }
 """Each function takes the options and a scratch directory, and returns tables. It raises if a result is wrong."""
-BASELINE_PARTS = ("latency", "sessions", "instructions", "quiet_market", "member_api", "ingestion")
+BASELINE_PARTS = ("latency", "sessions", "instructions", "quiet_market", "member_api", "ledger", "ingestion")
 DEADLINE_S = 900
 """For a part with the default number and size of rounds."""
 _PRODUCT = ("exchange", "gateway", "ordinal", "config", "constraints.txt")

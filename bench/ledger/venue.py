@@ -1,12 +1,14 @@
 """Starts `config/ledger.toml`, and loads it over HTTP with the public client."""
 
 import asyncio
+import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
+from bench.machine import ROOT
 from bench.targets import start_venue
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.hosting.engine import open_local_history
@@ -21,6 +23,7 @@ from ordinal.gateway.ledger_api.operations import (
     RegisterFunction,
     Submission,
     Transfer,
+    Withdrawal,
 )
 from tests.kit.load.config import SHIPPED_CONFIGS, extend_config
 from tests.kit.running_venue import RunningVenue
@@ -34,6 +37,18 @@ def build_transfer(payment: Payment) -> Submission:
     """Return a payment as a native transfer."""
     reference, source, target, cents = payment
     return Submission(Transfer(source, target, f"{cents // 100}.{cents % 100:02}", ASSET), reference)
+
+
+def build_deposit(payment: Payment) -> Submission:
+    """Return the credit of a payment as a deposit."""
+    reference, _, target, cents = payment
+    return Submission(Deposit(target, f"{cents // 100}.{cents % 100:02}", ASSET), reference)
+
+
+def build_withdrawal(payment: Payment) -> Submission:
+    """Return the debit of a payment as a withdrawal."""
+    reference, source, _, cents = payment
+    return Submission(Withdrawal(source, f"{cents // 100}.{cents % 100:02}", ASSET), reference)
 
 
 def build_call(payment: Payment) -> Submission:
@@ -77,6 +92,12 @@ class LedgerVenue:
                     return booked
                 await asyncio.sleep(POLL_S)
 
+    async def time_transfer(self, payment: Payment) -> float:
+        """Return the seconds until one transfer is committed."""
+        submission, start = build_transfer(payment), time.perf_counter()
+        await self.client.submit(submission.operation, submission.reference, "committed")
+        return time.perf_counter() - start
+
     async def fetch_transactors(self) -> list[DecoderStatus]:
         """Return the status of both replicas."""
         statuses = [await self.process.status(name) for name in REPLICAS]
@@ -90,10 +111,12 @@ class LedgerVenue:
         return {account: queries.balances(account)[ASSET].total for account in accounts}
 
 
-async def start_ledger(stack: AsyncExitStack, directory: Path, accounts: Sequence[str]) -> LedgerVenue:
+async def start_ledger(
+    stack: AsyncExitStack, directory: Path, accounts: Sequence[str], tree: Path = ROOT
+) -> LedgerVenue:
     """Start a ledger in a new directory, and open and fund the accounts."""
     directory.mkdir()
-    process = await start_venue(stack, extend_config(SHIPPED_CONFIGS / "ledger.toml", directory, ""))
+    process = await start_venue(stack, extend_config(SHIPPED_CONFIGS / "ledger.toml", directory, ""), tree)
     client = await stack.enter_async_context(connect(process.ledger_url, "demo"))
     for first in range(0, len(accounts), BATCH):
         names = accounts[first : first + BATCH]

@@ -12,6 +12,7 @@ from ordinal.exchange.ledger.holdings import Cost, Holding, Holdings, record_set
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.records.amounts import Amount, pack_amount, round_up, to_exact
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
+from ordinal.exchange.records.ledger.operations import Deposit, Transfer, Withdrawal
 from ordinal.exchange.records.ledger.trades import (
     Contract,
     ConvertPositions,
@@ -65,6 +66,8 @@ REFERENCE_BUCKETS = 16_384
 _TRADING = (TradeExecuted, ConvertPositions)
 """The operations whose entries are profit or loss. All other entries count as deposits or withdrawals."""
 _OTHER_TRADE_RECORDS = (TradeBusted, TradeCorrected, TradeNotCleared)
+_MOVEMENTS = frozenset((Transfer, Deposit, Withdrawal))
+"""The most frequent submissions, which `apply` tests for first."""
 _RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 
 
@@ -268,7 +271,12 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
-        operation = transaction.operation
+        operation, details = transaction.operation, transaction.details
+        if transaction.previous_use is not None:
+            self.last_uses[hash_reference(transaction.reference)] = transaction.id
+        if type(operation) in _MOVEMENTS and not details.effects and not details.alerts:
+            self.apply_entries(transaction.id, transaction.entries)
+            return
         if type(operation) is TradeExecuted:
             if self.trades_noted_since is not None:
                 self.last_trades[transaction.source] = operation.cause, operation.number
@@ -287,9 +295,6 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self._confirm(operation.account, transaction.source, operation.recall)
         elif type(operation) is LimitSet:
             self._apply_limit(operation, transaction.time)
-        if transaction.previous_use is not None:
-            self.last_uses[hash_reference(transaction.reference)] = transaction.id
-        details = transaction.details
         for effect in details.effects:
             self._apply_effect(effect, transaction.id)
             if type(effect) is Contract and self.rules >= Rules.RELEASE_1_1:

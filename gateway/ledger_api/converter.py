@@ -50,9 +50,16 @@ async def convert_batch(
         for submission in batch:
             operation = submission.operation
             record: records.Operation
-            if type(operation) is api.Transfer and not operation.force:  # the common case, where a dict is too slow
+            # The three most frequent operations come first, because converting by field names is slow.
+            if type(operation) is api.Transfer and not operation.force:
                 units = parse_amount(operation.amount, operation.asset, scales)
                 record = records.Transfer(operation.source, operation.target, operation.asset, units)
+            elif type(operation) is api.Deposit:
+                units = parse_amount(operation.amount, operation.asset, scales)
+                record = records.Deposit(operation.account, operation.asset, units)
+            elif type(operation) is api.Withdrawal and not operation.force:
+                units = parse_amount(operation.amount, operation.asset, scales)
+                record = records.Withdrawal(operation.account, operation.asset, units)
             elif isinstance(operation, api.RegisterFunction):
                 check_role(token, "administrator")
                 if len(batch) > 1:  # compiling can take seconds

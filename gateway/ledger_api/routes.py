@@ -33,17 +33,29 @@ _AccountFilter = Annotated[str, msgspec.Meta(description="An account, or empty f
 
 
 class Context(NamedTuple):
-    """The caller and the ledger. `service` and `statements` are None if the venue is stopped."""
+    """The caller and the ledger. A stopped venue has only the queries over its log, and no `statements`."""
 
     token: Token
-    queries: LedgerQueries
-    service: LedgerService | None = None
+    ledger: LedgerService | LedgerQueries
     statements: StatementBuilder | None = None
+
+    @property
+    def service(self) -> LedgerService | None:
+        """The service, or None if the venue is stopped."""
+        return self.ledger if isinstance(self.ledger, LedgerService) else None
+
+    @property
+    def queries(self) -> LedgerQueries:
+        """The caller's queries. They are opened on use, so that a submission does not wait for the view."""
+        if isinstance(self.ledger, LedgerService):
+            return self.ledger.open_queries(name_holder(self.token))
+        return self.ledger
 
     @property
     def presenter(self) -> Presenter:
         """Converts records for this caller."""
-        return Presenter(self.queries.scales, self.queries.reversed_by, self.token)
+        queries = self.queries
+        return Presenter(queries.scales, queries.reversed_by, self.token)
 
 
 class _Submit(Request, frozen=True):
@@ -116,7 +128,7 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
     If one is invalid, none is submitted. Otherwise each has its own outcome, which may be a reject.
     """
     assert context.service is not None
-    records = await convert_batch(body, context.token, context.queries.scales, context.queries.rules)
+    records = await convert_batch(body, context.token, context.service.scales, context.service.rules)
     holder = name_holder(context.token)
     transactions, provisional = await context.service.submit(records, WaitLevel(parameters.wait), holder)
     return [present_outcome(transaction, provisional) for transaction in transactions]

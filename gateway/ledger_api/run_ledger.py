@@ -41,7 +41,7 @@ from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.sites import Site, list_hosts
-from ordinal.gateway.http.tokens import Tokens, authenticate, name_holder
+from ordinal.gateway.http.tokens import Tokens, authenticate
 from ordinal.gateway.http.wrong_tokens import WrongTokens
 from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
 from ordinal.gateway.ledger_api.responses import Error
@@ -115,17 +115,18 @@ class ApiServer:
     def _create_context(self, token: Token, request: web.Request) -> Context:
         if "Idempotency-Key" in request.headers:
             raise ApiError("invalid_request", "the header Idempotency-Key is not supported; use the field `reference`")
-        with convert_ledger_errors():  # the service has no queries until it has caught up
-            return Context(token, self._service.open_queries(name_holder(token)), self._service, self._statements)
+        with convert_ledger_errors():  # the service answers nothing until it has caught up
+            self._service.check_ready()
+        return Context(token, self._service, self._statements)
 
     async def _answer(self, method: str, message: bytes) -> bytes:
         try:
             call = msgspec.msgpack.decode(message, type=LedgerCall)
             self._guard.check_size(len(call.body))
             token = Token(name=call.who, role="administrator")
-            with convert_ledger_errors():  # the service has no queries until it has caught up
-                context = Context(token, self._service.open_queries(name_holder(token)), self._service)
-            reply = RelayedReply(await answer_call(context, method, call))
+            with convert_ledger_errors():  # the service answers nothing until it has caught up
+                self._service.check_ready()
+            reply = RelayedReply(await answer_call(Context(token, self._service), method, call))
         except Exception as error:
             failure = to_api_error(error, "")
             reply = RelayedReply(error=Error(failure.code, failure.message, failure.outcome))

@@ -42,8 +42,8 @@ def references_not_restored(_: World) -> Iterator[Replacement]:
 
 def one_sided_transfer(_: World) -> Iterator[Replacement]:
     """Omit the credit of a transfer."""
-    original = transactor.build_plain_transfer
-    yield transactor, "build_plain_transfer", lambda *arguments: original(*arguments)[:1]
+    original = transactor.build_plain_movement
+    yield transactor, "build_plain_movement", lambda *arguments: original(*arguments)[:1]
 
 
 def _change_cleared_trades(change: Callable[[TradeExecuted], TradeExecuted]) -> Iterator[Replacement]:

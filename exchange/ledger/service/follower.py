@@ -1,6 +1,5 @@
 """Follows the `transactions` stream at the live edge and at the settled level, and tracks the pipeline's indexes."""
 
-import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
 
@@ -15,8 +14,6 @@ from ordinal.times import SECOND_NS, UtcNs
 
 _ALERT_INTERVAL_NS = 60 * SECOND_NS
 """The minimum sequencing time between two log events for one kind of alert. Every trade may raise one."""
-_APPLY_DELAY_S = 0.001
-"""Lets the event loop write the responses first. The view then catches up while their clients read them."""
 log = logger()
 
 
@@ -82,8 +79,6 @@ class CommitFollower:
         self._view = view
         self._pipeline = pipeline
         self._on_progress = on_progress
-        self._has_requests = False
-        """Whether the current delivery may answer requests."""
         self.activity = TransactionActivity()
         self.initial_index = 0
         """The number of committed transactions when the process started. They are not reported as activity again."""
@@ -101,16 +96,10 @@ class CommitFollower:
     def on_records(self, run: ReadRun) -> None:
         """Append transactions to the view, and answer their requests."""
         already_reported = max(0, self.initial_index - self._view.count)
-        transactions = self._view.append(run.first, run.payloads)
-        self._has_requests |= self._pipeline.in_flight > 0
+        transactions = self._view.append(run.first, run.payloads, self._pipeline.waiting_stream)
         self._pipeline.on_committed(transactions)
         self.activity.observe(transactions[already_reported:])
-        if not self._has_requests:
-            self._view.catch_up()
 
     def on_level(self, end: End) -> None:
         """Report progress."""
-        if self._has_requests:
-            self._has_requests = False
-            asyncio.get_running_loop().call_later(_APPLY_DELAY_S, self._view.catch_up)
         self._on_progress()

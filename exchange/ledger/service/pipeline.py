@@ -75,6 +75,11 @@ class SubmissionPipeline:
         """The time at which the oldest batch in flight was published."""
         return self._batches[0].submitted_at if self._batches else None
 
+    @property
+    def waiting_stream(self) -> str | None:
+        """The name of the operations stream, or None if no batch is in flight."""
+        return self._publication.name if self._batches else None
+
     def has_room(self, count: int, size: int) -> bool:
         """Return whether `count` more operations of `size` bytes in all fit. Any batch fits an empty pipeline."""
         return not self._batches or (
@@ -117,8 +122,9 @@ class SubmissionPipeline:
             return
         for batch, transaction in self._match(transactions):
             batch.committed[transaction.source_position] = transaction
-            self._committed_end = max(self._committed_end, transaction.source_position + 1)
-            if batch is self._batches[0]:
+            if transaction.source_position >= self._committed_end:
+                self._committed_end = transaction.source_position + 1
+            if self._overtaken_seconds and batch is self._batches[0]:
                 self._overtaken_seconds.clear()
             if len(batch.committed) == batch.end - batch.first:
                 self._complete(batch)

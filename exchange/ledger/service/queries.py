@@ -175,11 +175,6 @@ class LedgerQueries:
         return self._state.last_id
 
     @property
-    def rules(self) -> int:
-        """The value of Rules that the transactor follows."""
-        return self._state.rules
-
-    @property
     def scales(self) -> Mapping[str, int]:
         """The number of decimal places of each asset."""
         return self._state.assets
@@ -378,7 +373,6 @@ def open_stored_queries(history: History, limits: LedgerServiceLimits) -> Ledger
         view, records = restore_stored_view(history, clearing_end(history))
         for record in records:
             view.append(record.stream_position, (record.payload,))
-            view.catch_up()
     except LogError as error:
         raise HistoryUnavailableError("the ledger's latest state", isinstance(error, HistoryRemovedError)) from error
     return LedgerQueries(view.state, read, limits)

@@ -44,6 +44,8 @@ from ordinal.times import SECOND_NS, MonotonicSeconds
 
 _SOLE_HOLDER = "the caller"
 _SHUTTING_DOWN = "the ledger service is shutting down"
+_CATCH_UP_DELAY_S = 0.001
+"""Lets the event loop send a batch first. The view then catches up while the transactors execute the batch."""
 
 
 class Receipt(NamedTuple):
@@ -130,7 +132,8 @@ class LedgerService:
             return f"the ledger service is catching up: transaction {applied} of {self._committed.required_index}"
         return "" if self._publication.is_open else f"the ledger service is opening {self._publication.name}"
 
-    def _check_ready(self) -> None:
+    def check_ready(self) -> None:
+        """Raise UnavailableError unless the service is ready."""
         if reason := self.not_ready_reason:
             raise UnavailableError(f"{reason}; retry later")
 
@@ -141,9 +144,19 @@ class LedgerService:
 
     def open_queries(self, holder: str) -> LedgerQueries:
         """Return the queries for one request of a holder. Raises UnavailableError unless the service is ready."""
-        self._check_ready()
+        self.check_ready()
         read = partial(self._reader.read, holder)
         return LedgerQueries(self._view.state, read, self._limits, self._reader.turns, holder)
+
+    @property
+    def scales(self) -> Mapping[str, int]:
+        """The number of decimal places of each asset. Unlike a query, this does not wait for the view to catch up."""
+        return self._view.scales
+
+    @property
+    def rules(self) -> int:
+        """The value of Rules that the transactor follows."""
+        return self._view.rules
 
     @property
     def indexes(self) -> LedgerIndexes:
@@ -194,6 +207,7 @@ class LedgerService:
             async with asyncio.timeout(self._limits.ledger_timeout_ms / 1000):
                 payloads = await self._admit(submissions, count, holder)
                 answer = self._pipeline.publish(payloads, wait, self._clock(), count)
+                asyncio.get_running_loop().call_later(_CATCH_UP_DELAY_S, self._view.catch_up)
                 return await answer
         except TimeoutError:
             limit = f"within {self._limits.ledger_timeout_ms} ms (ledger_timeout_ms)"
@@ -207,8 +221,8 @@ class LedgerService:
         if not 1 <= count <= allowed:
             error = TooLargeError if submissions else InvalidRequestError
             raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
-        self._check_ready()
-        if Forced in [type(each.operation) for each in submissions] and self._view.state.rules < Rules.RELEASE_1_1:
+        self.check_ready()
+        if Forced in [type(each.operation) for each in submissions] and self.rules < Rules.RELEASE_1_1:
             raise UnavailableError(f"force: {Rules.RELEASE_1_1.requirement}")
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
@@ -226,7 +240,7 @@ class LedgerService:
                     await self._wait_for_progress()
         finally:
             self._waiting[holder] -= 1
-        self._check_ready()
+        self.check_ready()
         return payloads
 
     async def _complete_reversals(self, submissions: Sequence[Submission], holder: str) -> Sequence[Submission]:

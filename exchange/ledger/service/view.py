@@ -1,4 +1,9 @@
-"""The state that queries read: a transactor's checkpoint plus the committed transactions after it."""
+"""The state that queries read: a transactor's checkpoint plus the committed transactions after it.
+
+Applying a batch of transfers takes as long as receiving and answering it. A submitter need not wait for that, because
+its next request depends only on the assets and the rules, which a transfer does not change. The view therefore puts
+such transactions aside. It applies them before any query, or while the transactors execute the next request.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -37,11 +42,22 @@ class LedgerView:
         self.catch_up()
         return self._state
 
-    def append(self, first: int, payloads: Sequence[bytes]) -> list[Transaction]:
+    @property
+    def scales(self) -> Mapping[str, int]:
+        """The number of decimal places of each asset."""
+        return self._state.assets
+
+    @property
+    def rules(self) -> int:
+        """The value of Rules that the transactor follows."""
+        return self._state.rules
+
+    def append(self, first: int, payloads: Sequence[bytes], waiting_stream: str | None = None) -> list[Transaction]:
         """Take settled records that begin at stream position `first`, and return their transactions.
 
-        They are kept until `catch_up` or a read of `state` applies them. Records that the checkpoint already covers are
-        skipped. Raises ReadGapError if a transaction is missing.
+        `waiting_stream` is the operations stream of the submitters that wait for an answer. If all the transactions
+        come from it and change only balances, they are put aside until `catch_up` or a read of `state`.
+        Records that the checkpoint already covers are skipped. Raises ReadGapError if a transaction is missing.
         """
         transactions = list(map(decode_transaction, payloads[max(0, self.count - first) :]))
         last_id = self._last_id
@@ -52,10 +68,12 @@ class LedgerView:
         self._last_id = last_id
         self.count += len(transactions)
         self._unapplied += transactions
+        if any(each.source != waiting_stream or each.details.effects for each in transactions):
+            self.catch_up()
         return transactions
 
     def catch_up(self) -> None:
-        """Apply the appended transactions."""
+        """Apply the transactions that were put aside."""
         for transaction in self._unapplied:
             self._state.apply(transaction)
         self._unapplied.clear()  # not after an error, so that no query reads a state with a gap

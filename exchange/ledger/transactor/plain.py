@@ -1,41 +1,53 @@
-"""Builds the most frequent transfers and trades without a TransactionBuilder, which takes several times as long.
+"""Builds the most frequent transactions without a TransactionBuilder, which takes several times as long.
 
 Each result must equal that of the builder, which decides all other cases, including every reject.
 """
 
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.trades import report_overdraft
+from ordinal.exchange.records.amounts import Amount
 from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
-from ordinal.exchange.records.ledger.operations import Transfer
+from ordinal.exchange.records.ledger.names import EXTERNAL, RESERVED_ACCOUNTS
+from ordinal.exchange.records.ledger.operations import Deposit, Operation, Transfer, Withdrawal
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import NO_DETAILS, Alert, Details, Entry
 
 
-def build_plain_transfer(state: LedgerState, transfer: Transfer) -> tuple[Entry, ...]:
-    """Return the entries of a valid, funded transfer between existing 64-bit balances, or none in any other case."""
-    asset, amount = transfer.asset, transfer.amount
+def build_plain_movement(state: LedgerState, operation: Operation) -> tuple[Entry, ...]:
+    """Return the entries of a valid, funded transfer, deposit or withdrawal within 64 bits, or else none."""
+    if type(operation) is Transfer:
+        if operation.source not in RESERVED_ACCOUNTS and operation.target not in RESERVED_ACCOUNTS:
+            return _move(state, operation.source, operation.target, operation.asset, operation.amount)
+    elif type(operation) is Deposit and operation.account not in RESERVED_ACCOUNTS:
+        return _move(state, EXTERNAL, operation.account, operation.asset, operation.amount)
+    elif type(operation) is Withdrawal and operation.account not in RESERVED_ACCOUNTS:
+        return _move(state, operation.account, EXTERNAL, operation.asset, operation.amount)
+    return ()
+
+
+def _move(state: LedgerState, source: str, target: str, asset: str, amount: Amount) -> tuple[Entry, ...]:
     try:
-        source, target = state.accounts[transfer.source], state.accounts[transfer.target]
-        source_total, source_held = source.balances[asset]
-        target_total, target_held = target.balances[asset]
+        payer, payee = state.accounts[source], state.accounts[target]
+        source_total, source_held = payer.balances[asset]
     except KeyError:
         return ()
-    if source is target or transfer.source in RESERVED_ACCOUNTS or transfer.target in RESERVED_ACCOUNTS:
+    target_total, target_held = payee.balances.get(asset, (0, 0))
+    if payer is payee or source in state.frozen or target in state.frozen:
         return ()
-    if transfer.source in state.frozen or transfer.target in state.frozen:
-        return ()
-    if transfer.source in state.checked or transfer.source in state.budgets or asset in state.contracts:
+    if source in state.checked or source in state.budgets or asset in state.contracts:
         return ()
     if not (
         type(amount) is int and type(source_total) is int and type(source_held) is int and type(target_total) is int
     ):
         return ()
-    if not 0 < amount <= source_total - source_held or target_total + amount > MAX_INT:
+    source_total -= amount
+    target_total += amount
+    lowest_total = -MAX_INT if source == EXTERNAL else source_held
+    if not 0 < amount <= MAX_INT or source_total < lowest_total or target_total > MAX_INT:
         return ()
     return (
-        Entry(transfer.source, asset, -amount, source_total - amount, source_held, source.last_id),
-        Entry(transfer.target, asset, amount, target_total + amount, target_held, target.last_id),
+        Entry(source, asset, -amount, source_total, source_held, payer.last_id),
+        Entry(target, asset, amount, target_total, target_held, payee.last_id),
     )
 
 

@@ -18,7 +18,7 @@ from ordinal.exchange.ledger.transactor.operations import (
     execute_operation,
     execute_refdata,
 )
-from ordinal.exchange.ledger.transactor.plain import build_plain_trade, build_plain_transfer
+from ordinal.exchange.ledger.transactor.plain import build_plain_movement, build_plain_trade
 from ordinal.exchange.ledger.transactor.scheduler import MayWait, Scheduler
 from ordinal.exchange.ledger.transactor.settlement import (
     POSITIONS_PER_TRANSACTION,
@@ -35,7 +35,6 @@ from ordinal.exchange.records.ledger.operations import (
     Forced,
     FreezeAccount,
     Submission,
-    Transfer,
     decode_ledger_refdata,
     decode_submission,
     read_options,
@@ -192,11 +191,13 @@ class Transactor:
             return None
         bucket = hash_reference(submission.reference)
         previous_use = state.last_uses.get(bucket, 0) if keys else None
-        may_be_plain = not is_quarantined and not submission.memo
-        if type(operation) is Transfer and may_be_plain and (entries := build_plain_transfer(state, operation)):
+        if not is_quarantined and (entries := build_plain_movement(state, operation)):
+            details = _SHARED if options.shared else NO_DETAILS
+            if submission.memo:
+                details = replace(details, memo=submission.memo)
             transaction = Transaction(
                 state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
-                operation, _OK, entries, _SHARED if options.shared else NO_DETAILS, previous_use,
+                operation, _OK, entries, details, previous_use,
             )  # fmt: skip
             if keys:
                 window.add_reference(keys, operation, transaction.id, _OK, options.created_at)

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from ordinal.admin.budgets import list_affected
-from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
-from ordinal.exchange.ledger.transactor.operations import execute_operation
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.ledger.transactor.plain import build_plain_movement
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.ledger.operations import (
     Chain,
@@ -23,7 +23,7 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
+from ordinal.exchange.records.ledger.transactions import Entry, Status, Transaction, decode_transaction
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.credit import BudgetReturned, GrantBudget
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet, ResetBudgets, SuspendBudgets
@@ -392,11 +392,11 @@ def reset_budgets(venue: CreditVenue) -> None:
 def test_quarantine_at_the_crash_also_rejects_the_queued_poison_operation(
     venue: CreditVenue, stream: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def execute(builder: TransactionBuilder, operation: Operation) -> None:
+    def build(state: LedgerState, operation: Operation) -> tuple[Entry, ...]:
         assert operation != Deposit("DUNE", "USD", 666), "poison"
-        execute_operation(builder, operation)
+        return build_plain_movement(state, operation)
 
-    monkeypatch.setattr("ordinal.exchange.ledger.transactor.transactor.execute_operation", execute)
+    monkeypatch.setattr("ordinal.exchange.ledger.transactor.transactor.build_plain_movement", build)
     send(venue, "BETA", BUY, 100)
     for operation in (Withdrawal("DUNE", "USD", 900), Deposit("DUNE", "USD", 666)):
         submit(venue, operation, ["matcher:sym-2"])

@@ -22,12 +22,20 @@ from ordinal.exchange.ledger.service.queries import LedgerQueries, PacedReader, 
 from ordinal.exchange.ledger.service.view import LedgerView
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import Deposit, PlaceHold, ReleaseHold, Reversal, Submission
+from ordinal.exchange.records.ledger.operations import (
+    DefineAsset,
+    Deposit,
+    PlaceHold,
+    ReleaseHold,
+    Reversal,
+    Submission,
+    Transfer,
+)
 from ordinal.exchange.records.ledger.transactions import FunctionChanged
 from ordinal.exchange.streams.api import ReadGapError
 from ordinal.exchange.telemetry.log import logger
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
-from tests.kit.clearing_partition import TRADE, funded, totals
+from tests.kit.clearing_partition import OPERATIONS, TRADE, funded, totals
 from tests.kit.local_streams import client
 from tests.kit.waiting import until
 
@@ -124,6 +132,15 @@ def test_the_view_skips_known_transactions_and_stops_at_a_gap() -> None:
     assert [each.id for each in view.append(1, payloads[1:3])] == [3]
     with pytest.raises(ReadGapError, match="got id 5, expected 4"):
         view.append(4, payloads[4:])
+
+
+def test_view_knows_a_new_asset_at_once_and_a_transfer_before_the_next_query() -> None:
+    view, partition = LedgerView(), funded(alice=5, bob=7)
+    view.append(0, [encode(each) for each in partition.transactions])
+    view.append(view.count, [encode(partition.submit(DefineAsset("GBP", 3)))], OPERATIONS)
+    assert view.scales["GBP"] == 3
+    view.append(view.count, [encode(partition.submit(Transfer("alice", "bob", "USD", 2)))], OPERATIONS)
+    assert view.state.accounts["bob"].balances == {"USD": (9, 0)}
 
 
 async def test_a_busy_account_does_not_cost_a_read_per_transaction(venue: LedgerVenue) -> None:

@@ -1,10 +1,12 @@
 """Transfers, chains and reversals, and the checks that all operations share."""
 
+import random
 from itertools import product
 
 import pytest
 from msgspec.structs import replace
 
+from ordinal.exchange.ledger.transactor import transactor
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.records.amounts import pack_amount
 from ordinal.exchange.records.codec import Payload
@@ -13,6 +15,7 @@ from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
+    FreezeAccount,
     Leg,
     OpenAccount,
     Operation,
@@ -223,6 +226,27 @@ def test_plain_transfer_respects_holds_and_links_its_reference() -> None:
     assert [each.status.name for each in transfers] == ["OK", "INSUFFICIENT_FUNDS", "INVALID_AMOUNT", "OK"]
     assert [each.previous_use for each in transfers] == [0, 7, 8, 9]
     assert (partition.balance("ACME"), partition.balance("BOLT")) == ((40, 40), (70, 0))
+
+
+def test_plain_movements_equal_those_of_the_builder(monkeypatch: pytest.MonkeyPatch) -> None:
+    def book_movements() -> list[object]:
+        rng, results = random.Random(1), []
+        for _ in range(100):
+            partition = funded(ACME=rng.choice((1, 100, 2**62, 2**63 - 2, 2**63)), BOLT=rng.choice((0, 10)))
+            partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 40))
+            partition.submit(rng.choices((OpenAccount("CRUX"), FreezeAccount("BOLT")), (4, 1))[0])
+            for _ in range(12):
+                source, target = rng.choices(("ACME", "BOLT", "CRUX", "@fees", "@external"), (5, 5, 2, 1, 1), k=2)
+                asset, amount = rng.choices(("USD", "EUR"), (19, 1))[0], rng.choice((0, 1, 10, 60, 61, 2**62, 2**63))
+                operations = Transfer(source, target, asset, amount), Deposit(target, asset, amount)
+                operation = rng.choice((*operations, Withdrawal(source, asset, amount)))
+                partition.put(OPERATIONS, Submission(operation, f"r{rng.randrange(30)}", memo=rng.choice(("", "rent"))))
+            results += partition.transactions, partition.transactor.ledger.state
+        return results
+
+    with_shortcut = book_movements()
+    monkeypatch.setattr(transactor, "build_plain_movement", lambda *_: ())
+    assert with_shortcut == book_movements()
 
 
 def test_transfer_keeps_its_memo_and_moves_nothing_if_quarantined() -> None:
