@@ -89,19 +89,29 @@ class HttpListener:
         self._listening.close()
         await self._runner.cleanup()
 
-    async def _accept_forever(self) -> None:
-        await self._runner.setup()
-        server = self._runner.server
+    async def replace_application(self, application: web.Application) -> Callable[[], Awaitable[None]]:
+        """Serve new connections with another application. Return the function that closes the earlier ones."""
+        earlier, runner = self._runner, web.AppRunner(application, shutdown_timeout=_SHUTDOWN_S)
+        await self._set_up(runner)
+        self._runner = runner
+        return earlier.cleanup
+
+    async def _set_up(self, runner: web.AppRunner) -> None:
+        await runner.setup()
+        server = runner.server
         assert server is not None
         server.request_handler = partial(_handle_request, server.request_handler, self._table)
+
+    async def _accept_forever(self) -> None:
+        await self._set_up(self._runner)
         while True:
             try:
-                self._admit(server, *await asyncio.get_running_loop().sock_accept(self._listening))
+                self._admit(*await asyncio.get_running_loop().sock_accept(self._listening))
                 batch_ends_ns = time.thread_time_ns() + _BATCH_NS
                 for _ in range(self._limits.connections // _BATCHES):
                     if time.thread_time_ns() > batch_ends_ns:
                         break
-                    self._admit(server, *self._listening.accept())
+                    self._admit(*self._listening.accept())
             except (BlockingIOError, ConnectionError):  # the backlog is empty, or the peer is gone
                 pass
             except OSError as error:
@@ -112,11 +122,12 @@ class HttpListener:
                 await asyncio.sleep(_RETRY_S)
             await asyncio.sleep(0)
 
-    def _admit(self, server: web.Server, accepted: socket.socket, peer: tuple[str, int] | str) -> None:
+    def _admit(self, accepted: socket.socket, peer: tuple[str, int] | str) -> None:
         """Accepting needs no turn, because all addresses share the backlog. It does cost the peer its place."""
         cpu_began_ns = time.thread_time_ns()
         address = peer[0] if isinstance(peer, tuple) else ""  # the clients of a Unix socket have no address
-        connection = HttpConnection(server, accepted, address, self._tls, self._table)
+        assert self._runner.server is not None
+        connection = HttpConnection(self._runner.server, accepted, address, self._tls, self._table)
         self._table.admit(connection)
         connection.open()
         cpu_ns = time.thread_time_ns() - cpu_began_ns

@@ -11,6 +11,8 @@ from ordinal.exchange.telemetry.reasons import reason_of
 
 PREFIX = "/api/v1/sandbox"
 _TIMEOUT_S = 120
+_SLOW_PATHS = tuple(f"{PREFIX}/{name}?" for name in ("reset", "restart", "book"))
+"""These get a response however long they take. A sandbox that has died closes the connection."""
 _RETRIES = 10
 
 
@@ -26,7 +28,7 @@ def call_sandbox(url: str, method: str, path: str, body: object = None, **query:
     for _ in range(_RETRIES):
         if status != HTTPStatus.SERVICE_UNAVAILABLE:
             break
-        status, answer = _send(url, method, target, data)  # the request met a reset or a restart, and had no effect
+        status, answer = _send(url, method, target, data)  # the sandbox was not ready, and the request had no effect
     if status == HTTPStatus.OK:
         return answer
     if "code" not in answer or (status == HTTPStatus.NOT_FOUND and not _is_sandbox(url)):
@@ -46,6 +48,8 @@ def _send(url: str, method: str, target: str, data: bytes | None) -> tuple[int, 
         connection = HTTPConnection(urlsplit(url).netloc, timeout=_TIMEOUT_S)
         try:
             connection.request(method, target, data)
+            if target.startswith(_SLOW_PATHS):
+                connection.sock.settimeout(None)
             response = connection.getresponse()
             return response.status, json.load(response)
         finally:

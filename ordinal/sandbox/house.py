@@ -69,6 +69,12 @@ async def enter_orders(venue: SandboxVenue, orders: list[str]) -> None:
         raise ApiError("rejected", "; ".join(rejects[:100]))
 
 
+def check_orders(orders: list[str]) -> None:
+    """Raise ApiError if an order is malformed."""
+    for text in orders:
+        _split_order(text)
+
+
 def _split_order(text: str) -> tuple[Side, bytes, Description, bytes]:
     match text.encode("latin-1", "replace").split(maxsplit=2):
         case [b"buy" | b"sell" as side, quantity, rest] if b" " in rest.strip():

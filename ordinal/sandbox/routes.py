@@ -207,6 +207,7 @@ class _OrderQuery(Request, frozen=True):
 
 class _MessageQuery(Request, frozen=True):
     session: str = ""
+    search: Annotated[str, Meta(max_length=128)] = ""
     after: int | None = None
     limit: _Limit = 200
 
@@ -302,9 +303,12 @@ async def send_messages(context: Context, parameters: _BySession, body: Messages
 
 
 async def list_messages(context: Context, parameters: _MessageQuery) -> LoggedMessages:
-    """List the latest entries of the message log or, with `after`, the first ones that have a higher number."""
+    """List the latest entries of the message log or, with `after`, the first ones that have a higher number.
+
+    `search` selects those with a text as it was sent, a field such as `ClOrdID=7`, or a name such as `Logon`.
+    """
     log = context.venue.proxy.log
-    entries = list(log.select(parameters.after or 0, parameters.session))
+    entries = log.select(parameters.after or 0, parameters.session, parameters.search)
     page = entries[-parameters.limit :] if parameters.after is None else entries[: parameters.limit]
     return LoggedMessages([*map(present_entry, page)], len(entries) - len(page), log.has_dropped)
 
@@ -370,6 +374,7 @@ async def reset(context: Context, parameters: Request, body: Reset) -> Done:
         instruments=tuple(_read_table(Instrument, it, f"instrument[{it.get('symbol')}].") for it in body.instrument),
         sessions=tuple(_read_table(Session, it, f"session[{it.get('comp_id')}].") for it in sessions),
     )
+    house.check_orders(body.orders)
     venue = await context.reset(entities, None if body.rules is None else _read_rules(body.rules), body.keep_sessions)
     await house.enter_orders(venue, body.orders)
     return Done("the sandbox is reset")
@@ -378,7 +383,7 @@ async def reset(context: Context, parameters: Request, body: Reset) -> Done:
 async def restart(context: Context, parameters: Request) -> Done:
     """Stop the venue, and start it again with its orders, fills and rules. All clients must connect again."""
     await context.venue.wait_until_idle()
-    await asyncio.shield(context.restart())
+    await context.restart()
     return Done("the sandbox has restarted")
 
 

@@ -3,7 +3,7 @@
 import asyncio
 import shutil
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -13,6 +13,7 @@ from aiohttp.typedefs import Handler
 
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import log_failure, spawn, wait_for_first, watch_process
+from ordinal.client.sandbox import PREFIX
 from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import Entities
 from ordinal.config.layouts import PORT_OFFSETS
@@ -24,7 +25,8 @@ from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.records.trading.entities import Purpose
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
+from ordinal.gateway.http.application import add_open_routes, list_parameters, read_body, send_response
+from ordinal.gateway.http.connections import error_response
 from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
@@ -67,7 +69,9 @@ class Sandbox:
         """Held while the venue starts, is replaced or stops."""
         self._serving = asyncio.Lock()
         """Held during a request to the sandbox's API, so that no reset stops the venue under it."""
-        self._listeners: list[HttpListener] = []
+        self._listener: HttpListener | None = None
+        self._unanswered: set[asyncio.Future[None]] = set()
+        """The current application's requests to the sandbox's API. Each future completes with the response."""
         self._closing: set[asyncio.Task[None]] = set()
         self._ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         """Completes with the reason for a failure, or with an empty string at a signal."""
@@ -143,7 +147,11 @@ class Sandbox:
     async def _stop(self) -> None:
         async with self._changing:
             self._is_open.clear()
-            await asyncio.gather(*self._closing, *(listener.close() for listener in self._listeners))
+            await asyncio.gather(
+                *self._closing,
+            )
+            if self._listener is not None:
+                await self._listener.close()
             await self._venue.close()
 
     async def _reset(self, entities: Entities, rules: Rules | None, keeps_sessions: bool) -> SandboxVenue:
@@ -152,17 +160,13 @@ class Sandbox:
             check_self_contained(declare_entities(self._config, entities))
         except ConfigError as error:
             raise ApiError("invalid_request", str(error).replace(f"{self._config.file}: ", "")) from error
-        # A client that disconnects cancels its request, which must not leave the sandbox without a venue.
-        return await asyncio.shield(self._replace_venue(entities, rules or Rules(self._first_rules), keeps_sessions))
-
-    async def _replace_venue(self, entities: Entities, rules: Rules, keeps_sessions: bool) -> SandboxVenue:
         async with self._change_venue():
             self._venue.members.fail_unanswered()
             handover = await self._venue.detach_clients() if keeps_sessions else None
             await self._venue.close()
             shutil.rmtree(default_data_dir(self._config.file))
             self._config = write_config(self._directory, is_exposed=not is_loopback(self._host))
-            await self._start(entities, rules, handover)
+            await self._start(entities, rules or Rules(self._first_rules), handover)
             return self._venue
 
     async def _restart(self) -> None:
@@ -203,15 +207,23 @@ class Sandbox:
             except OSError:  # there are no descriptors left
                 client.close()
 
-    def _serve_http(self, application: web.Application, limits: ListenerLimits) -> None:
+    async def _serve_http(self, application: web.Application, limits: ListenerLimits) -> None:
         """Serve a venue's application in place of the previous one, which may still answer the request to reset.
 
         aiohttp caches each application with its middlewares, so these must not refer to the venue and its orders.
         """
-        self._application = application
+        earlier_unanswered, unanswered = self._unanswered, set[asyncio.Future[None]]()
+        self._application, self._unanswered = application, unanswered
 
         @web.middleware
         async def wait_until_open(request: web.Request, handler: Handler) -> web.StreamResponse:
+            if request.path.startswith(PREFIX):  # these routes serve whichever venue runs when it is their turn
+                unanswered.add(answered := asyncio.get_running_loop().create_future())
+                try:
+                    return await handler(request)
+                finally:
+                    unanswered.remove(answered)
+                    answered.set_result(None)
             await self._is_open.wait()
             if application is not self._application:
                 raise ApiError("not_ready", "the sandbox has started again; repeat the request on a new connection")
@@ -219,28 +231,47 @@ class Sandbox:
             return await venue.members.serve(request, handler)
 
         async def serve(route: Route, request: web.Request) -> web.StreamResponse:
-            check_fetch_site(request.headers)
             try:
-                body = await request.read()
-            except web.HTTPRequestEntityTooLarge as error:
-                raise ApiError("too_large", f"the body exceeds {request.client_max_size} bytes") from error
-            body = body or (b"" if route.body in (None, bytes) else b"{}")
-            async with self._serving:
-                await self._is_open.wait()  # a reset outlasts a request that was cancelled
-                authority = self._tls.authority if self._tls else None
-                context = Context(self._venue, self._ports, self._reset, self._restart, authority)
-                try:
-                    result = await route.call(context, list_parameters(request), body)
-                except StepError as error:
-                    raise ApiError("conflict", str(error)) from error
-            return await send_result(request, result, limits.timeout_ms)
+                result = await self._call(route, request, limits)
+                response = web.Response(body=result, content_type="application/json")
+            except ApiError as error:
+                response = error_response(error)
+            if application is not self._application:
+                response.force_close()  # or the client would send its next request on a connection that is closing
+            return await send_response(request, response, limits.timeout_ms)
 
         application.middlewares.append(wait_until_open)
         add_open_routes(application, ROUTES, serve)
         for route in (it for it in ROUTES if it.path.endswith("{symbol}")):  # EUR/USD works without escaping
             application.router.add_route(route.method, route.path.replace("}", ":.+/.*}"), partial(serve, route))
-        while self._listeners:
-            task = spawn(self._listeners.pop().close(), log_failure)
+        if self._listener is None:
+            self._listener = HttpListener(self._sockets["http"], application, limits)
+        else:
+            close = await self._listener.replace_application(application)
+            task = spawn(self._close_when_answered(earlier_unanswered, close), log_failure)
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
-        self._listeners.append(HttpListener(self._sockets["http"].dup(), application, limits))
+
+    async def _call(self, route: Route, request: web.Request, limits: ListenerLimits) -> bytes:
+        """Run a request to the sandbox's API in its turn. It runs to its end even if its client disconnects."""
+        check_fetch_site(request.headers)
+        body = await read_body(request, request.client_max_size, limits.timeout_ms)
+        body = body or (b"" if route.body in (None, bytes) else b"{}")
+        async with self._serving:
+            await self._is_open.wait()
+            authority = self._tls.authority if self._tls else None
+            context = Context(self._venue, self._ports, self._reset, self._restart, authority)
+            try:
+                result = await route.call(context, list_parameters(request), body)
+            except StepError as error:
+                raise ApiError("conflict", str(error)) from error
+        assert isinstance(result, bytes)
+        return result
+
+    async def _close_when_answered(
+        self, unanswered: set[asyncio.Future[None]], close: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Close the connections of an earlier application, once its requests to the sandbox's API have a response."""
+        while unanswered and not self._ended.done():
+            await wait_for_first(asyncio.wait(set(unanswered)), asyncio.shield(self._ended))
+        await close()

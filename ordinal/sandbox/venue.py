@@ -3,7 +3,7 @@
 import asyncio
 import re
 import weakref
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -78,7 +78,7 @@ records_per_s = 1_000_000_000
 _NAME = re.compile(rf'^name = "{SANDBOX_NAME}(|\.[0-9a-z]+)"$', re.MULTILINE)
 _CREDENTIALS = f'[tokens.{DEMO}]\nrole = "administrator"\nsha256 = "{hash_token(DEMO)}"\n'
 
-Serve = Callable[[web.Application, ListenerLimits], None]
+Serve = Callable[[web.Application, ListenerLimits], Awaitable[None]]
 """Serves the monitor's application on the sandbox's HTTP port."""
 
 
@@ -236,7 +236,7 @@ class SandboxVenue:
     ) -> AsyncIterator[tuple[()]]:
         """See Extension."""
         self.operator = operator
-        self._serve(application, limits)
+        await self._serve(application, limits)
         yield ()
 
 

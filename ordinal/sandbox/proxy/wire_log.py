@@ -4,14 +4,14 @@ import itertools
 import re
 import time
 from collections import deque
-from collections.abc import Iterator
+from operator import attrgetter
 
 import msgspec
 
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.trading.entities import find_token_name
 from ordinal.gateway.message_log.files import ChunkKind, MessageLogEntry
-from ordinal.history.messages import entry_to_json, format_entry
+from ordinal.history.messages import entry_to_json, format_entry, search_messages
 from ordinal.sandbox.wire import mask_credentials
 
 WIRE_LOG_BYTES = 8 * 1024 * 1024
@@ -78,9 +78,15 @@ class WireLog:
         """Log an event."""
         self.add(session, ChunkKind.EVENT, text.encode("latin-1", "replace"))
 
-    def select(self, after: int, session: str) -> Iterator[MessageLogEntry]:
-        """Yield the entries with a number above `after`, of one session unless that is empty."""
-        return (it for it in self._entries if it.connection > after and selects(session, it.gateway))
+    def select(self, after: int, session: str, search: str) -> list[MessageLogEntry]:
+        """Return the entries with a number above `after`, of one session and with a text, unless these are empty."""
+        entries = [it for it in self._entries if it.connection > after and selects(session, it.gateway)]
+        if not search:
+            return entries
+        # A search also finds rejects by their RefSeqNum(45), which has a meaning only within a session.
+        by_session = itertools.groupby(sorted(entries, key=attrgetter("gateway")), attrgetter("gateway"))
+        found = (entry for _, own in by_session for entry in search_messages(own, search))
+        return sorted(found, key=attrgetter("connection"))
 
 
 def selects(name: str, session: str) -> bool:

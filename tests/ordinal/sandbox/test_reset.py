@@ -4,7 +4,10 @@ import asyncio
 import json
 import re
 import sys
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -15,7 +18,7 @@ from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.wire import Frame
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.program import ordinal
-from tests.kit.waiting import until
+from tests.kit.waiting import DEADLINE_S, until
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox
 
 VERSIONS = ("FIX.4.2", "FIX.4.4", "FIXT.1.1")
@@ -422,3 +425,40 @@ async def test_client_gets_no_news_about_market_data_that_loads_after_the_gatewa
         client = await sandbox.start()
         await client.order()
         assert await client.read(2, 35, 148, 150) == ["8 - 0", "8 - F"]
+
+
+_SLOW_BOOK = """
+import asyncio
+from ordinal.cli.console_script import main
+from ordinal.gateway.http import listener
+from ordinal.sandbox import house
+
+async def enter_late(*arguments, enter=house.enter_orders):
+    await asyncio.sleep(0.2)
+    await enter(*arguments)
+
+house.enter_orders, listener._SHUTDOWN_S = enter_late, 0.01
+main()
+"""
+
+
+@pytest.mark.long
+async def test_slow_reset_is_answered_and_completed() -> None:
+    def count_bids() -> int:
+        return sum(it["orders"] for it in json.load(urlopen(f"{sandbox.venue.url}/api/v1/book?symbol=XYZ"))["bids"])
+
+    def post(path: str, **body: object) -> HTTPConnection:
+        connection = HTTPConnection(sandbox.venue.url.removeprefix("http://"), timeout=DEADLINE_S)
+        connection.request("POST", f"/api/v1/sandbox/{path}", json.dumps(body) if body else None)
+        return connection
+
+    with run_sandbox(program=(sys.executable, "-c", _SLOW_BOOK)) as (sandbox, _):
+        for connection in [post("reset"), post("reset"), post("restart"), post("book"), post("reset")]:
+            with closing(connection):
+                assert connection.getresponse().status == 200
+        post("reset", orders=["buy 1 XYZ 5"] * 300).close()
+        await until(lambda: sandbox.call("GET", "/quotes")["quotes"])
+        assert count_bids() == 300
+        with pytest.raises(ApiError, match="is not an order"):
+            sandbox.call("POST", "/reset", {"orders": ["buy 1 XYZ 5", "buy XYZ"]})
+        assert count_bids() == 300

@@ -190,7 +190,7 @@ async def test_text_from_members_is_inert(page: Page, traded: TradedVenue) -> No
     await expect(page.locator("main img")).to_have_count(0)
 
 
-async def test_sandbox_view_fills_an_order_and_replaces_the_rules(page: Page) -> None:
+async def test_sandbox_view_fills_an_order_and_replaces_the_rules(page: Page, failed_requests: list[str]) -> None:
     with TemporaryVenue(rules=[{"steps": ["silent"]}]) as venue:
         client = Trader(await RunningSandbox(venue).log_on(), HOSTILE)
         await client.order(terms="38=100|40=2|44=50")
@@ -219,7 +219,19 @@ async def test_sandbox_view_fills_an_order_and_replaces_the_rules(page: Page) ->
         await expect(page.locator(".rules .result")).to_have_text("The rules apply from the next request")
         await client.order("R")
         assert await client.read(1, 150) == ["8"]
+        await page.get_by_label("Filter messages").fill("ClOrdID=R")
+        await expect_rows(page, ".fix-messages tbody b", "ExecutionReport", "NewOrderSingle")
+        await page.evaluate("window.confirm = () => true")
+        await page.get_by_role("button", name="Reset").click()
+        await expect(page.locator(".open-orders .result")).to_have_text("The sandbox is reset.")
+        await expect(page.locator(".fix-messages")).to_contain_text("No matching messages")
+        await client.fix.heartbeat("still connected")
+        await page.get_by_label("Keep clients connected").uncheck()
+        await page.get_by_role("button", name="Reset").click()
+        assert await client.fix.until_closed() == []
+        await expect(page.locator(".open-orders .result")).to_have_text("The sandbox is reset.")
         await page.close()  # stops the view's polling before the sandbox ends
+        failed_requests.clear()  # a poll for health that meets a reset gets 503
 
 
 async def test_trace_links_to_the_past_book(page: Page, traded: TradedVenue, failed_requests: list[str]) -> None:

@@ -3,7 +3,7 @@
 import { attempt, get, poll, send } from "../api.js";
 import { el, patch } from "../dom.js";
 import { timeOfDay, toLabel } from "../format.js";
-import { errorNotice, field, form, notice, panel, scroller, table } from "../widgets.js";
+import { errorNotice, field, form, notice, onSearch, panel, scroller, searchBox, table } from "../widgets.js";
 
 const ACTIONS = ["accept", "fill", "reject", "cancel"];
 const FILL_ACTIONS = ["bust", "correct"];
@@ -63,7 +63,10 @@ export function showSandbox(root, _query, signal) {
   const message = el("textarea", { rows: 3, spellcheck: "false", placeholder: SAMPLE_MESSAGE, "aria-label": "Message" });
   const [stepResult, fillResult, sendResult, rulesResult] = [0, 1, 2, 3].map(() => el("p.result", { role: "status" }));
   const sendButton = el("button.primary", "Send");
-  const resetButton = el("button.secondary", "Reset everything");
+  const resetButton = el("button.secondary", "Reset");
+  const keepSessions = el("input", { type: "checkbox", checked: true });
+  const filter = searchBox("Filter messages", "");
+  filter.placeholder = "Filter: OMS, 35=8, ClOrdID=7";
 
   const run = (result, task) =>
     attempt(
@@ -83,13 +86,16 @@ export function showSandbox(root, _query, signal) {
     });
 
   async function refresh() {
+    const search = filter.value.trim();
     const [{ orders: open, total }, standing, { messages: entries, omitted }] = await Promise.all([
       get("sandbox/orders", {}, signal),
       get("sandbox/fills", { limit: SHOWN_FILLS }, signal),
-      get("sandbox/messages", {}, signal),
+      get("sandbox/messages", { search }, signal),
     ]);
     const noOrders = notice("No open orders", "An order stays open if its rule does not fill it, as for the symbol PARTIAL.");
-    const noMessages = notice("No messages", "Connect a FIX client with any CompIDs.");
+    const noMessages = search
+      ? notice("No matching messages", "Filter by any text, a field such as ClOrdID=7, or a name such as Logon.")
+      : notice("No messages", "Connect a FIX client with any CompIDs.");
     const moreOrders = total > open.length && notice(`${total - open.length} more`, "ordinal sandbox orders --all lists them.");
     const older = omitted > 0 && notice(`${omitted} older`, "ordinal sandbox messages --all prints them.");
     patch(orders, open.length ? table(ORDER_COLUMNS, open, "cards", (order) => order.id) : noOrders, moreOrders);
@@ -97,6 +103,7 @@ export function showSandbox(root, _query, signal) {
     const moreFills = olderFills > 0 && notice(`${olderFills} older`, "ordinal sandbox bust and correct reach them.");
     const fillRows = table(FILL_COLUMNS, standing.fills, "cards", (fill) => `${fill.id}/${fill.fill}`);
     patch(fills, standing.total ? fillRows : notice("No fills", "A fill can be busted or corrected here."), moreFills);
+    if (search !== filter.value.trim()) return; // a later request has the new filter
     patch(messages, entries.length ? table(MESSAGE_COLUMNS, entries.toReversed(), "cards") : noMessages, older);
   }
 
@@ -114,16 +121,20 @@ export function showSandbox(root, _query, signal) {
   }
   [orders, fills].forEach((part) => part.addEventListener("click", runStep));
   resetButton.addEventListener("click", () => {
-    if (!confirm("Disconnect all clients, and forget all sessions, orders and changed rules?")) return;
-    run(stepResult, () => send("POST", "sandbox/reset").then(loadRules).then(() => "The sandbox is reset."));
+    const clients = keepSessions.checked ? "FIX clients stay connected." : "All clients are disconnected.";
+    if (!confirm(`Forget all orders, messages and changed rules? ${clients}`)) return;
+    const body = JSON.stringify({ keep_sessions: keepSessions.checked });
+    run(stepResult, () => send("POST", "sandbox/reset", body).then(loadRules).then(() => "The sandbox is reset."));
   });
+  onSearch(filter, () => attempt(refresh, (error) => patch(messages, errorNotice(error)), signal));
 
   const terms = el("div.terms", field("Fill quantity", quantity), field("Fill price", price), field("Text", text));
   const corrections = el("div.terms", field("Corrected quantity", newQuantity), field("Corrected price", newPrice));
+  const reset = el("div.reset", el("label", keepSessions, "Keep clients connected"), resetButton);
   root.append(
-    panel("open-orders", "Open orders", [terms, stepResult, orders], resetButton),
+    panel("open-orders", "Open orders", [terms, stepResult, orders], reset),
     panel("sandbox-fills", "Fills", [corrections, fillResult, fills]),
-    panel("fix-messages", "FIX messages, newest first", messages),
+    panel("fix-messages", "FIX messages, newest first", messages, filter),
     panel("send-message", "Send a message", form(sendMessage, field("Session", session), message, sendButton, sendResult)),
     panel("rules", "Rules", form(saveRules, rules, el("button.primary", "Apply rules"), rulesResult)),
   );
