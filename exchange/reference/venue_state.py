@@ -33,7 +33,7 @@ DEFAULT_CALENDAR = CalendarSet(Calendar(), UTC)
 """What applies until a calendar is set."""
 
 SUBMITTER_ROLES = ("treasury", "administrator")
-"""The roles that may submit ledger operations."""
+"""The roles that may move funds."""
 
 
 class VenueState:
@@ -78,6 +78,10 @@ class VenueState:
         """The participant that last had each CompID, even if the session was removed."""
         self.submitters: set[str] = set()
         """Every name that a token with one of SUBMITTER_ROLES has had. The ledger keeps references under it."""
+        self.unshared_submitters: set[str] = set()
+        """Those that have not always shared their references."""
+        self.token_owners: dict[str, str | None] = {}
+        """The participant that last had each token name, even if it was revoked. None for an operator's token."""
         self.token_hashes: set[str] = set()
         """Every hash that a token has had."""
         self.joining: JoiningOpened | None = None
@@ -147,10 +151,7 @@ class VenueState:
             case SessionDisabled():
                 self.disabled.pop(record.session, None)
             case TokenSet():
-                self.tokens[record.token.name] = record
-                self.token_hashes.add(record.token_hash)
-                if record.token.role in SUBMITTER_ROLES:
-                    self.submitters.add(record.token.name)
+                self._set_token(record)
             case TokenRevoked():
                 self.tokens.pop(record.name, None)
             case LimitSet():
@@ -180,6 +181,15 @@ class VenueState:
         elif display_name != self.display_names.get(name):
             self.display_names[name] = display_name
             self.naming.append((name, display_name))
+
+    def _set_token(self, record: TokenSet) -> None:
+        token = record.token
+        self.tokens[token.name], self.token_owners[token.name] = record, token.participant
+        self.token_hashes.add(record.token_hash)
+        if token.role in SUBMITTER_ROLES:
+            self.submitters.add(token.name)
+            if not token.shared_references:
+                self.unshared_submitters.add(token.name)
 
     def _list(self, record: InstrumentSet) -> None:
         instrument, symbol = record.instrument, record.instrument.symbol

@@ -215,7 +215,8 @@ def authorize(route: Route, request: web.Request, identify: Identify) -> Token:
     """Return a request's token. Raise ApiError unless it is valid now, and may use the route."""
     assert route.role != ANYONE
     token = identify(request)
-    check_role(token, route.role)
+    if not (route.for_onboarding and token.role == "onboarding"):
+        check_role(token, route.role)
     if not route.scoped:
         check_account(token, None)
     _check_safe_mode(route, request)

@@ -109,7 +109,8 @@ def _describe_types(types: Iterable[object]) -> tuple[dict[object, Json], Json]:
 def _describe_route(route: Route, references: Mapping[object, Json]) -> Json:
     summary, _, description = (inspect.getdoc(route.handler) or "").partition("\n\n")
     if route.needs_token:
-        description = f"{description}\n\nNeeds the role {route.role}.".strip()
+        other = " The role onboarding has limited use of it." if route.for_onboarding else ""
+        description = f"{description}\n\nNeeds the role {route.role}.{other}".strip()
     operation: Json = {"summary": summary}
     if description:
         operation["description"] = description

@@ -52,7 +52,8 @@ class Route:
 
     `role` is what a TokenGuard requires, or ANYONE. It has no default, so that no route is public by omission. Tokens
     that are limited to some accounts may use a route only if it is `scoped`, which means that its handler enforces the
-    limit. `table` documents a body that the handler validates itself.
+    limit. In the same way, the role onboarding may use only a route that has `for_onboarding`. `table` documents a body
+    that the handler validates itself.
 
     In safe mode a TCP port serves only GET routes, unless `in_safe_mode` says otherwise. Set it only if a stolen token
     could not use the route to trade, move money, lift a restriction or gain access.
@@ -66,6 +67,7 @@ class Route:
     remedies: Remedies = field(default_factory=dict)
     table: type | None = None
     in_safe_mode: bool | None = None
+    for_onboarding: bool = False
 
     @property
     def is_served_in_safe_mode(self) -> bool:

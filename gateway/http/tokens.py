@@ -60,8 +60,12 @@ def name_holder(token: Token) -> str:
 
 
 def check_role(token: Token, needed: TokenRole) -> None:
-    """Raise ApiError unless the token has this role. Every role includes viewer, and administrator includes all."""
-    if needed != "viewer" and token.role not in (needed, "administrator"):
+    """Raise ApiError unless the token has this role.
+
+    Administrator includes every role, and every role except onboarding includes viewer.
+    """
+    is_included = needed == "viewer" and token.role != "onboarding"
+    if not is_included and token.role not in (needed, "administrator"):
         raise ApiError("forbidden", f"token {token.name} has the role {token.role}; this needs the role {needed}")
 
 

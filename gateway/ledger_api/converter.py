@@ -68,7 +68,8 @@ async def convert_batch(
             elif isinstance(operation, api.ForcibleOperation) and operation.force:
                 record = _convert_forced(operation, token, scales)
             else:
-                if isinstance(operation, api.AdminOperation):
+                may_freeze = token.role == "onboarding" and isinstance(operation, api.FreezeAccount)
+                if isinstance(operation, api.AdminOperation) and not may_freeze:
                     check_role(token, "administrator")
                 record = _convert_operation(operation, scales)
             fields = record, submission.reference or "", token.name, submission.memo

@@ -23,7 +23,7 @@ from ordinal.gateway.http.tokens import check_account, name_holder
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.calls import LedgerCall
 from ordinal.gateway.ledger_api.converter import convert_batch
-from ordinal.gateway.ledger_api.operations import REMEDIES, Batch, Name, Submission, TransactionId, Wait
+from ordinal.gateway.ledger_api.operations import REMEDIES, Batch, FreezeAccount, Name, Submission, TransactionId, Wait
 from ordinal.gateway.ledger_api.presenter import Presenter, present_outcome, present_value, sees_reference
 from ordinal.gateway.ledger_api.responses import Outcome, Page, Transaction
 from ordinal.gateway.ledger_api.statement_job import StatementBuilder, StatementJob
@@ -128,10 +128,20 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
     If one is invalid, none is submitted. Otherwise each has its own outcome, which may be a reject.
     """
     assert context.service is not None
+    if context.token.role == "onboarding":
+        _check_only_freezes_members(context, body)
     records = await convert_batch(body, context.token, context.service.scales, context.service.rules)
     holder = name_holder(context.token)
     transactions, provisional = await context.service.submit(records, WaitLevel(parameters.wait), holder)
     return [present_outcome(transaction, provisional) for transaction in transactions]
+
+
+def _check_only_freezes_members(context: Context, batch: Batch) -> None:
+    """Raise ApiError unless each operation freezes a participant. A freeze of another account could stop payouts."""
+    for operation in (submission.operation for submission in batch):
+        if not isinstance(operation, FreezeAccount) or not context.queries.is_participant(operation.account):
+            problem = f"token {context.token.name} has the role onboarding"
+            raise ApiError("forbidden", f"{problem}, which may only freeze the account of a participant")
 
 
 async def get_balances(context: Context, parameters: _Account) -> responses.Balances:
@@ -259,8 +269,8 @@ async def get_status(context: Context, parameters: Request) -> responses.Status:
 
 
 ROUTES = (
-    Route("POST", "/v1/operations", submit, "treasury", remedies=REMEDIES),
-    Route("POST", "/v1/batches", submit_batch, "treasury", remedies=REMEDIES),
+    Route("POST", "/v1/operations", submit, "treasury", remedies=REMEDIES, for_onboarding=True),
+    Route("POST", "/v1/batches", submit_batch, "treasury", remedies=REMEDIES, for_onboarding=True),
     Route("GET", "/v1/accounts", list_accounts, "viewer"),
     Route("GET", "/v1/accounts/{account}/balances", get_balances, "viewer", scoped=True),
     Route("GET", "/v1/accounts/{account}/booked", get_booked, "viewer"),

@@ -68,6 +68,8 @@ class Context:
 
     Call it after a wait.
     """
+    is_onboarding: bool = False
+    """Whether the token had the role onboarding when the request began. The handler must then enforce its limits."""
     is_served_in_safe_mode: bool = False
     """Whether a token may make the request in safe mode."""
     creates_only: bool = False

@@ -8,6 +8,7 @@ from typing import Annotated, Any, NamedTuple, TypeVar
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from ordinal.admin import onboarding
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.context import (
@@ -41,6 +42,7 @@ from ordinal.admin.taken_names import (
     find_replaced_passwords,
     find_takeovers,
 )
+from ordinal.admin.token_references import shares_by_default, warn_of_own_references
 from ordinal.admin.updates import NAME_KEYS, UpdateReader
 from ordinal.admin.writer import WILL_COMPLETE
 from ordinal.api.errors import ApiError
@@ -84,7 +86,7 @@ from ordinal.exchange.records.trading.entities import (
     find_token_name,
 )
 from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
-from ordinal.exchange.reference.venue_state import SUBMITTER_ROLES, VenueState
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.tokens import DEMO, generate_token, hash_token
@@ -94,10 +96,6 @@ from ordinal.times import SECOND_NS
 _Table = TypeVar("_Table", bound=Table)
 _Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]
 _MAX_PASSWORD_LENGTH = 1024
-_OWN_REFERENCES = (
-    "this token's ledger references are its own, so an operation that it repeats for another token or the command line"
-    " is executed twice; to prevent that, give it `shared_references` (--shared-references)"
-)
 
 
 class _PutInstrument(BySymbol, frozen=True):
@@ -138,9 +136,13 @@ async def claim_log(context: Context, peer: OperatorPeer) -> VenueState:
     state = await context.writer.claim(peer)
     context.authorize()
     author = Author.decode(context.who)
-    if author.origin is Origin.TOKEN and author.name not in state.tokens:  # this process's tokens can be behind the log
+    if author.origin is not Origin.TOKEN:
+        return state
+    if author.name not in state.tokens:  # this process's tokens can be behind the log
         raise ApiError("unauthorized", f"token {author.name} was revoked; nothing was changed")
-    if author.origin is Origin.TOKEN and state.safe_mode is not None and not context.is_served_in_safe_mode:
+    if state.tokens[author.name].token.role == "onboarding" and not context.is_onboarding:
+        raise ApiError("forbidden", f"token {author.name} now has the role onboarding; nothing was changed")
+    if state.safe_mode is not None and not context.is_served_in_safe_mode:
         raise ApiError("safe_mode", "the venue has entered safe mode; nothing was changed")
     return state
 
@@ -298,13 +300,21 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
 
 
 async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -> Result:
-    """Add a participant, or replace its limits, fees and credit settings."""
+    """Add a participant, or replace its limits, fees and credit settings.
+
+    The role onboarding may only add a credit-checked participant, without funds, credit lines or fee rates of its own.
+    """
     name, request = parameters.name, _split_body(Participant, parameters.name, body)
+    if context.is_onboarding:
+        is_confirmed = request.confirm or request.allow_overdraft
+        request = request._replace(table=await onboarding.prepare_participant(context, request.table, is_confirmed))
     async with claim_venue(context) as peer:
         exists = name in context.writer.log.state.participants
         outcome = _describe_upsert(context, "participant", name, exists, parameters.only_new)
         reader = _create_reader(context)
         participant, unconfirmed = _read_entity(context, Participant, request, reader)
+        if context.is_onboarding:
+            onboarding.check_participant(context.writer.log.state, participant)
         wanted = Wanted(Entities(participants=(participant,)))
         unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
         if not request.confirm and not request.allow_overdraft:
@@ -515,13 +525,22 @@ async def _publish_token_sessions(context: Context, plan: Plan) -> str:
 
 
 async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> TokenResult:
-    """Create a token and return its secret, or change the role of an operator's token."""
+    """Create a token and return its secret, or change the role of an operator's token.
+
+    Unless `shared_references` is given, it is true for a new token that can move funds, and stays as it is later.
+    The role onboarding may only create the token of a credit-checked member that has never held funds.
+    """
     name, request = parameters.name, _split_body(Token, parameters.name, body)
+    if context.is_onboarding:
+        await onboarding.check_never_funded(context, request.table)
     async with context.connect(COMMAND) as peer:
         state = await claim_log(context, peer)
         exists = name in state.tokens
         outcome = _describe_upsert(context, "token", name, exists, parameters.only_new)
+        request.table.setdefault("shared_references", shares_by_default(state, name, request.table.get("role")))
         token, unconfirmed = _read_entity(context, Token, request)
+        if context.is_onboarding:
+            onboarding.check_token(state, token)
         secret = None if exists else generate_token()
         wanted = Wanted(Entities(tokens=(token,)), token_hashes={name: hash_token(secret)} if secret else {})
         plan = await _plan_confirmed(context.writer.plan(wanted, context.who, request.why), unconfirmed)
@@ -529,8 +548,8 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
         warning = await wait_for_tokens(peer, context.writer.log.end)
     warning = warning or await _publish_token_sessions(context, plan)
     message = f"token {outcome}{warning}" if plan.records else "nothing to change"
-    has_own_references = context.venue.has_ledger and token.role in SUBMITTER_ROLES and not token.shared_references
-    return TokenResult(message, [*map(str, plan.changes)], secret, _OWN_REFERENCES if has_own_references else None)
+    advice = warn_of_own_references(state, token) if context.venue.has_ledger else None
+    return TokenResult(message, [*map(str, plan.changes)], secret, advice)
 
 
 async def add_known_token(context: Context, token: Token, secret: str, why: str) -> None:
@@ -566,12 +585,14 @@ async def add_member_tokens(context: Context, parameters: Request, body: AddMemb
 async def revoke_token(context: Context, parameters: ByName, body: Command) -> Result:
     """Revoke a token. Every API rejects its next request, and a member token's WebSockets close.
 
-    Its orders stay, unless cancel on disconnect applies.
+    Its orders stay, unless cancel on disconnect applies. The role onboarding may revoke only member tokens.
     """
     async with context.connect(COMMAND) as peer:  # without `changing`, so that it overtakes the token's own requests
-        tokens = (await claim_log(context, peer)).tokens
-        if parameters.name not in tokens:
-            raise UnknownNameError(f"no token {parameters.name}; allowed: {list_names(tokens)}")
+        state = await claim_log(context, peer)
+        if context.is_onboarding:
+            onboarding.check_revocation(state, parameters.name)
+        if parameters.name not in state.tokens:
+            raise UnknownNameError(f"no token {parameters.name}; allowed: {list_names(state.tokens)}")
         plan = await context.writer.plan(Wanted(revoked_tokens=(parameters.name,)), context.who, body.why)
         await context.writer.commit(peer, plan.records)
         warning = await wait_for_tokens(peer, context.writer.log.end)
@@ -713,7 +734,7 @@ def _route_upsert(path: str, handler: Callable[..., Any], role: TokenRole, model
     fields += [("why", str, ""), ("confirm", bool, False), *((name, str | None, None) for name in more)]
     fields += [("allow_overdraft", bool, False)] if model is Participant else []
     body = msgspec.defstruct(f"Put{model.__name__}", fields, kw_only=True)
-    return Route("PUT", path, handler, role, table=body)
+    return Route("PUT", path, handler, role, table=body, for_onboarding=model in (Participant, Token))
 
 
 def _route_patch(path: str, handler: Callable[..., Any], role: TokenRole, model: type[Table], *more: str) -> Route:
@@ -745,7 +766,14 @@ ENTITY_ROUTES = (
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/remove", remove_session, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator", in_safe_mode=True),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/enable", enable_session, "market_operator"),
-    Route("POST", f"{PREFIX}/tokens/{{name}}/revoke", revoke_token, "administrator", in_safe_mode=True),
+    Route(
+        "POST",
+        f"{PREFIX}/tokens/{{name}}/revoke",
+        revoke_token,
+        "administrator",
+        in_safe_mode=True,
+        for_onboarding=True,
+    ),
     Route("POST", f"{PREFIX}/member-tokens", add_member_tokens, "administrator"),
     Route("POST", f"{PREFIX}/leaderboard", set_leaderboard, "administrator"),
     Route("POST", f"{PREFIX}/apply", apply_entities, "administrator"),

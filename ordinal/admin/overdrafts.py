@@ -17,6 +17,7 @@ from ordinal.admin.plan import Plan
 from ordinal.admin.replays import FindOverdrafts, TryAmendment
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import spawn
+from ordinal.client.ledger_operator import call_ledger
 from ordinal.errors import CommandError
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
@@ -34,6 +35,7 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
 from ordinal.gateway.http.tokens import check_role
+from ordinal.gateway.ledger_api.responses import Balance
 from ordinal.polling import poll_statuses
 
 LEDGER_WAIT_S = 5.0
@@ -179,6 +181,28 @@ async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mappi
         message = f"omitted, which would drop a line of {line} that {use}; {remedy}"
         problems.append(Problem(f"participant[{name}].credit_lines.{asset}", message, is_conflict=True))
     return problems
+
+
+async def read_booked_balances(context: Context, name: str) -> dict[str, Balance] | None:
+    """Return an account's balances once the ledger has booked everything so far, or None if there is no such account.
+
+    Raises ApiError if the ledger does not catch up.
+    """
+    services = [process.name for process in context.venue.processes_running("ledger")]
+    if not services:
+        raise ApiError("conflict", "this needs a ledger with its service, and the venue has none; nothing was changed")
+    async with context.connect() as peer:
+        try:
+            end = await _wait_for_ledger(peer)
+            async with asyncio.timeout(LEDGER_WAIT_S):  # of several services, only one may be current
+                service = await _wait_for_any(peer, services, LedgerStatus, lambda it: it.ready and it.position >= end)
+            found = await call_ledger(peer.config, [service.name], lambda it: it.get_balances(name), LEDGER_WAIT_S)
+        except (ApiError, LogError, TimeoutError) as error:
+            if isinstance(error, ApiError) and error.code == "unknown_account":
+                return None
+            problem = f"the balances of {name} are not known, because the ledger is not current"
+            raise ApiError("not_ready", f"{problem}; nothing was changed, so retry later") from error
+    return found.balances
 
 
 @contextmanager

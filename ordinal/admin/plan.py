@@ -406,6 +406,8 @@ class _Planner:
         if record is None and new.name in self._state.submitters and new.role not in SUBMITTER_ROLES:
             message = "was the name of a token that could move funds, whose references it would see; choose a new name"
             self._problems.append(Problem(key, message, is_conflict=True))
+        if new.role == "onboarding":
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.role")
         if new.shared_references:
             self._require_rules(Rules.RELEASE_1_1, f"{key}.shared_references")
         self._add(TokenSet(new, token_hash), changes)

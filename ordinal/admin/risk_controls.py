@@ -40,9 +40,14 @@ def _is_charge(old: str, state: VenueState) -> bool:
     return parse_rate(old) > 0
 
 
-def _is_below_venue_limit(old: int, state: VenueState) -> bool:
+def find_open_order_limit(state: VenueState) -> int:
+    """Return the `max_open_orders` of a participant that has none of its own."""
     limit = state.limits.get(MAX_OPEN_ORDERS)
-    return old < (MatcherLimits().max_open_orders if limit is None else limit.value)
+    return MatcherLimits().max_open_orders if limit is None else limit.value
+
+
+def _is_below_venue_limit(old: int, state: VenueState) -> bool:
+    return old < find_open_order_limit(state)
 
 
 def _is_below_default_age(old: int, state: VenueState) -> bool:

@@ -77,6 +77,7 @@ class OperatorService:
             who=who,
             queries=queries,
             authorize=authorize,
+            is_onboarding=(token := authorize()) is not None and token.role == "onboarding",
             is_served_in_safe_mode=route.is_served_in_safe_mode,
             creates_only=call.creates_only,
             idempotency_key=call.idempotency_key,

@@ -4,10 +4,13 @@ import time
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from msgspec import structs
+
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.plan import Wanted, list_absent, plan_changes
 from ordinal.admin.safe_mode import enter_if_requested, enter_safe_mode, tell_members
+from ordinal.admin.token_references import shares_by_default
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.demo_credentials import check_stored_credentials
 from ordinal.config.entity_checks import Entities, check_entities, list_names
@@ -19,6 +22,7 @@ from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.authors import Author, Origin
 from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS
+from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
@@ -102,6 +106,15 @@ def select_from_config(venue: Venue, state: VenueState) -> Wanted:
     return Wanted(replace(venue.entities, instruments=instruments), venue.password_hashes)
 
 
+def _complete_tokens(venue: Venue, state: VenueState) -> dict[str, Token]:
+    """Return the tokens of the credentials file by hash, with the default of `shared_references` applied."""
+    tokens = dict(venue.tokens)
+    for sha256, token in venue.tokens.items():
+        if token.name not in venue.unshared_tokens and shares_by_default(state, token.name, token.role):
+            tokens[sha256] = structs.replace(token, shared_references=True)
+    return tokens
+
+
 def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
     """Return what a start may change. A later one keeps the venue's calendar, whose offsets may need renewing."""
     held = Entities(calendar=state.calendar.calendar)
@@ -110,7 +123,8 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
     # A token follows the credentials file until a command changes it, so that deleting it there withdraws it.
     from_file = [name for name, record in state.tokens.items() if Author.decode(record.who).origin is Origin.CONFIG]
     token_hashes = {token.name: sha256 for sha256, token in venue.tokens.items()}
-    tokens = tuple(it for it in venue.tokens.values() if it.name in from_file or it.name not in state.tokens)
+    stated = _complete_tokens(venue, state).values()
+    tokens = tuple(it for it in stated if it.name in from_file or it.name not in state.tokens)
     participants = {None, *state.participants, *(it.name for it in venue.participants if is_new)}
     tokens = tuple(it for it in tokens if it.participant in participants)  # like a password, it may await its owner
     # Member tokens need sessions for the monitors that this start adds.
@@ -136,7 +150,7 @@ def _list_differences(venue: Venue, state: VenueState) -> list[str]:
     valid, owners = state.index_tokens(), {None, *state.participants}
     differences += (
         f"token[{it.name}] " + ("was revoked or changed" if it.participant in owners else "names no participant")
-        for key, it in venue.tokens.items()
+        for key, it in _complete_tokens(venue, state).items()
         if valid.get(key) != it
     )
     return differences + [f"{key} is not in the file" for key in list_absent(state, wanted.entities)]

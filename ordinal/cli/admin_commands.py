@@ -539,7 +539,9 @@ async def accept_damage(
 async def add_token(
     admin: AdminClient,
     name: Annotated[str, typer.Argument(metavar="NAME", help="Recorded as the author of its commands.")],
-    role: Annotated[str, typer.Option(help="viewer, market_operator, treasury, administrator or trader.")] = "viewer",
+    role: Annotated[
+        str, typer.Option(help="viewer, market_operator, treasury, onboarding, administrator or trader.")
+    ] = "viewer",
     account: Annotated[
         list[str] | None, typer.Option(help="Limit a viewer to this ledger account. Repeatable.")
     ] = None,
@@ -547,18 +549,19 @@ async def add_token(
         str | None, typer.Option(help="Make it a member token of this participant: a trader, or a read-only viewer.")
     ] = None,
     shared_references: Annotated[
-        bool,
+        bool | None,
         typer.Option(
-            "--shared-references", help="Share ledger references with the command line and the other such tokens."
+            "--shared-references/--own-references",
+            help="Whether it has the ledger references of the command line. Default: if it can move funds.",
         ),
-    ] = False,
+    ] = None,
     why: Why = "",
 ) -> Result:
     """Create a token, and print its secret, which is shown only once."""
     make_output_private()
     keys = {"name": name, "role": role, "accounts": account, "participant": participant}
-    token = _read_table(Token, f"token[{name}]", keys | {"shared_references": shared_references})
-    result = await admin.set_token(token, why, only_new=True)
+    token = _read_table(Token, f"token[{name}]", keys | {"shared_references": bool(shared_references)})
+    result = await admin.set_token(token, why, only_new=True, own_references=shared_references is False)
     return structs.replace(
         result, message=f"{result.message}: {result.secret or 'its secret was shown the first time'}"
     )

@@ -130,7 +130,10 @@ def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:
         return None
     settings = _START_TABLES | _START_KEYS
     venue, started = _resolve_files(venue), _resolve_files(running.venue)
-    return [key for key, name in settings.items() if getattr(venue, name) != getattr(started, name)]
+    changed = [key for key, name in settings.items() if getattr(venue, name) != getattr(started, name)]
+    if "tokens" not in changed and venue.unshared_tokens != started.unshared_tokens:
+        changed.append("tokens")
+    return changed
 
 
 def _resolve_files(venue: Venue) -> Venue:

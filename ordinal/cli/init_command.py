@@ -117,8 +117,8 @@ _CREDENTIALS = """\
 
 [passwords]
 {hashes}
-# This token can change nothing. To create one that can, and whose retries are safe with those of the others:
-#   ordinal admin token add ops --role administrator --shared-references
+# This token can change nothing. To create one that can:
+#   ordinal admin token add ops --role administrator
 [tokens.console]
 sha256 = "{token_hash}"
 role = "viewer"

@@ -135,10 +135,16 @@ class AdminClient:
         return await self._put(Result, "/sessions/{comp_id}", session, extra, only_new, confirm)
 
     async def set_token(
-        self, token: Token, why: str = "", only_new: bool = False, confirm: bool = False
+        self, token: Token, why: str = "", only_new: bool = False, confirm: bool = False, own_references: bool = False
     ) -> TokenResult:
-        """Create a token and return its secret, or change its role."""
-        return await self._put(TokenResult, "/tokens/{name}", token, {"why": why}, only_new, confirm)
+        """Create a token and return its secret, or change its role.
+
+        A new token that can move funds shares its ledger references, unless `own_references` is set.
+        """
+        if own_references and token.shared_references:
+            raise ValueError("own_references: not allowed for a token with shared_references; omit one")
+        extra: Keys = {"why": why} | ({"shared_references": False} if own_references else {})
+        return await self._put(TokenResult, "/tokens/{name}", token, extra, only_new, confirm)
 
     async def add_participant(self, name: str, keys: Keys, why: str = "") -> Result:
         """Add a participant with these keys of its config table. Fails with `conflict` if the name is taken."""

@@ -234,7 +234,7 @@ class Result(Struct, frozen=True):
 class TokenResult(Result, frozen=True):
     """`secret` is the bearer token, if this request has created it. It is not stored, and never shown again.
 
-    `warning` is set if the token can move funds, but does not share its ledger references.
+    `warning` is set if the token can move funds, and it or another such token has ledger references of its own.
     """
 
     secret: str | None = None

@@ -418,7 +418,8 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     errors = ConfigErrors(file or venue.file)
     text = {} if file is None else parse_toml(file)
     credentials: dict[str, dict[str, str]] = {"passwords": {}, "secrets": {}}
-    tokens = _read_tokens(text.pop("tokens", {}), errors)
+    token_tables = text.pop("tokens", {})
+    tokens = _read_tokens(token_tables, errors)
     if tokens and not (venue.processes_running("ledger") or venue.processes_running("monitor")):
         errors.add("tokens", "unused; remove the tokens, or add a process that runs `ledger` or `monitor`")
     for key, value in text.items():
@@ -442,7 +443,9 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
         if len(secret) < 32:
             errors.add(f"secrets.{name}", f"{len(secret)} characters; allowed: 32 or more")
     errors.raise_if_any()
-    return replace(venue, password_hashes=passwords, secrets=secrets, tokens=tokens, credentials_file=file)
+    unshared = tuple(name for name, keys in token_tables.items() if keys.get("shared_references") is False)
+    venue = replace(venue, tokens=tokens, unshared_tokens=unshared)
+    return replace(venue, password_hashes=passwords, secrets=secrets, credentials_file=file)
 
 
 def _read_tokens(tables: object, errors: ConfigErrors) -> Tokens:

@@ -81,6 +81,8 @@ class Venue:
     accounts: tuple[Account, ...] = ()
     tls: TlsEntry | None = None
     tokens: Tokens = field(default_factory=dict)
+    unshared_tokens: tuple[str, ...] = ()
+    """The tokens that state `shared_references = false`, which a Token cannot tell from the omitted key."""
     assets: tuple[Asset, ...] = ()
     http_hosts: tuple[str, ...] = ()
     cors_origins: tuple[str, ...] = ()

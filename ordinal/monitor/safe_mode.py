@@ -11,7 +11,7 @@ REASON = "nothing trades or is paid until the operator runs ordinal admin leave-
 
 _LISTED = 100
 """The most tokens, and the most results, that a status has."""
-_ROLES_BY_POWER = ("administrator", "treasury", "market_operator", "trader", "viewer")
+_ROLES_BY_POWER = ("administrator", "treasury", "market_operator", "onboarding", "trader", "viewer")
 
 
 def summarize_safe_mode(state: VenueState) -> SafeModeStatus | None:

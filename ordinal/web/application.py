@@ -13,7 +13,7 @@ from ordinal.gateway.http.application import Defences, attempt_secret, create_ap
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.sites import Site, list_hosts
-from ordinal.gateway.http.tokens import authenticate, check_account, read_secret
+from ordinal.gateway.http.tokens import authenticate, check_account, check_role, read_secret
 from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.access import is_local_demo
@@ -82,6 +82,7 @@ async def _serve_metrics(monitor: Monitor, request: web.Request) -> web.Response
     if not has_sessions and authorization is not None and monitor.tokens is not None:
         async with attempt_secret(request, read_secret(authorization)):
             token = authenticate(monitor.tokens, authorization)
+        check_role(token, "viewer")
         check_account(token, None)  # a token for some accounts belongs to a member
         has_sessions = True
     return web.Response(body=monitor.render_metrics(has_sessions), headers={"Content-Type": CONTENT_TYPE_LATEST})

@@ -212,6 +212,10 @@ class LedgerQueries:
         """Return whether an account is open."""
         return account in self._state.accounts
 
+    def is_participant(self, account: str) -> bool:
+        """Return whether an account is that of a participant."""
+        return account in self._state.credit_lines
+
     def balances(self, account: str) -> dict[str, Balance]:
         """Return an account's balance in each asset in which it has had an entry or has a credit line, by asset."""
         state, stored, balances = self._state, self._require_account(account), {}

@@ -128,7 +128,7 @@ _Delay = Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S, description=f"seco
 
 Purpose = Literal["order_entry", "drop_copy", "market_data"]
 """The FIX port that a session uses."""
-TokenRole = Literal["viewer", "market_operator", "treasury", "administrator", "trader"]
+TokenRole = Literal["viewer", "market_operator", "treasury", "administrator", "trader", "onboarding"]
 _Weekday = Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]
 WEEKDAYS: tuple[_Weekday, ...] = get_args(_Weekday)
 
@@ -471,6 +471,8 @@ class Token(Table, frozen=True, kw_only=True):
     def find_problems(self) -> Iterator[Problem]:
         if self.shared_references and self.readable_accounts is not None:
             yield Problem("shared_references", "not allowed here; allowed: without participant and accounts")
+        if self.shared_references and self.role == "onboarding":  # it could use up the treasury's references
+            yield Problem("shared_references", 'not allowed with role "onboarding"')
         if self.participant is None and self.role == "trader":
             yield Problem("participant", 'missing; the role "trader" needs the name of a participant')
         if self.participant is not None and (self.role not in ("trader", "viewer") or self.accounts is not None):

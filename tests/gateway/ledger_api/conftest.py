@@ -32,6 +32,7 @@ TOKENS = {
         Token(name="write", role="treasury"),
         Token(name="bank", role="treasury", shared_references=True),
         Token(name="bank-2", role="treasury", shared_references=True),
+        Token(name="page", role="onboarding"),
         Token(name="admin", role="administrator"),
         Token(name="bob", role="viewer", accounts=("bob",)),
         Token(name="bob-2", role="trader", participant="bob"),

@@ -11,6 +11,7 @@ from ordinal.cli.ledger_output import print_balances, print_overdrawn
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.gateway.ledger_api import operations as op
+from ordinal.gateway.ledger_api.routes import ROUTES
 from tests.gateway.ledger_api.conftest import Api
 from tests.kit.clearing_partition import SECOND
 from tests.kit.records import participant_set
@@ -74,6 +75,23 @@ async def test_nothing_is_forced_until_every_process_can_read_it(api: Api) -> No
     reversal = {"type": "reversal", "transaction": 4, "force": True}
     status, reply = await api.request("/v1/operations", {"operation": reversal})
     assert (status, "force: needs the rules of release 1.1" in str(reply)) == (503, True)
+
+
+async def test_onboarding_token_can_only_freeze_a_participant(api: Api) -> None:
+    await check_bob(api)
+    page, freeze, deposit = await api.connect("page"), op.FreezeAccount("bob"), op.Deposit("bob", "1", "USD")
+    for operation in (op.UnfreezeAccount("bob"), op.FreezeAccount("alice"), op.OpenAccount("x"), op.Chain((deposit,))):
+        for batch in ([operation], [freeze, operation]):
+            with pytest.raises(ApiError, match=r"^forbidden: token page has the role onboarding"):
+                await page.submit_batch(batch)
+    reads = (re.sub(r"{\w+}", "1", route.path) for route in ROUTES if route.method == "GET")
+    assert {await api.fail(path, token="page") for path in reads} == {(403, "forbidden")}
+
+    bank = await api.connect("bank")
+    assert not (await bank.get_balances("bob")).frozen
+    await page.submit(freeze, "wire-1")
+    assert (await bank.get_balances("bob")).frozen
+    assert not (await bank.submit(deposit, "wire-1")).duplicate
 
 
 def load_recipe(heading: str) -> SimpleNamespace:

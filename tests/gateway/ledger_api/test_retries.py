@@ -275,13 +275,6 @@ async def test_guide_collects_a_debt_without_inventing_funds(small: Api, run: Ru
     assert (await read_total(small, "DUNE"), house["USD"].total, house["ALFA"].total) == ("0.00", "0.00", "10")
 
 
-def test_guides_give_shared_references_to_every_token_that_moves_funds() -> None:
-    guides = "".join(page.read_text() for page in (LEDGER.parents[1] / "docs/venue").glob("*.md"))
-    assert set(re.findall(r"token add \S+ --role (?:treasury|administrator)( --shared-references)?", guides)) == {
-        " --shared-references"
-    }
-
-
 def test_token_of_a_new_venue_shares_references(tmp_path: Path) -> None:
     assert run_command(["init", str(tmp_path)]) == 0
     assert {token.shared_references for token in load_venue(tmp_path / "venue.toml").tokens.values()} == {True}

@@ -17,7 +17,7 @@ from ordinal.admin import ledger_accounts
 from ordinal.admin.replays import ListCommands
 from ordinal.admin.service import OperatorService
 from ordinal.cli.app import run_command
-from ordinal.client import AdminClient, ApiError, OpenAccount, Token, connect, connect_admin
+from ordinal.client import AdminClient, ApiError, Deposit, OpenAccount, Token, connect, connect_admin
 from ordinal.config.deployment import load_deployment
 from tests.kit.configs import PASSWORD_HASH, replace_once, write_demo
 from tests.kit.fix_client import summarize_reports
@@ -87,12 +87,12 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
         yield Api(venue, json.loads(added)["secret"])
 
 
-def run_guide(api: Api, *blocks: int) -> list[Any]:
+def run_guide(api: Api, token: str, *blocks: int) -> list[Any]:
     """Run shell blocks of the operator API's guide, after its functions, and return the replies."""
     found = re.findall(r"```sh\n(.*?)```", GUIDE.read_text(), re.DOTALL)
-    script = "\n".join([*re.findall(r"^\w+\(\) .*", found[0], re.MULTILINE), *(found[number] for number in blocks)])
+    script = "\n".join([*re.findall(r"^\w+\(\) .*", found[1], re.MULTILINE), *(found[number] for number in blocks)])
     script = script.replace("http://127.0.0.1:9080", api.url).replace("http://127.0.0.1:9070", api.venue.ledger_url)
-    script = script.replace("Bearer demo", f"Bearer {api.token}").replace("curl -s", r"curl -s -w '\n'")
+    script = f"TOKEN={token}\n" + script.replace("TOKEN=demo", "").replace("curl -s", r"curl -s -w '\n'")
     done = subprocess.run(["bash", "-ec", script], capture_output=True, text=True, check=True)
     return [json.loads(line) for line in done.stdout.splitlines()]
 
@@ -101,7 +101,9 @@ def run_guide(api: Api, *blocks: int) -> list[Any]:
 @pytest.mark.parametrize("kind", ["demo", "own"])
 async def test_new_member_of_the_guide_trades_over_fix_and_http(request: pytest.FixtureRequest, kind: str) -> None:
     api: Api = await asyncio.to_thread(request.getfixturevalue, kind)
-    *_, token, deposit = replies = run_guide(api, 0, 1)
+    arguments = re.findall(r"^ordinal admin (token add signup .*)", GUIDE.read_text(), re.MULTILINE)[0].split()
+    page = json.loads(admin(api.venue, *arguments, "--json")[1])["secret"]
+    _, token, *_, deposit = replies = run_guide(api, page, 1) + run_guide(api, api.token, 2)
     assert [reply.get("code") for reply in replies] == [None] * 5 and deposit["status"] == "ok"
     await api.expect("PATCH participants/BOLT", {"credit_lines": {"EPSI": 20}})
     seller = await api.expect("PUT tokens/seller", {"role": "trader", "participant": "BOLT"}, CREATE)
@@ -113,8 +115,8 @@ async def test_new_member_of_the_guide_trades_over_fix_and_http(request: pytest.
         assert summarize_reports(await dune.frames(3)) == [("8", "INSUFFICIENT_CREDIT"), ("0", ""), ("F", "")]
         assert (await web.enter("buy", "10", "10.00", symbol="EPSI"))["status"] == "filled"
     await dune.log_off()
-    assert [reply["code"] for reply in run_guide(api, 0)] == ["already_exists"] * 4
-    *changes, participant = run_guide(api, 2, 3)
+    assert [reply["code"] for reply in run_guide(api, page, 1)] == ["already_exists", "forbidden"]
+    *changes, participant = run_guide(api, api.token, 3, 4)
     assert [reply.get("code") for reply in changes] == [None] * 5
     assert (participant["credit_check"], participant["credit_lines"]) == (True, {"EPSI": "50"})
 
@@ -414,16 +416,22 @@ async def test_credit_line_in_use_is_not_dropped_by_omission(demo: Api, tmp_path
 
 
 async def test_list_of_tokens_has_only_the_keys_that_release_1_0_reads(own: Api) -> None:
-    listed = await own.expect("GET tokens")
-    assert (listed["tokens"][0], listed["shared_references"]) == ({"name": "console", "role": "viewer"}, ["console"])
+    listed, sharing = await own.expect("GET tokens"), ["console", "ops"]
+    assert (listed["tokens"][0], listed["shared_references"]) == ({"name": "console", "role": "viewer"}, sharing)
     async with connect_admin(own.url, own.token) as client:
-        assert [it.name for it in (await client.list_tokens()).tokens if it.shared_references] == ["console"]
+        assert [it.name for it in (await client.list_tokens()).tokens if it.shared_references] == sharing
 
 
-def test_token_that_moves_funds_is_told_that_its_references_are_its_own(demo: Api) -> None:
-    options = ("treasury", "administrator", "treasury --shared-references", "viewer")
-    replies = (admin(demo.venue, *f"token add t{n} --role {it}".split())[1] for n, it in enumerate(options))
-    assert ["ledger references are its own" in reply for reply in replies] == [True, True, False, False]
+async def test_deposit_that_a_new_token_repeats_is_booked_once_unless_one_has_opted_out(demo: Api) -> None:
+    warnings, duplicates = [], []
+    for number, options in enumerate(("treasury", "administrator", "treasury --own-references", "treasury")):
+        reply = json.loads(admin(demo.venue, *f"token add t{number} --role {options} --json".split())[1])
+        warnings.append(re.split("[,;]", reply["warning"] or "")[0])
+        async with connect(demo.venue.ledger_url, reply["secret"]) as ledger:
+            duplicates.append((await ledger.submit(Deposit("CRUX", "1", "USD"), "webhook-1")).duplicate)
+    assert duplicates == [False, True, False, True]
+    assert warnings[:3] == ["", "", "this token's ledger references are its own"]
+    assert warnings[3] == "these tokens have used ledger references of their own: t2"
 
 
 async def test_required_check_is_the_default_of_every_way_in(own: Api, tmp_path: Path) -> None:

@@ -139,6 +139,7 @@ async def test_every_route_against_every_role(venue: RunningVenue) -> None:
             (Token(name="c", role="market_operator"), VIEWER | MARKET_OPERATOR),
             (Token(name="d", role="administrator"), requests),
             (Token(name="e", role="viewer", accounts=("ACME",)), set()),
+            (Token(name="f", role="onboarding"), {"PUT participants/X", "PUT tokens/X", "POST tokens/X/revoke"}),
         ):
             secret = str((await client.set_token(token)).secret)
             assert await find_allowed(secret, 403) == allowed

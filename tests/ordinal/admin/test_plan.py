@@ -337,6 +337,16 @@ def test_quickfixn_dialect_waits_until_no_process_of_release_1_1_remains(log: Lo
     assert log.change(sessions=sessions) == ['session[ACME-DC].dialect: "strict" -> "quickfixn"']
 
 
+def test_onboarding_token_waits_for_its_rules_and_never_shares_references(log: Log) -> None:
+    wanted = Wanted(Entities(tokens=(Token(name="page", role="onboarding"),)), token_hashes={"page": "0" * 64})
+    log.apply(Wanted(rules=Rules.RELEASE_1_1))
+    assert log.problems(wanted)[0].startswith("token[page].role: needs the rules of release 1.2")
+    log.apply(Wanted(rules=Rules.RELEASE_1_2))
+    assert [*map(str, log.apply(wanted).changes)] == ["token[page] added"]
+    with pytest.raises(InvalidKeysError, match='shared_references: not allowed with role "onboarding"'):
+        Token(name="page", role="onboarding", shared_references=True)
+
+
 def test_occasional_reader_waits_until_no_process_of_release_1_1_remains(log: Log) -> None:
     sessions = (log.session("ACME-DC", occasional_reader=True),)
     log.apply(Wanted(rules=Rules.RELEASE_1_1))

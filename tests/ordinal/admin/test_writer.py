@@ -29,6 +29,7 @@ from ordinal.client import AdminClient, ApiError, Apply
 from ordinal.config.deployment import resolve_deployment
 from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OPERATOR, access_table, peer_config
+from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, ConfigError, UnreachableError, UsageError
 from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, has_request, save_request
 from ordinal.exchange.records.codec import encode
@@ -217,6 +218,38 @@ async def test_token_option_of_a_later_release_waits_for_its_rules(
             await publish_reference_data(venue, tmp_path)
         await change(tmp_path, Wanted(rules=Rules.RELEASE_1_1))
         await publish_reference_data(venue, tmp_path)
+
+
+async def test_new_token_that_moves_funds_shares_references_and_an_old_one_keeps_its_own(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def add_to_file(**roles: Any) -> Venue:
+        return replace(VENUE, tokens={hash_token(name): Token(name=name, role=it) for name, it in roles.items()})
+
+    async def list_sharing() -> list[str]:
+        return sorted((await client.list_tokens()).shared_references)
+
+    async with running("local", tmp_path, monkeypatch):
+        client = AdminClient(partial(OperatorService(resolve_deployment(VENUE, tmp_path)).call, "user:ana"))
+        with monkeypatch.context() as patch:  # as a venue of an earlier release
+            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
+            await publish_reference_data(VENUE, tmp_path)
+        await publish_reference_data(add_to_file(old="treasury"), tmp_path)
+        await client.set_token(Token(name="bank", role="treasury"))
+        await change(tmp_path, Wanted(rules=Rules.RELEASE_1_1))
+
+        venue = add_to_file(old="treasury", new="administrator", own="treasury", reader="viewer")
+        for _ in range(2):
+            await publish_reference_data(replace(venue, unshared_tokens=("own",)), tmp_path)
+            for token in (Token(name="bank", role="treasury"), Token(name="hook", role="treasury")):
+                await client.set_token(token)
+            assert await list_sharing() == ["hook", "new"]
+
+        await client.revoke_token("bank")
+        for name, role in (("bank", "treasury"), ("reader", "treasury"), ("new", "viewer")):
+            await client.set_token(Token(name=name, role=role))
+        await client.set_token(Token(name="hook", role="treasury"), own_references=True)
+        assert await list_sharing() == ["bank", "reader"]
 
 
 async def test_start_refuses_the_rules_of_a_later_release(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,9 +5,10 @@ from pathlib import Path
 
 from aiohttp import web
 
-from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.records.trading.entities import Participant, Token
 from ordinal.exchange.records.trading.reference_data import JoiningOpened, ParticipantSet
 from ordinal.gateway.http.connections import IS_INVITED
+from ordinal.gateway.http.tokens import hash_token
 from tests.ordinal.web.applications import build, create_monitor, list_routes, serve
 
 PUBLIC = {
@@ -77,6 +78,25 @@ async def test_a_token_for_some_accounts_gets_no_operator_data(tmp_path: Path) -
         for path in ("/metrics", "/api/v1/operator/kill-switches"):
             responses = [await client.get(path, headers={"Authorization": f"Bearer {secret}"}) for secret in "MV"]
             assert [response.status for response in responses] == [403, 200]
+
+
+async def test_onboarding_token_reaches_only_its_own_routes(tmp_path: Path) -> None:
+    monitor = create_monitor(tmp_path)
+    monitor.tokens = {hash_token("stolen"): Token(name="page", role="onboarding")}
+    main, served = build(tmp_path, monitor)[0], set()
+    async with serve(main, {"Authorization": "Bearer stolen"}) as client:
+        for method, path in list_routes(main):
+            async with client.request(method, re.sub(r"\{\w+\}", "x", path) + "?unknown=1") as response:
+                if response.status != 403:
+                    served.add(f"{method.replace('HEAD', 'GET')} {re.sub('/static/.*', '/static/*', path)}")
+        async with client.ws_connect("/api/v1/member/stream") as stream:
+            await stream.send_json({"type": "authenticate", "token": "stolen"})
+            assert (await stream.receive_json())["code"] == "forbidden"
+    assert served - (PUBLIC | ONLY_ON_THE_MONITORS_PORT - {"GET /metrics"}) == {
+        "PUT /api/v1/admin/participants/{name}",
+        "PUT /api/v1/admin/tokens/{name}",
+        "POST /api/v1/admin/tokens/{name}/revoke",
+    }
 
 
 async def test_every_place_that_takes_a_secret_counts_a_wrong_one(tmp_path: Path) -> None:
