@@ -281,12 +281,14 @@ endef
 # Debian starts a server when it is installed, and at every boot.
 disable_service = { systemctl disable --now $(1); update-rc.d $(1) disable; invoke-rc.d $(1) stop; true; }
 
-# The tests validate docker-compose.yml, which needs no container engine, and start their own PostgreSQL and Prometheus.
-# libfaketime gives a venue a wrong clock.
+# The tests validate docker-compose.yml, which needs no container engine, and start their own PostgreSQL, Prometheus,
+# nginx and Caddy. libfaketime gives a venue a wrong clock.
 .PHONY: system-packages
 system-packages: postgresql
 	$(call system_package,command -v docker-compose,docker-compose)
 	$(call system_package,command -v prometheus,prometheus,$(call disable_service,prometheus))
+	$(call system_package,ls /usr/sbin/nginx,nginx,$(call disable_service,nginx))
+	$(call system_package,command -v caddy,caddy,$(call disable_service,caddy))
 	$(call system_package,ls /usr/lib/*/faketime/libfaketimeMT.so.1,libfaketime)
 
 .PHONY: postgresql

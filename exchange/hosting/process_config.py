@@ -153,6 +153,7 @@ class LedgerServiceEntry:
     cors_origins: tuple[str, ...] = ()
     http_hosts: tuple[str, ...] = ()
     """The host names, other than `host`, under which clients may reach the port."""
+    trusted_proxies: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +172,8 @@ class MonitorEntry:
     """A second port, with only the public API."""
     public_host: str = ""
     """The address of that port, if it is not `host`."""
+    public_url: str = ""
+    trusted_proxies: tuple[str, ...] = ()
 
     def list_running(self, service: str) -> list[str]:
         """Return the processes that run a service which is also a role, such as `gateway`."""

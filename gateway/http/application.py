@@ -18,6 +18,8 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.connections import error_response, renew_connection
 from ordinal.gateway.http.limits import RequestLimits
+from ordinal.gateway.http.listener import PROXIES
+from ordinal.gateway.http.proxies import NO_PROXIES, Proxies
 from ordinal.gateway.http.routes import ANYONE, CsvFile, Route
 from ordinal.gateway.http.sites import Site, check_fetch_site, protect_site
 from ordinal.gateway.http.tokens import check_account, check_role, read_secret
@@ -47,6 +49,7 @@ class Defences(NamedTuple):
     site: Site
     wrong_tokens: WrongTokens
     is_in_safe_mode: Callable[[], bool]
+    proxies: Proxies = NO_PROXIES
 
 
 def create_application(
@@ -56,13 +59,16 @@ def create_application(
 
     `timeout_ms` is the time that a client has to read an error. `defences` is None only for a Unix socket.
     """
+    prefix = "" if defences is None else defences.proxies.prefix
 
     @web.middleware
     async def send_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
             return await handler(request)
         except web.HTTPNotFound:
-            response = error_response(ApiError("not_found", f"no such path; GET {openapi_path} lists the paths"))
+            response = error_response(
+                ApiError("not_found", f"no such path; GET {prefix}{openapi_path} lists the paths")
+            )
         except web.HTTPMethodNotAllowed as error:
             response = error_response(ApiError("method_not_allowed", f"allowed methods: {error.headers['Allow']}"))
             response.headers["Allow"] = error.headers["Allow"]
@@ -79,11 +85,17 @@ def create_application(
     async def serve_document(request: web.Request) -> web.StreamResponse:
         return await send_result(request, encode_document(), timeout_ms)
 
+    async def add_slash(_request: web.Request) -> web.StreamResponse:
+        raise web.HTTPFound(f"{prefix}/")  # the pages have relative links
+
     application = web.Application(middlewares=[send_errors])
     if defences is not None:
         protect_site(application, defences.site)
         application[_WRONG_TOKENS] = defences.wrong_tokens
         application[_IS_IN_SAFE_MODE] = defences.is_in_safe_mode
+        application[PROXIES] = defences.proxies
+    if prefix:
+        application.router.add_get(prefix, add_slash)
     application.router.add_get(openapi_path, serve_document)
     return application
 

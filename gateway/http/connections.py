@@ -9,11 +9,13 @@ from collections.abc import Callable
 from typing import Any
 
 from aiohttp import web
+from aiohttp.log import ws_logger
 
 from ordinal.api.errors import ApiError
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
+from ordinal.gateway.http.proxies import Proxies
 from ordinal.gateway.http.tokens import Tokens, hash_token, name_holder
 from ordinal.gateway.http.wrong_tokens import is_guessable
 from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
@@ -30,6 +32,7 @@ _GRACE_S, _GRACES = 1, 30
 """The timeout for a request is extended this often, by this much, while the server is late in reading it."""
 _SILENT = logging.Logger("http", logging.CRITICAL)
 """aiohttp logs malformed input with a traceback, so anyone could flood the log."""
+ws_logger.disabled = True  # likewise; it also quotes the subprotocols that a client offers, which can have a token
 
 IsInvited = Callable[[bytes, str], bool]
 """Given the start of a POST and its address, returns whether it has a secret that stands in for a token."""
@@ -44,13 +47,22 @@ def error_response(error: ApiError) -> web.Response:
 
 
 class HttpConnection(MeteredSocket):
-    """An accepted socket, from before its TLS handshake until it is closed."""
+    """An accepted socket, from before its TLS handshake until it is closed.
+
+    A trusted proxy sends the requests of many clients on one connection. That connection counts as a client's from the
+    request's headers to the end of the response, and otherwise as the proxy's.
+    """
 
     def __init__(
         self, server: web.Server, accepted: socket.socket, address: str, tls: ssl.SSLContext | None,
         table: "ConnectionTable",
     ) -> None:  # fmt: skip
+        self.peer_address = address
+        self.is_from_proxy = table.proxies.is_trusted(address)
         self.address = address
+        """That of the client."""
+        self.holder: str | None = None
+        """The holder of the latest request's token."""
         self.table = table
         self.origin = table.find_origin(address)
         """Pays for the connection until a request has a valid token."""
@@ -62,17 +74,31 @@ class HttpConnection(MeteredSocket):
 
     def on_crowded(self, waiting: bytes) -> bool:
         """Let a request with a valid token, an invited one, or one for health pass a flood from its own address."""
+        address, origin = self.address, self.origin
+        if self.is_from_proxy and address == self.peer_address and _REQUEST_LINE.match(waiting):
+            address = self.table.proxies.peek_client(address, waiting)
+            self.share.move_to(origin := self.table.find_origin(address))
+            method, _, rest = waiting.partition(b" ")
+            waiting = b"%b %b" % (method, self.table.proxies.remove_prefix(rest.decode("latin-1")).encode("latin-1"))
         if waiting.startswith((b"GET /health/", b"HEAD /health/")):
-            self.share.move_to(self.origin.lane.find_peer(self.address, ("health", site_of(self.address))))
+            self.share.move_to(origin.lane.find_peer(address, ("health", site_of(address))))
         elif _REQUEST_LINE.match(waiting) and (bearer := _BEARER.search(waiting)):
             token = self.table.recognize(bearer[1].decode())
             if token is not None:
                 self.charge_to(token)
-        if waiting.startswith(b"POST ") and self.share.peer is self.origin:
-            if self.table.is_invited(waiting, self.address):
-                self.share.move_to(self.origin.lane.find_peer(self.address, ("invited", site_of(self.address))))
+        if waiting.startswith(b"POST ") and self.share.peer is origin:
+            if self.table.is_invited(waiting, address):
+                self.share.move_to(origin.lane.find_peer(address, ("invited", site_of(address))))
             return waiting.endswith(b"\r\n\r\n")  # some clients send the body separately
         return False
+
+    def renew(self, address: str, is_protected: bool, token: Token | None) -> None:
+        """Count the connection as the newest of a token's holder or else of an address, and have that pay for it."""
+        if address != self.address:
+            self.address, self.origin = address, self.table.find_origin(address)
+        self.holder = None if token is None else name_holder(token)
+        self.table.renew(self, is_protected)
+        self.charge_to(token)
 
     def charge_to(self, token: Token | None) -> None:
         """Have a token's participant pay from now on, or else the token, or else the address."""
@@ -128,7 +154,11 @@ class _HttpProtocol(web.RequestHandler):
     ) -> tuple[web.StreamResponse, bool]:
         """Write a response that its handler has only returned."""
         self._graces = 0
-        return await self.connection.share.meter(super().finish_response(request, resp, start_time))
+        connection = self.connection
+        result = await connection.share.meter(super().finish_response(request, resp, start_time))
+        if connection.is_from_proxy:  # or the next client's request would be read in this client's turn
+            connection.renew(connection.peer_address, is_protected=False, token=None)
+        return result
 
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
@@ -170,7 +200,9 @@ class ConnectionTable:
         disconnects: Disconnects,
         get_tokens: Callable[[], Tokens | None],
         is_invited: IsInvited,
+        proxies: Proxies,
     ) -> None:
+        self.proxies = proxies
         self._get_tokens = get_tokens
         self.is_invited = is_invited
         self.limits = limits
@@ -198,7 +230,7 @@ class ConnectionTable:
     def admit(self, connection: HttpConnection) -> None:
         """Register a new connection. At a limit, evict another one."""
         limit = self.limits.connections
-        if self._anonymous.count(connection.address) > limit // 2:
+        if not connection.is_from_proxy and self._anonymous.count(connection.address) > limit // 2:
             self._evict(self._anonymous, f"its address has more than {limit // 2} connections without a token")
         elif len(self._anonymous) + len(self._protected) >= limit:
             self.make_room(f"the port has its limit of {limit} connections (limits.{self.limits.connections_key})")
@@ -212,10 +244,11 @@ class ConnectionTable:
         if candidates:
             self._evict(candidates, reason)
 
-    def renew(self, connection: HttpConnection, is_protected: bool, holder: str | None) -> None:
+    def renew(self, connection: HttpConnection, is_protected: bool) -> None:
         """Make a connection the newest of its token's holder or else of its address, unless it has been closed."""
         if self.discard(connection):
-            (self._protected if is_protected else self._anonymous).add(connection, holder or connection.address)
+            kind = self._protected if is_protected else self._anonymous
+            kind.add(connection, connection.holder or connection.address)
 
     def discard(self, connection: HttpConnection) -> bool:
         """Remove a connection, and return whether it was registered."""
@@ -234,18 +267,25 @@ def renew_connection(request: web.BaseRequest, is_protected: bool, token: Token 
     `token` pays for the connection until its next request.
     """
     if isinstance(request.protocol, _HttpProtocol):
-        connection = request.protocol.connection
-        connection.table.renew(connection, is_protected, None if token is None else name_holder(token))
-        connection.charge_to(token)
+        request.protocol.connection.renew(request.remote or "", is_protected, token)
+
+
+def get_connection(request: web.BaseRequest) -> HttpConnection:
+    """Return the connection on which a request has arrived."""
+    assert isinstance(request.protocol, _HttpProtocol)
+    return request.protocol.connection
+
+
+def name_client(request: web.BaseRequest) -> str:
+    """Return whose share of a public resource a request uses: that of its token's holder, or else of its address."""
+    return get_connection(request).holder or request.remote or ""
 
 
 def gather_output(request: web.BaseRequest) -> None:
     """Send all that is written to a request's connection until the loop's next iteration in one system call."""
-    assert isinstance(request.protocol, _HttpProtocol)
-    request.protocol.connection.gather_output()
+    get_connection(request).gather_output()
 
 
 def get_share(request: web.BaseRequest) -> Share:
     """Return the share of a request's connection, for work that the request's own task does not do."""
-    assert isinstance(request.protocol, _HttpProtocol)
-    return request.protocol.connection.share
+    return get_connection(request).share

@@ -31,7 +31,7 @@ class HttpLimits:
     http_client_timeout_ms: int = 10_000
     """Time for a client to complete a TLS handshake, send its next headers, or resume reading."""
     websocket_connections: int = 768
-    """Open WebSockets. A further one evicts one of an address that has more, or is rejected."""
+    """Open WebSockets. A further one evicts one without a token or of a client that has more, or is rejected."""
     websocket_subscriptions: int = 50
     """Subscriptions of one connection. A further one is rejected."""
     websocket_buffer_bytes: int = 1024 * 1024

@@ -10,15 +10,24 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from aiohttp import web
 
 from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.operating_system import set_send_timeout, unix_address
+from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.connections import IS_INVITED, ConnectionTable, HttpConnection, get_share, renew_connection
+from ordinal.gateway.http.connections import (
+    IS_INVITED,
+    ConnectionTable,
+    HttpConnection,
+    get_connection,
+    renew_connection,
+)
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
+from ordinal.gateway.http.proxies import FORWARDED_FOR, NO_PROXIES, Proxies
 from ordinal.gateway.http.tokens import Tokens, read_secret
 from ordinal.gateway.transport.turns import get_turns
 from ordinal.times import MonotonicNs
@@ -33,6 +42,11 @@ That empties the backlog even if the loop is busy, and leaves each connection se
 """
 _BATCH_NS = 2_000_000
 """A batch also ends after this much CPU time."""
+
+PROXIES = web.AppKey("proxies", Proxies)
+"""Those in front of an application's port. Its handlers see the client's address, and paths without the prefix."""
+
+log = logger()
 
 
 def bind_tcp(host: str, port: int, limits: ListenerLimits) -> socket.socket:
@@ -77,7 +91,9 @@ class HttpListener:
         self._tls = tls
         port = None if listening.family == socket.AF_UNIX else listening.getsockname()[1]
         is_invited = application.get(IS_INVITED, lambda *_: False)
-        self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens, is_invited)
+        self._proxies = application.get(PROXIES, NO_PROXIES)
+        self._has_warned_of_proxy = False
+        self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens, is_invited, self._proxies)
         listening.setblocking(False)
         self._accepting = spawn(self._accept_forever())
 
@@ -101,6 +117,8 @@ class HttpListener:
         server = runner.server
         assert server is not None
         server.request_handler = partial(_handle_request, server.request_handler, self._table)
+        if self._proxies.are_expected:
+            server.request_factory = partial(self._create_request, server.request_factory)
 
     async def _accept_forever(self) -> None:
         await self._set_up(self._runner)
@@ -122,6 +140,22 @@ class HttpListener:
                 await asyncio.sleep(_RETRY_S)
             await asyncio.sleep(0)
 
+    def _create_request(self, create: Callable[..., web.BaseRequest], *arguments: Any) -> web.BaseRequest:
+        """Return a request as its client has made it. A middleware could not do this: it runs after the routing."""
+        request = create(*arguments)
+        connection, url = get_connection(request), request.rel_url
+        if (path := self._proxies.remove_prefix(url.raw_path)) != url.raw_path:
+            request = request.clone(rel_url=url.with_path(path, encoded=True, keep_query=True))
+        if FORWARDED_FOR in request.headers:  # last, because a further clone would have the proxy's address again
+            if connection.is_from_proxy:
+                client = self._proxies.find_client(connection.peer_address, request.headers.getall(FORWARDED_FOR))
+                request = request.clone(remote=client)
+            elif not self._has_warned_of_proxy:
+                self._has_warned_of_proxy = True
+                remedy = "if this peer is your proxy, name it with --trusted-proxy or in venue.trusted_proxies"
+                log.warning("X-Forwarded-For ignored", peer=connection.peer_address, remedy=remedy)
+        return request
+
     def _admit(self, accepted: socket.socket, peer: tuple[str, int] | str) -> None:
         """Accepting needs no turn, because all addresses share the backlog. It does cost the peer its place."""
         cpu_began_ns = time.thread_time_ns()
@@ -141,11 +175,14 @@ async def _handle_request(
 ) -> web.StreamResponse:
     async def handle_in_turn() -> web.StreamResponse:
         await share.wait_for_turn()
-        if request.transport is None and request.method in ("GET", "HEAD"):  # closed, so it has had no turn
-            return web.Response()
         token = table.recognize(read_secret(request.headers.get("Authorization", "")))
         renew_connection(request, is_protected=False, token=token)  # a proxy has several clients on a connection
+        if connection.is_from_proxy:  # the first turn was the proxy's
+            await share.wait_for_turn()
+        if request.transport is None and request.method in ("GET", "HEAD"):  # closed, so it has had no turn
+            return web.Response()
         return await handler(request)
 
-    share = get_share(request)
+    connection = get_connection(request)
+    share = connection.share
     return await share.meter(handle_in_turn())

@@ -38,8 +38,11 @@ class Site(NamedTuple):
 
     hosts: Collection[str]
     origins: Collection[str] = ()
-    host_remedy: str = "add the name to venue.http_hosts"
+    host_remedy: str = "add the name to venue.http_hosts, or give a proxy's URL as venue.public_url"
     origin_remedy: str = "add it to venue.cors_origins"
+
+
+SITE = web.AppKey("site", Site)
 
 
 def list_hosts(configured: Iterable[str], tls: TlsEntry | None = None) -> frozenset[str]:
@@ -52,15 +55,16 @@ def list_hosts(configured: Iterable[str], tls: TlsEntry | None = None) -> frozen
 
 def protect_site(application: web.Application, site: Site) -> None:
     """Check the Host and the Origin of every request, answer preflight requests, and add the security headers."""
+    application[SITE] = site
 
     @web.middleware
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
             # Scrapers and probes use names that the operator cannot list in advance.
             if request.path != "/metrics" and not request.path.startswith("/health/"):
-                check_site(site, request.headers)
+                check_site(application[SITE], request.headers)
             if request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers:
-                _check_origin(site, request.headers.get("Origin", ""))
+                _check_origin(application[SITE], request.headers.get("Origin", ""))
                 return web.Response(status=204, headers=_PREFLIGHT_HEADERS)
         except ApiError as error:
             return error_response(error)

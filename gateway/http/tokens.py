@@ -7,6 +7,7 @@ import base64
 import hashlib
 import secrets
 from collections.abc import Mapping
+from contextlib import suppress
 
 from ordinal.api.errors import ApiError
 from ordinal.exchange.records.trading.entities import Token, TokenRole
@@ -15,6 +16,10 @@ DEMO = "demo"
 """The published token and password of the example configs."""
 DEMO_MEMBERS = ("acme", "bolt")
 """The published member tokens of the demo."""
+
+SUBPROTOCOL = "ordinal"
+"""What a client offers beside its token, so that the server has another subprotocol to select."""
+_BEARER_SUBPROTOCOL = "bearer."
 
 Tokens = Mapping[str, Token]
 """The valid tokens, by the hash of their secrets."""
@@ -39,6 +44,19 @@ def hash_token(token: str) -> str:
 def read_secret(authorization: str) -> str:
     """Return the secret in an Authorization header."""
     return authorization.partition(" ")[2].strip()
+
+
+def read_handshake_secret(headers: Mapping[str, str]) -> str:
+    """Return the secret in a WebSocket handshake, or an empty string.
+
+    A browser cannot set Authorization there, and a proxy would log a secret in the URL. So a client may instead offer
+    the subprotocol `bearer.SECRET`, with the secret in base64url without padding.
+    """
+    for offered in map(str.strip, headers.get("Sec-WebSocket-Protocol", "").split(",")):
+        if offered.startswith(_BEARER_SUBPROTOCOL):
+            with suppress(ValueError):
+                return base64.urlsafe_b64decode(offered.removeprefix(_BEARER_SUBPROTOCOL) + "==").decode().strip()
+    return read_secret(headers.get("Authorization", ""))
 
 
 def authenticate(tokens: Tokens | None, authorization: str) -> Token:

@@ -39,6 +39,7 @@ from ordinal.gateway.http.application import (
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
+from ordinal.gateway.http.proxies import Proxies
 from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.sites import Site, list_hosts
 from ordinal.gateway.http.tokens import Tokens, authenticate
@@ -81,7 +82,7 @@ class ApiServer:
         """Serve clients that have a token, and return the port. Raise OSError if it cannot be bound."""
         site = Site(list_hosts((entry.host, *entry.http_hosts), entry.tls), entry.cors_origins)
         listening = bind_tcp(entry.host, entry.port, self._limits)
-        defences = Defences(site, self.wrong_tokens, is_in_safe_mode)
+        defences = Defences(site, self.wrong_tokens, is_in_safe_mode, Proxies(entry.trusted_proxies))
         application = self._create_application(self._authenticate, defences)
         application.on_response_prepare.append(_close_if_anonymous)
         context = None if entry.tls is None else server_context(entry.tls)

@@ -11,10 +11,12 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import start_awaited
 from ordinal.exchange.operating_system import set_send_timeout
+from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.connections import MeteredWebSocket, get_share, renew_connection
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.http.tokens import SUBPROTOCOL, name_holder
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, parse_message
 from ordinal.gateway.public_api.whole_books import WholeBooks
 
@@ -37,8 +39,13 @@ _SOCKET_BUFFER_BYTES = 64 * 1024
 class WebSocketConnection:
     """Serves one client. The feed never waits for it: messages are queued, and a full queue closes the connection."""
 
-    def __init__(self, request: web.Request, books: WholeBooks, limits: HttpLimits, disconnects: Disconnects) -> None:
+    def __init__(
+        self, request: web.Request, token: Token | None, books: WholeBooks, limits: HttpLimits, disconnects: Disconnects
+    ) -> None:
         self.address = request.remote or ""
+        self.holder = None if token is None else name_holder(token)
+        self._client = self.holder or self.address
+        self._token = token
         self._disconnects = disconnects
         self._request = request
         self._books = books
@@ -48,6 +55,7 @@ class WebSocketConnection:
         # Compression would run once per connection. aiohttp's size limit is exclusive.
         self._socket = MeteredWebSocket(
             timeout=_SLOW_CLOSE_S,
+            protocols=[SUBPROTOCOL],
             autoping=False,
             compress=False,
             max_msg_size=WEBSOCKET_MESSAGE_BYTES + 1,
@@ -63,7 +71,7 @@ class WebSocketConnection:
         self._has_messages = asyncio.Event()
         self._reply_sent = asyncio.Event()
         self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
-        self.subscriber = WebSocketSubscriber(self._enqueue, limits.websocket_subscriptions, self.address)
+        self.subscriber = WebSocketSubscriber(self._enqueue, limits.websocket_subscriptions, self._client)
 
     def check_handshake(self) -> None:
         """Raise ApiError if the request is not a WebSocket handshake."""
@@ -74,7 +82,7 @@ class WebSocketConnection:
 
     async def serve(self) -> web.StreamResponse:
         """Upgrade the request, and serve it until either side closes."""
-        renew_connection(self._request, is_protected=True)
+        renew_connection(self._request, is_protected=True, token=self._token)
         transport = self._request.transport
         if transport is None or transport.is_closing():
             return web.Response()
@@ -101,11 +109,11 @@ class WebSocketConnection:
             self.subscriber.clear()
 
     def evict(self) -> None:
-        """Close the connection to make room for that of another address."""
+        """Close the connection to make room for that of another client."""
         self._disconnects.add(Disconnect.WEBSOCKET_EVICTED, peer=self.address)
         if self._closing.done() and self._request.transport is not None:
             self._request.transport.abort()
-        self.close(WSCloseCode.TRY_AGAIN_LATER, "the venue is full, and this address has the most connections")
+        self.close(WSCloseCode.TRY_AGAIN_LATER, "the venue is full, and this token or address has the most connections")
 
     def close_as_costly(self) -> None:
         """Close the connection because it has missed an update, for which there was no time."""
@@ -151,7 +159,7 @@ class WebSocketConnection:
         if self._closing.done():  # the feed may have ended
             return
         request = parse_message(text)
-        async with self._books.open_market(request, self.address, self._share) as market:
+        async with self._books.open_market(request, self._client, self._share) as market:
             encode_reply = self.subscriber.handle(request, market)
             self._queue.append(None)
         self._reply = encode_reply()

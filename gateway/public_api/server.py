@@ -5,7 +5,8 @@ The handlers of routes do not await, and their docstrings appear in the OpenAPI 
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import Annotated, Literal
@@ -22,21 +23,24 @@ from ordinal.api.schemas import Request
 from ordinal.exchange.market_data.summary import find_period
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.record_text import UNIX_EPOCH, to_nanoseconds
-from ordinal.gateway.http.application import add_open_routes, list_parameters, send_result
-from ordinal.gateway.http.connections import get_share
+from ordinal.exchange.records.trading.entities import Token
+from ordinal.gateway.http.application import add_open_routes, attempt_secret, list_parameters, send_result
+from ordinal.gateway.http.connections import get_share, name_client
 from ordinal.gateway.http.disconnects import Disconnect, Disconnects
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import decode_parameters
 from ordinal.gateway.http.search import Search
+from ordinal.gateway.http.tokens import Tokens, authenticate, read_handshake_secret
 from ordinal.gateway.public_api.connection import WebSocketConnection
+from ordinal.gateway.public_api.places import WebSocketPlaces
 from ordinal.gateway.public_api.presenter import INTERVALS, MarketPresenter
 from ordinal.gateway.public_api.ranges import NotInFeedError, PageQuery, Place, present_candle_page, present_trade_page
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
 from ordinal.gateway.public_api.unsent import UnsentResponses
 from ordinal.gateway.public_api.whole_books import WholeBooks
-from ordinal.gateway.transport.eviction import ConnectionsByAddress, site_of
+from ordinal.gateway.transport.eviction import site_of
 
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
@@ -133,15 +137,21 @@ _HEARTBEAT_S = 1.0
 class PublicApi:
     """The handlers of the public API, and its open WebSockets."""
 
-    def __init__(self, source: MarketDataSource, limits: HttpLimits, disconnects: Disconnects) -> None:
+    def __init__(
+        self,
+        source: MarketDataSource,
+        limits: HttpLimits,
+        disconnects: Disconnects,
+        get_tokens: Callable[[], Tokens | None],
+    ) -> None:
+        self._get_tokens = get_tokens
         self._disconnects = disconnects
         self._source = source
         self._books = WholeBooks(source.get_market, source.open_symbol)
         self._limits = limits
         self._unsent = UnsentResponses(HTTP_RESPONSE_BYTES)
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
-        self._admitted: ConnectionsByAddress[WebSocketConnection] = ConnectionsByAddress()
-        """The connections that have not been evicted."""
+        self._places: WebSocketPlaces[WebSocketConnection] = WebSocketPlaces(limits.websocket_connections)
         self._heartbeat: asyncio.TimerHandle | None = None
         source.listeners.append(self._send_updates)
         source.on_interrupted.append(self._close_connections)
@@ -156,15 +166,16 @@ class PublicApi:
             query = decode_parameters(list_parameters(request), route.parameters, route.remedies)
         except ApiError as error:
             raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
+        client = name_client(request)
         try:
-            async with self._books.open_market(query, request.remote or "", get_share(request)) as market:
+            async with self._books.open_market(query, client, get_share(request)) as market:
                 if request.transport is None:  # the client has left while it waited
                     return web.Response()
                 result = route.handler(market, query)
             body = msgspec.json.encode(result)
         except NotInFeedError as error:
-            body = await self._source.query_tapes(str(site_of(request.remote or "")), error.query)
-        with self._unsent.hold(request.remote or "", len(body), partial(self._drop_slow_reader, request)):
+            body = await self._source.query_tapes(str(site_of(client)), error.query)
+        with self._unsent.hold(client, len(body), partial(self._drop_slow_reader, request)):
             return await send_result(request, body, self._limits.http_client_timeout_ms)
 
     def _drop_slow_reader(self, request: web.Request) -> None:
@@ -173,31 +184,29 @@ class PublicApi:
             request.transport.abort()
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
+        token = await self._identify(request)
         self._source.get_market()
         if request.query:
             raise ApiError("invalid_request", f"{STREAM_PATH} takes no parameters; send a `subscribe` message")
-        connection = WebSocketConnection(request, self._books, self._limits, self._disconnects)
+        connection = WebSocketConnection(request, token, self._books, self._limits, self._disconnects)
         connection.check_handshake()
-        self._admit(connection)
+        if evicted := self._places.admit(connection, connection.address, connection.holder):
+            evicted.evict()
         self._connections[connection.subscriber] = connection
         self._schedule_heartbeat()
         try:
             return await connection.serve()
         finally:
             del self._connections[connection.subscriber]
-            self._admitted.discard(connection)
+            self._places.discard(connection)
 
-    def _admit(self, connection: WebSocketConnection) -> None:
-        """At the limit, evict a connection of an address that has more than its share, or raise ApiError."""
-        if len(self._admitted) >= (limit := self._limits.websocket_connections):
-            oldest = self._admitted.next_to_evict()
-            # Among equals, clients that reconnect would evict each other forever.
-            if self._admitted.count(oldest.address) <= self._admitted.count(connection.address) + 1:
-                remedy = "retry later, or ask the operator to raise limits.websocket_connections"
-                raise ApiError("overloaded", f"the limit of {limit} WebSocket connections is reached; {remedy}")
-            self._admitted.discard(oldest)
-            oldest.evict()
-        self._admitted.add(connection, connection.address)
+    async def _identify(self, request: web.Request) -> Token | None:
+        """Return the token of a handshake, if it has a valid one. Market data is public, so a wrong one is no error."""
+        if secret := read_handshake_secret(request.headers):
+            with suppress(ApiError):
+                async with attempt_secret(request, secret):
+                    return authenticate(self._get_tokens(), f"Bearer {secret}")
+        return None
 
     def _send_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
         for subscriber in send_updates(self._connections, updates, self._source.get_market()):

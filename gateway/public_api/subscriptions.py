@@ -47,8 +47,9 @@ class _BookSubscription:
 class WebSocketSubscriber:
     """The state of one connection. `send` queues an update or heartbeat, and must not block."""
 
-    def __init__(self, send: Callable[[bytes], None], max_subscriptions: int, address: str = "") -> None:
-        self.site = site_of(address)
+    def __init__(self, send: Callable[[bytes], None], max_subscriptions: int, client: str = "") -> None:
+        self.site = site_of(client)
+        """The token holder or the address whose share of the work this uses."""
         self.demand = 0
         """Grows with the number and the depths of the subscriptions."""
         self._send = send
@@ -105,7 +106,7 @@ def send_updates(
 ) -> list[WebSocketSubscriber]:
     """Send the feed's updates, and return the subscribers that have missed theirs because of WEBSOCKET_UPDATE_WORK.
 
-    The address that has caused the least work goes next, with the subscriber that asks for the least.
+    The client that has caused the least work goes next, with the subscriber that asks for the least.
     """
     waiting: dict[str | int, list[WebSocketSubscriber]] = defaultdict(list)
     affected = (each for each in subscribers if not each.subscriptions.keys().isdisjoint(updates.keys()))

@@ -44,6 +44,10 @@ class ConnectionsByAddress(Generic[_Connection]):
         """Return the number of connections from an address."""
         return len(self._by_site.get(site_of(address), ()))
 
+    def count_most(self) -> int:
+        """Return the number of connections of the address that has the most."""
+        return max(map(len, self._by_site.values()), default=0)
+
     def discard(self, connection: _Connection) -> bool:
         """Remove a connection, and return whether it was registered."""
         site = self._sites.pop(connection, None)
@@ -57,6 +61,10 @@ class ConnectionsByAddress(Generic[_Connection]):
     def next_to_evict(self) -> _Connection:
         """Return the oldest connection of the address that has the most. Raises ValueError if there is none."""
         return next(iter(max(self._by_site.values(), key=len)))
+
+    def find_newest_of_most(self) -> _Connection:
+        """Return the newest connection of the address that has the most. Raises ValueError if there is none."""
+        return next(reversed(max(self._by_site.values(), key=len)))
 
 
 def lacks_descriptors() -> bool:

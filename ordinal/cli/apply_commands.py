@@ -28,6 +28,7 @@ from ordinal.config.loader import (
     parse_toml,
 )
 from ordinal.config.process_plan import default_data_dir
+from ordinal.config.proxy import ProxySettings
 from ordinal.config.tables import TlsTable, VenueTable
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors, UsageError
@@ -55,7 +56,7 @@ _START_TABLES = {
 """The tables that only a start reads, with their attributes of Venue."""
 _START_KEYS = {
     **{f"venue.{key}": key for key in ("name", "comp_id", "http_hosts", "cors_origins", "public_host", "message_log")},
-    **{f"venue.{key}": key for key in ("require_credit_check", "self_trade_prevention")},
+    **{f"venue.{key}": key for key in ("require_credit_check", "self_trade_prevention", *ProxySettings._fields)},
     **{f"durability.{key}": key for key in ("settle_level", "history")},
 }
 """Likewise for single keys. `host`, `port_base` and `plain_tcp` are absent, because options override them."""
@@ -125,7 +126,12 @@ def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:
     if (running := load_deployment(data or default_data_dir(config))) is None:
         return None
     try:
-        venue = resolve_deployment(load_venue(config, running.venue.port_base), running.data_dir).venue
+        venue = load_venue(config, running.venue.port_base)
+        # What the file does not set may have come from an option of the start.
+        proxy = ProxySettings(
+            venue.public_url or running.venue.public_url, venue.trusted_proxies or running.venue.trusted_proxies
+        )
+        venue = resolve_deployment(load_venue(config, running.venue.port_base, proxy=proxy), running.data_dir).venue
     except ConfigError:  # the service reports invalid entities, and the next start everything else
         return None
     settings = _START_TABLES | _START_KEYS

@@ -4,17 +4,19 @@ import socket
 import sys
 from dataclasses import replace
 from datetime import datetime
+from ipaddress import ip_network
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 import uvloop
 
-from ordinal.cli.parameters import PortBase
+from ordinal.cli.parameters import PortBase, PublicUrl, TrustedProxies
 from ordinal.cli.venue_command import print_banner
-from ordinal.config.deployment import deployment_path
+from ordinal.config.deployment import deployment_path, load_deployment
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
+from ordinal.config.proxy import ProxySettings, read_proxy_options, warn_of_untrusted_proxy
 from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir
 from ordinal.errors import UsageError
@@ -37,8 +39,13 @@ def game(
     case: Annotated[str, typer.Argument(metavar="CASE", help="A TOML file, `estimate` or `yes-or-no`.")] = "estimate",
     port_base: PortBase = None,
     data: Annotated[Path | None, typer.Option(help="Keep the game in this directory. Default: data/CASE.")] = None,
-    host: Annotated[str, typer.Option(help="Listen on this address. The default is every network.")] = "0.0.0.0",
+    host: Annotated[
+        str | None,
+        typer.Option(help="Listen on this address. Default: every network, or 127.0.0.1 behind a local proxy."),
+    ] = None,
     new: Annotated[bool, typer.Option("--new", help="Start without players. The old directory is renamed.")] = False,
+    public_url: PublicUrl = None,
+    trusted_proxies: TrustedProxies = None,
 ) -> None:
     """Run a trading game for a class. It prints the teacher's link and the players' address.
 
@@ -48,14 +55,20 @@ def game(
     """
     from ordinal.game.case import list_shipped_cases, load_case
 
-    loaded = load_case(case)
+    loaded, proxy = load_case(case), read_proxy_options(public_url, trusted_proxies)
     data_dir = data or (Path("data", case) if case in list_shipped_cases() else default_data_dir(Path(case)))
     if data is None and case not in list_shipped_cases():
         link_data_dir(Path(case))
     directory = _prepare_directory(data_dir, loaded, new)
-    venue = load_venue(directory.config, port_base, host, plain_tcp=True)
+    venue = load_venue(directory.config, port_base, host or _choose_host(proxy), plain_tcp=True)
     name = socket.gethostname().lower()
     venue = replace(venue, refuses_demo_credentials=True, http_hosts=(name, f"{name}.local"))
+    # Not through `load_venue`, which would open a public port. A game has only one port.
+    venue = replace(venue, public_url=proxy.public_url, trusted_proxies=proxy.trusted_proxies)
+    warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
+    if not venue.public_url and (last := load_deployment(data_dir)) is not None and last.venue.public_url:
+        remedy = "to keep that address, start again with --public-url and --trusted-proxy"
+        print(f"warning: this game was last at {last.venue.public_url}; {remedy}", file=sys.stderr)
 
     def announce(is_new: bool, in_force: SafeModeStatus | None) -> None:
         make_output_private()
@@ -65,6 +78,12 @@ def game(
     hide_routine_events(True)
     set_up_server_logging(NODE)
     uvloop.run(run_venue(venue, data_dir, announce, host_module=_SERVER_MODULE))
+
+
+def _choose_host(proxy: ProxySettings) -> str:
+    """Return the default listening address. With a proxy on this machine, no other needs the unencrypted port."""
+    has_local_proxy = proxy.public_url and all(ip_network(it).is_loopback for it in proxy.trusted_proxies)
+    return "127.0.0.1" if has_local_proxy else "0.0.0.0"
 
 
 def _prepare_directory(data_dir: Path, case: "Case", is_new: bool) -> "GameDirectory":
@@ -97,15 +116,17 @@ def _list_links(venue: Venue, directory: "GameDirectory") -> list[str]:
 
     (process,) = venue.processes.values()
     port, access = process.ports["http"], directory.read_access()
-    own_origin = addresses.format_own_origin(venue.host, port)
-    first, *others = (it + addresses.PLAYER_PAGE for it in addresses.list_network_origins(venue.host, port))
+    base_url = venue.public_url or addresses.format_own_origin(venue.host, port)
+    origins = addresses.list_network_origins(venue.host, port)
+    first, *others = (it + addresses.PLAYER_PAGE for it in ([venue.public_url] if venue.public_url else origins))
     is_local = first.startswith("http://127.")
     return [
-        f"teacher:   {own_origin}{addresses.TEACHER_PAGE}#token={access.teacher_token}",
-        f"projector: {own_origin}{addresses.PROJECTOR_PAGE}#code={access.join_code}",
+        f"teacher:   {base_url}{addresses.TEACHER_PAGE}#token={access.teacher_token}",
+        f"projector: {base_url}{addresses.PROJECTOR_PAGE}#code={access.join_code}",
         f"players:   {first}" + ("  (only on this machine; no other can reach this address)" if is_local else ""),
         *(f"       or  {address}" for address in others),
         f"join code: {access.join_code}",
+        *([f"proxy to:  {origins[0]}"] if venue.public_url else []),
     ]
 
 

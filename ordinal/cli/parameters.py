@@ -35,6 +35,18 @@ Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overri
 PlainTcp = Annotated[
     bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")
 ]
+PublicUrl = Annotated[
+    str | None,
+    typer.Option("--public-url", metavar="URL", help="The address at which clients reach it through a reverse proxy."),
+]
+TrustedProxies = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--trusted-proxy",
+        metavar="ADDRESS",
+        help="Believe the X-Forwarded-For of the proxy at this address, or in this network. Repeatable.",
+    ),
+]
 AllowDemoCredentials = Annotated[
     bool,
     typer.Option(

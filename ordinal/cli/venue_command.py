@@ -9,11 +9,24 @@ import uvloop
 
 from ordinal.admin.attribution import Attribution, build_attribution
 from ordinal.cli.invocation import invoke_alone
-from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase, SafeMode
+from ordinal.cli.parameters import (
+    AllowDemoCredentials,
+    Bots,
+    Config,
+    Data,
+    Host,
+    Node,
+    PlainTcp,
+    PortBase,
+    PublicUrl,
+    SafeMode,
+    TrustedProxies,
+)
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import FIX_PORTS
 from ordinal.config.process_plan import join_address
+from ordinal.config.proxy import read_proxy_options, warn_of_untrusted_proxy
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.status_client import NODE
@@ -37,6 +50,8 @@ def run(
     bots: Bots = False,
     node: Node = None,
     safe_mode: SafeMode = False,
+    public_url: PublicUrl = None,
+    trusted_proxies: TrustedProxies = None,
 ) -> None:
     """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
 
@@ -46,12 +61,13 @@ def run(
     Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
     """
     try:
-        venue = load_venue(config, port_base, host, plain_tcp)
+        venue = load_venue(config, port_base, host, plain_tcp, proxy=read_proxy_options(public_url, trusted_proxies))
         if not allow_demo_credentials:
             check_demo_credentials(venue)
             venue = replace(venue, refuses_demo_credentials=True)
         check_node(venue, node)
         warn_of_readable_secrets(venue)
+        warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
         data_dir = prepare_data_dir(venue, data, node)
         bot_plan = plan_bots(venue, data_dir, node) if bots else None
         name = venue.name if node is None else f"node {node} of {venue.name}"
@@ -95,7 +111,13 @@ def list_endpoints(venue: Venue, node: str | None, bots: bool) -> list[str]:
         if venue.jetstream is None or node is not None:  # keeps the banner of a whole cluster short
             lines += [f"  metrics          {origin}/metrics", f"  health           {origin}/health/ready"]
         lines += [f"  console          {origin}/"]
-    lines += [f"  public API       {scheme}://{address}/api/v1/" for address in list_addresses("public")]
+    if venue.public_url:
+        lines += [f"  public API       {venue.public_url}/api/v1/"]
+        lines += [f"  proxy to         {scheme}://{address}" for address in list_addresses("public")]
+        if not any("public" in process.ports for process in venue.processes.values()):
+            lines += ["  NO PUBLIC PORT   give a monitor a public_port, or the proxy exposes the operator's port"]
+    else:
+        lines += [f"  public API       {scheme}://{address}/api/v1/" for address in list_addresses("public")]
     if bots:
         lines += [f"  bots             trading {', '.join(table.symbol for table in venue.bot_instruments)}"]
     return lines

@@ -106,7 +106,8 @@ def _find_exposed_tokens(venue: Venue) -> tuple[str | None, frozenset[str]]:
 
 def _find_http_host(venue: Venue) -> str | None:
     """Return a name beyond loopback of the HTTP ports. A reverse proxy can publish a port that listens on loopback."""
-    proxied = (f"{host} (venue.http_hosts)" for host in venue.http_hosts if not is_loopback(host))
+    keys = dict.fromkeys(venue.http_hosts, "http_hosts") | {venue.public_name: "public_url"}
+    proxied = (f"{host} (venue.{key})" for host, key in keys.items() if host and not is_loopback(host))
     return _find_exposed_host(venue) or next(proxied, None)
 
 

@@ -53,7 +53,8 @@ def add_layout(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
     base = venue.get("port_base")
     if not isinstance(base, int) or not 1 <= base <= 65535 - max(PORT_OFFSETS.values()):
         base = DEFAULT_PORT_BASE
-    has_public_port, tags = bool(venue.get("public_host")), REPLICA_TAGS[:1] if layout == "single" else REPLICA_TAGS
+    has_public_port = bool(venue.get("public_host") or venue.get("public_url"))
+    tags = REPLICA_TAGS[:1] if layout == "single" else REPLICA_TAGS
     processes: dict[str, Any] = {}
     for group, (roles, ports) in _list_groups(
         partitions, _as_table(text.get(PROJECTION)), tags, has_public_port

@@ -34,6 +34,7 @@ from ordinal.config.layouts import add_layout
 from ordinal.config.limits import check_limits, read_limits
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.ports import PORTS
+from ordinal.config.proxy import ProxySettings, read_proxy_keys
 from ordinal.config.tables import (
     CREDENTIALS_TABLES,
     BotInstrumentTable,
@@ -85,15 +86,22 @@ _PROCESS_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
 
 def load_venue(
-    file: Path, port_base: int | None = None, host: str | None = None, plain_tcp: bool = True, is_backup: bool = False
+    file: Path,
+    port_base: int | None = None,
+    host: str | None = None,
+    plain_tcp: bool = True,
+    is_backup: bool = False,
+    proxy: ProxySettings | None = None,
 ) -> Venue:
     """Load a config and its credentials file. Raise ConfigError if either is invalid.
 
     `port_base` shifts every port, and `host` overrides the listen address. `plain_tcp` allows a non-loopback address
     without TLS; callers that open ports must pass it explicitly. With `is_backup`, the credentials file is next to the
-    config, and the TLS files need not exist.
+    config, and the TLS files need not exist. The values that `proxy` has override the config's.
     """
     text = parse_toml(file)
+    if proxy is not None and isinstance(settings := text.setdefault("venue", {}), dict):
+        settings.update({key: value for key, value in proxy._asdict().items() if value})
     errors = ConfigErrors(file)
     text = add_layout(text, errors)
     venue = _read_tables(text, errors, is_backup)
@@ -241,6 +249,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
     days = {key: text["venue"][key] for key in list_keys(Calendar) if key in text.get("venue", {})}
     calendar = structs.replace(read_table(Calendar, days), schedule=schedule)
     indexers = [Process(name_indexer(node), (Role(INDEXER),), {}, "unix", node=node) for node in nodes]
+    proxy = read_proxy_keys(venue.public_url, venue.trusted_proxies, errors)
     return Venue(
         file=Path(errors.file),
         name=venue.name,
@@ -268,6 +277,8 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
         http_hosts=venue.http_hosts,
         cors_origins=venue.cors_origins,
         public_host=venue.public_host,
+        public_url=proxy.public_url,
+        trusted_proxies=proxy.trusted_proxies,
         bots=bots,
         bot_instruments=bot_instruments,
         jetstream=jetstream,

@@ -340,9 +340,11 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
 
 
 def _ledger_entry(venue: Venue, process: Process) -> LedgerServiceEntry:
-    names = (*venue.http_hosts, venue.public_host, *(node.host for node in venue.nodes.values()))
+    names = (*venue.http_hosts, venue.public_host, venue.public_name, *(node.host for node in venue.nodes.values()))
     host, port = venue.listen_host(process), process.ports["ledger"]
-    return LedgerServiceEntry(host, port, venue.tls, venue.cors_origins, tuple(filter(None, names)))
+    return LedgerServiceEntry(
+        host, port, venue.tls, venue.cors_origins, tuple(filter(None, names)), venue.trusted_proxies
+    )
 
 
 def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
@@ -355,4 +357,6 @@ def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
         cors_origins=venue.cors_origins,
         public_port=process.ports.get("public"),
         public_host=venue.public_host,
+        public_url=venue.public_url,
+        trusted_proxies=venue.trusted_proxies,
     )

@@ -57,6 +57,10 @@ class VenueTable(Table, frozen=True, kw_only=True):
         Meta(description='lower-case origins without a path, such as ["https://app.example.com"], or ["*"]'),
     ] = ()
     public_host: Annotated[str, Meta(description="the address that the public port listens on, in quotes")] = ""
+    public_url: Annotated[str, Meta(description='a URL in quotes, such as "https://venue.example.com"')] = ""
+    trusted_proxies: Annotated[
+        tuple[str, ...], Meta(description='addresses or networks in brackets, such as ["127.0.0.1", "10.0.0.0/24"]')
+    ] = ()
 
 
 class TlsTable(Table, frozen=True, kw_only=True):

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from ordinal.config.entity_checks import Entities, VenueFacts
 from ordinal.config.ports import PURPOSES
@@ -87,6 +88,8 @@ class Venue:
     http_hosts: tuple[str, ...] = ()
     cors_origins: tuple[str, ...] = ()
     public_host: str = ""
+    public_url: str = ""
+    trusted_proxies: tuple[str, ...] = ()
     message_log: bool = True
     require_credit_check: bool = False
     self_trade_prevention: str | None = None
@@ -122,6 +125,11 @@ class Venue:
             requires_credit_check=self.require_credit_check,
             self_trade_prevention=self.self_trade_prevention,
         )
+
+    @property
+    def public_name(self) -> str:
+        """The host name or address in `public_url`, or an empty string."""
+        return urlsplit(self.public_url).hostname or ""
 
     @property
     def committer_count(self) -> int:

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from aiohttp import web
-from aiohttp.typedefs import Handler
+from aiohttp.typedefs import Handler, Middleware
 
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
@@ -23,7 +23,7 @@ from ordinal.client.member import AsyncClient
 from ordinal.client.member_messages import JOIN_PATH
 from ordinal.config.checks import is_loopback
 from ordinal.config.deployment import admin_socket
-from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.process_config import MonitorEntry, ProcessConfig
 from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
@@ -35,22 +35,29 @@ from ordinal.game.floor import Floor
 from ordinal.game.observer import Observer
 from ordinal.game.presenter import GamePresenter
 from ordinal.game.routes import GUARDED_ROUTES, OPEN_ROUTES, Context
-from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
+from ordinal.gateway.http.application import TokenGuard, add_open_routes, attempt_secret, list_parameters, send_result
 from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
-from ordinal.gateway.http.listener import HttpListener, bind_tcp
+from ordinal.gateway.http.listener import PROXIES, HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.sites import parse_host
-from ordinal.gateway.http.tokens import authenticate
+from ordinal.gateway.http.sites import SITE, parse_host
+from ordinal.gateway.http.tokens import authenticate, check_account, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.supervisor import host
-from ordinal.web.application import list_static_routes, serve_file
+from ordinal.web.access import is_local
+from ordinal.web.application import CONSOLE_PAGE, list_static_routes, serve_file
 from ordinal.web.console.operator_routes import PIPELINE_ROUTE
 from ordinal.web.run_monitor import run_monitor
 
 log = logger()
 
 _STATIC = Path(__file__).with_name("static")
-_PAGES = (addresses.PLAYER_PAGE, addresses.TEACHER_PAGE, addresses.PROJECTOR_PAGE)
+_PAGES = {
+    addresses.PLAYER_PAGE: _STATIC / "play.html",
+    addresses.TEACHER_PAGE: _STATIC / "teach.html",
+    addresses.PROJECTOR_PAGE: _STATIC / "show.html",
+    "/console": CONSOLE_PAGE,
+}
+_SITE_REMEDY = "start the game with --public-url and the address that the players use"
 _TEACHERS_PATHS = ("/metrics", PIPELINE_ROUTE.path)
 _BODY_BYTES = 4_096
 _TOKEN_BYTES = 16 * 1024 * 1024
@@ -68,6 +75,7 @@ class GameServer:
     def __init__(self, config: ProcessConfig) -> None:
         assert config.monitor is not None
         self._config = config
+        self._entry = config.monitor
         self._host, self._port = config.monitor.host, config.monitor.port
         self._problem = ""
 
@@ -144,23 +152,43 @@ class GameServer:
         guard = TokenGuard(lambda token, request: locate(request)._replace(participant=token.participant), limits)
         guard.add_routes(application, GUARDED_ROUTES, identify)
         add_open_routes(application, OPEN_ROUTES, serve_open)
-        application.add_routes(web.get(page, partial(serve_file, _STATIC / f"{page[1:]}.html")) for page in _PAGES)
+        application.add_routes(web.get(page, partial(serve_file, file)) for page, file in _PAGES.items())
         application.add_routes(list_static_routes(_STATIC, "/static/game"))
-        application.middlewares.extend((_hide_counters, bar_joins))
+        application.middlewares.extend((_redirect_to_page, _create_counter_guard(self._entry, monitor), bar_joins))
+        # Every start writes the game's config again, so the usual remedies would not last.
+        application[SITE] = application[SITE]._replace(host_remedy=_SITE_REMEDY, origin_remedy=_SITE_REMEDY)
 
     def _find_origin(self, request: web.Request) -> str:
-        """Return the players' origin. One that has reached the game from the network is known to work."""
+        """Return the players' base URL. An origin that has reached the game from the network is known to work."""
+        if self._entry.public_url:
+            return self._entry.public_url
         if not is_loopback(parse_host(request.headers)):
             return f"http://{request.host}"
         return addresses.list_network_origins(self._host, self._port)[0]
 
 
+def _create_counter_guard(entry: MonitorEntry, monitor: Monitor) -> Middleware:
+    @web.middleware
+    async def hide_counters(request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Keep the venue's counters from the players. The bytes of the log could tell how many signals say YES."""
+        resource = request.match_info.route.resource
+        has_counters = resource is not None and resource.canonical in _TEACHERS_PATHS
+        if has_counters and not is_local(entry, request.headers, request.remote or ""):
+            if not (authorization := request.headers.get("Authorization", "")):
+                raise ApiError("forbidden", "a game serves this only to its teacher; send the teacher's token")
+            async with attempt_secret(request, read_secret(authorization)):
+                check_account(authenticate(monitor.tokens, authorization), None)
+        return await handler(request)
+
+    return hide_counters
+
+
 @web.middleware
-async def _hide_counters(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Keep the venue's counters from the players. The bytes of the log could tell how many signals say YES."""
-    resource = request.match_info.route.resource
-    if resource is not None and resource.canonical in _TEACHERS_PATHS and not is_loopback(request.remote or ""):
-        raise ApiError("forbidden", "a game serves this only to its own machine; use 127.0.0.1 there")
+async def _redirect_to_page(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Lead the bare address to the players' page, and forgive a final slash, which would break a page's links."""
+    page = request.path.rstrip("/") or addresses.PLAYER_PAGE
+    if page != request.path and page in _PAGES:
+        raise web.HTTPFound(request.app[PROXIES].prefix + page)
     return await handler(request)
 
 

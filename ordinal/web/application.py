@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import msgspec
 from aiohttp import web
@@ -11,6 +12,8 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from ordinal.exchange.telemetry.status import FAILED
 from ordinal.gateway.http.application import Defences, attempt_secret, create_application
 from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.http.openapi import Json
+from ordinal.gateway.http.proxies import Proxies
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.sites import Site, list_hosts
 from ordinal.gateway.http.tokens import authenticate, check_account, check_role, read_secret
@@ -21,18 +24,19 @@ from ordinal.web.client_wheel import add_client_routes
 from ordinal.web.openapi import build_document, build_public_document
 
 _STATIC = Path(__file__).with_name("console") / "static"
+CONSOLE_PAGE = _STATIC / "index.html"
 _CONTENT_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 
 
 def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route, ...] = ()) -> web.Application:
     """Build the application. Its OpenAPI document also has the routes `documented`, which the caller adds."""
-    application = _create_application(monitor, partial(build_document, documented))
+    application = _create_application(monitor, partial(build_document, documented), is_public=False)
     application.add_routes(
         [
             web.get("/metrics", partial(_serve_metrics, monitor)),
             web.get("/health/live", _serve_liveness),
             web.get("/health/ready", partial(_serve_readiness, monitor)),
-            web.get("/", partial(serve_file, _STATIC / "index.html")),
+            web.get("/", partial(serve_file, CONSOLE_PAGE)),
             *list_static_routes(_STATIC, "/static"),
         ]
     )
@@ -42,19 +46,26 @@ def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route,
 
 def build_public_application(monitor: Monitor, api: PublicApi) -> web.Application:
     """Build the application of the public port, which has only the public API, the member API and its client."""
-    application = _create_application(monitor, build_public_document)
+    application = _create_application(monitor, build_public_document, is_public=True)
     api.add_to(application)
     return application
 
 
-def _create_application(monitor: Monitor, build_openapi: Callable[[], object]) -> web.Application:
+def _create_application(monitor: Monitor, build_openapi: Callable[[], Json], is_public: bool) -> web.Application:
     entry = monitor.config.monitor
     assert entry is not None
-    hosts = list_hosts((entry.host, entry.public_host or entry.host, *entry.http_hosts), entry.tls)
+    url = urlsplit(entry.public_url)
+    hosts = list_hosts(filter(None, (entry.host, entry.public_host, url.hostname, *entry.http_hosts)), entry.tls)
+    # If a proxy replaces Host, the venue's own pages seem to be those of another origin.
+    origins = (*entry.cors_origins, f"{url.scheme}://{url.netloc}") if entry.public_url else entry.cors_origins
+    # The public URL need not lead to the operator's routes, but each port serves its own under the prefix.
+    server_url = entry.public_url if is_public else url.path
+    servers = {"servers": [{"url": server_url}]} if server_url else {}
+    proxies = Proxies(entry.trusted_proxies, entry.public_url)
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
-    defences = Defences(Site(hosts, entry.cors_origins), monitor.wrong_tokens, monitor.is_in_safe_mode)
-    application = create_application(OPENAPI_PATH, build_openapi, timeout_ms, defences)
-    add_client_routes(application, timeout_ms)
+    defences = Defences(Site(hosts, origins), monitor.wrong_tokens, monitor.is_in_safe_mode, proxies)
+    application = create_application(OPENAPI_PATH, lambda: build_openapi() | servers, timeout_ms, defences)
+    add_client_routes(application, entry.public_url, timeout_ms)
     return application
 
 

@@ -83,14 +83,15 @@ def _compress(files: dict[str, str]) -> bytes:
     return buffer.getvalue()
 
 
-def add_client_routes(application: web.Application, timeout_ms: int) -> None:
-    """Serve the wheel, and its name as a JavaScript module for the pages that show the command to install it."""
-    application.router.add_get("/client/wheel.js", _serve_name)
+def add_client_routes(application: web.Application, public_url: str, timeout_ms: int) -> None:
+    """Serve the wheel, and a JavaScript module with what the pages need to show how to install and use it."""
+    application.router.add_get("/client/wheel.js", partial(_serve_module, public_url))
     application.router.add_get(f"/client/{{name:{_PACKAGE}-[^/]+[.]whl}}", partial(_serve_wheel, timeout_ms))
 
 
-async def _serve_name(_request: web.Request) -> web.Response:
-    return web.Response(text=f'export const WHEEL = "{build_wheel().name}";\n', content_type="text/javascript")
+async def _serve_module(public_url: str, _request: web.Request) -> web.Response:
+    text = f'export const WHEEL = "{build_wheel().name}";\nexport const PUBLIC_URL = "{public_url}";\n'
+    return web.Response(text=text, content_type="text/javascript")
 
 
 async def _serve_wheel(timeout_ms: int, request: web.Request) -> web.StreamResponse:

@@ -114,7 +114,7 @@ async def _serve_http(
         return 1
     operator = OperatorService(deployment, config.path)
     members, valuer = create(monitor, source, deployment.venue, service)
-    entry, api = config.monitor, PublicApi(source, http, monitor.disconnects)
+    entry, api = config.monitor, PublicApi(source, http, monitor.disconnects, lambda: monitor.tokens)
     main, public, local = build_applications(monitor, api, operator, members, valuer, extension)
     ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
     if entry.public_port is not None:

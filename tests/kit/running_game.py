@@ -3,6 +3,7 @@
 import json
 import re
 import signal
+import ssl
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -43,7 +44,7 @@ class RunningGame:
             self.venue.stop()
             raise
         self.url = f"http://{self.venue.host}:{self.venue.http_port}"
-        self.teacher_token = re.findall(r"#token=(\S+)", self.venue.printed)[0]
+        self.teacher_link, self.teacher_token = re.findall(r"(\S+#token=(\S+))", self.venue.printed)[0]
         self.join_code = re.findall(r"^join code: (\S+)$", self.venue.printed, re.MULTILINE)[0]
 
     def __enter__(self) -> Self:
@@ -89,10 +90,10 @@ class RunningGame:
         """Run one of the teacher's commands, and return the game's state after it."""
         return self.call(f"game/{name}", {"round": round_number})["game"]
 
-    def join(self, name: str) -> Player:
-        """Join with the banner's code."""
+    def join(self, name: str, url: str | None = None, tls: ssl.SSLContext | None = None) -> Player:
+        """Join with the banner's code. The client uses `url` if that is given."""
         joined = self.call("join", {"code": self.join_code, "name": name}, token="")
-        self._clients.append(client := Client(self.url, joined["token"]))
+        self._clients.append(client := Client(url or self.url, joined["token"], tls=tls))
         return Player(joined["participant"], joined["token"], client)
 
 

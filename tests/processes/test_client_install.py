@@ -107,7 +107,7 @@ def url(venue: RunningVenue) -> str:
 @pytest.fixture(scope="module")
 def wheel_url(venue: RunningVenue, url: str) -> str:
     """The address in the console's command."""
-    (name,) = re.findall(r'"(.*)"', venue.http("/client/wheel.js")[1])
+    (name,) = re.findall(r'WHEEL = "(.*)"', venue.http("/client/wheel.js")[1])
     return f"{url}/client/{name}"
 
 

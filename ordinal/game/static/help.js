@@ -3,7 +3,7 @@
 import { memberToken } from "../api.js";
 import { closeButton, openDialog } from "../dialog.js";
 import { el } from "../dom.js";
-import { installCommand } from "../install.js";
+import { INSTALL_COMMAND, VENUE_URL } from "../install.js";
 import { actionButton, onAction } from "../widgets.js";
 import { confirmAction, copyable, playerName } from "./parts.js";
 
@@ -20,7 +20,7 @@ function writeBot(token) {
   return `from ordinal import Client
 
 TOKEN = "${token}"
-with Client("${location.origin}", TOKEN) as client:
+with Client("${VENUE_URL}", TOKEN) as client:
     print(client.list_news())
     # Each round has new symbols.
     for it in client.list_instruments():
@@ -37,7 +37,7 @@ export function openHelp({ score }, onLeave) {
     el("summary", "Trade with a bot"),
     el("p", "A bot with your token trades as you. Keep the token to yourself."),
     copyable("Your token", token),
-    copyable("Install the client", installCommand()),
+    copyable("Install the client", INSTALL_COMMAND),
     copyable("A first bot, in Python", writeBot(token)),
   );
   const buttons = el("div.buttons.apart", actionButton("leave", "Sign out"), closeButton("Close"));

@@ -1,13 +1,15 @@
 // The form for joining. A QR code's link has the code, which leaves only the name.
 
-import { ApiError, randomId, sendUntilAnswered } from "../api.js";
+import { ApiError, randomId, sendUntilAnswered, storageKey } from "../api.js";
 import { el, patch } from "../dom.js";
+import { PUBLIC_URL } from "../install.js";
 import { field, form, textInput } from "../widgets.js";
 import { LiveGame } from "./live.js";
 import { centred, readCode, sentence } from "./parts.js";
 
 // It is kept until the token arrives, so that a lost reply does not cost the player its name.
-const RETRY_KEY = "ordinal-join-key";
+const RETRY_KEY = storageKey("ordinal-join-key");
+const CHECK_NETWORK = "Check that you are on the same network as the teacher.";
 const SIGNED_OUT =
   "You are no longer in the game on this device. " +
   "It may be a new game, or the teacher has removed you or given you a new link.";
@@ -37,7 +39,7 @@ export function showJoining(root, wasRefused, onJoined, signal) {
     if (game) patch(title, game.title);
     if (game && game.is_joining_open !== wasOpen) patch(problem); // it may say that joining is closed
     wasOpen = game?.is_joining_open;
-    if (error) patch(state, "The game does not respond. Check that you are on the same network as the teacher.");
+    if (error) patch(state, `The game does not respond. ${PUBLIC_URL ? "Ask the teacher." : CHECK_NETWORK}`);
     else patch(state, game?.is_joining_open === false && "Joining is closed. Ask the teacher to open it.");
   }
 

@@ -1,11 +1,11 @@
 // The players' page: the form for joining, or the screen of the player whose token this browser has kept.
 
-import { memberToken } from "../api.js";
+import { memberToken, storageKey } from "../api.js";
 import { showJoining } from "./join.js";
 import { confirmAction, takeSecret } from "./parts.js";
 import { PlayerScreen } from "./player.js";
 
-const TOKEN_KEY = "ordinal-player-token"; // in localStorage, so that it survives a closed tab
+const TOKEN_KEY = storageKey("ordinal-player-token"); // in localStorage, so that it survives a closed tab
 const main = document.querySelector("main");
 let view = new AbortController();
 

@@ -6,7 +6,7 @@ import ssl
 import time
 from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 
 import pytest
@@ -18,7 +18,8 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.connections import HttpConnection, MeteredWebSocket, get_share
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
-from ordinal.gateway.http.listener import HttpListener, bind_tcp
+from ordinal.gateway.http.listener import PROXIES, HttpListener, bind_tcp
+from ordinal.gateway.http.proxies import NO_PROXIES, Proxies
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.transport.turns import Share, get_turns
 from tests.kit.load.http_flood import create_client_context, request
@@ -102,13 +103,16 @@ class Server:
 
 
 @asynccontextmanager
-async def serve(has_tls: bool = False, limits: ListenerLimits = LIMITS) -> AsyncIterator[Server]:
+async def serve(
+    has_tls: bool = False, limits: ListenerLimits = LIMITS, proxies: Proxies = NO_PROXIES
+) -> AsyncIterator[Server]:
     context = None
     if has_tls:
         trustme.CA().issue_cert(HOST).configure_cert(context := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
     async with asyncio.timeout(DEADLINE_S), AsyncExitStack() as stack:
         listening, application = bind_tcp(HOST, 0, LIMITS), web.Application()
         server = Server(stack, create_client_context() if has_tls else None, listening.getsockname()[1])
+        application[PROXIES] = proxies
         application.router.add_route("*", "/{path:.*}", server.handle)
         listener = HttpListener(listening, application, limits, context, server.disconnects, lambda: TOKENS)
         stack.push_async_callback(listener.close)
@@ -246,3 +250,27 @@ async def test_port_stays_open_after_an_exception_in_one_connection(monkeypatch:
         reader, _ = await server.connect()
         assert await reader.read() == b""
         assert await server.probe() == 0
+
+
+PROXY = Proxies([HOST])
+EVE, ADA = (f"X-Forwarded-For: {address}\r\n" for address in ("192.0.2.66", "192.0.2.1"))
+
+
+@pytest.mark.parametrize("connections", [25, 200], ids=["parsed", "peeked"])
+async def test_clients_of_a_proxy_take_turns(connections: int) -> None:
+    async with serve(proxies=PROXY) as server:
+        server.pile_up(connections, request("/costly", EVE))
+        assert await server.probe(headers=ADA) < connections * 0.6
+
+
+async def test_a_proxys_connections_are_evicted_by_client() -> None:
+    async with serve(limits=LIMITS._replace(connections=8), proxies=PROXY) as server:
+        readers = []
+        for client in (ADA, *[EVE] * 8):
+            reader, writer = await server.connect()
+            writer.write(request("/socket", client + UPGRADE))
+            await reader.readuntil(b"\r\n\r\n")
+            readers.append(reader)
+        with suppress(ConnectionError):
+            await readers[1].read()
+        assert (readers[0].at_eof(), server.disconnects.counts["evicted"]) == (False, 1)

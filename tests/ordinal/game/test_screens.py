@@ -5,15 +5,20 @@ import csv
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
 
+import aiohttp
 import pytest
 from playwright.async_api import Browser, Page, Route, async_playwright, expect
 
 from ordinal import Client
+from ordinal.exchange.operating_system import raise_descriptor_limit
 from tests.kit.browser import FLAGS, expect_rows, find_chromium, press, watch_page
+from tests.kit.macos import needs_linux
+from tests.kit.reverse_proxy import PUBLIC_NAME, ReverseProxy
 from tests.kit.running_game import RunningGame
 from tests.kit.waiting import DEADLINE_S
 
@@ -21,6 +26,7 @@ pytestmark = pytest.mark.long
 
 NETWORK_HOST = "192.0.2.7"
 """The players' browser maps this to loopback, and so gets no secure context, as on a classroom's network."""
+EVE = "127.0.0.66"
 PHONE = {"width": 360, "height": 540}
 """A small phone, less its browser's bars."""
 ARABIC, MARKUP = "ليلى عبد الرحمن", "<img src=x>"
@@ -65,18 +71,19 @@ _SET_HIDDEN = """(hidden) => {
 
 @dataclass
 class Classroom:
-    """A game and a browser, in which each device has its own storage."""
+    """A game and a browser, in which each device has its own storage. With a proxy, every device goes through it."""
 
     game: RunningGame
+    proxy: ReverseProxy | None
     browser: Browser
     problems: list[str] = field(default_factory=list)
 
     @property
     def origin(self) -> str:
-        return f"http://{NETWORK_HOST}:{self.game.venue.http_port}"
+        return self.proxy.url if self.proxy else f"http://{NETWORK_HOST}:{self.game.venue.http_port}"
 
     async def open_device(self, url: str, **options: object) -> Page:
-        context = await self.browser.new_context(**options)
+        context = await self.browser.new_context(ignore_https_errors=True, **options)
         context.on("page", lambda page: watch_page(page, self.problems, []))
         page = await context.new_page()
         await page.goto(url)
@@ -86,7 +93,7 @@ class Classroom:
         return await self.open_device(self.origin + path, viewport=PHONE, is_mobile=True, has_touch=True)
 
     async def open_teacher(self) -> Page:
-        return await self.open_device(f"{self.game.url}/teach#token={self.game.teacher_token}")
+        return await self.open_device(self.game.teacher_link)
 
     async def join(self, name: str) -> Page:
         phone = await self.open_phone(f"/play#code={self.game.join_code}")
@@ -96,19 +103,29 @@ class Classroom:
 
 
 @pytest.fixture
-def game(tmp_path: Path) -> Iterator[RunningGame]:
+def proxy(request: pytest.FixtureRequest, tmp_path: Path) -> ReverseProxy | None:
+    return ReverseProxy(request.param, tmp_path) if hasattr(request, "param") else None
+
+
+@pytest.fixture
+def game(tmp_path: Path, proxy: ReverseProxy | None) -> Iterator[RunningGame]:
     find_chromium()
     (case := tmp_path / "case.toml").write_text(CASE)
-    with RunningGame(tmp_path / "data", case) as running:
+    with (
+        RunningGame(tmp_path / "data", case, *(proxy.options if proxy else ())) as running,
+        proxy.serve(running.venue.http_port) if proxy else nullcontext(),
+    ):
         yield running
 
 
 @pytest.fixture
-async def room(game: RunningGame) -> AsyncIterator[Classroom]:
+async def room(game: RunningGame, proxy: ReverseProxy | None) -> AsyncIterator[Classroom]:
     """A classroom that fails the test on a script error or a CSP violation."""
-    flags = [*FLAGS, f"--host-resolver-rules=MAP {NETWORK_HOST} {game.venue.host}"]
+    flags = [*FLAGS, f"--host-resolver-rules=MAP {NETWORK_HOST} {game.venue.host},MAP {PUBLIC_NAME} {game.venue.host}"]
     async with async_playwright() as playwright:
-        classroom = Classroom(game, await playwright.chromium.launch(executable_path=find_chromium(), args=flags))
+        classroom = Classroom(
+            game, proxy, await playwright.chromium.launch(executable_path=find_chromium(), args=flags)
+        )
         yield classroom
         await classroom.browser.close()
     assert classroom.problems == []
@@ -228,15 +245,17 @@ async def bust_flagged_trade(teacher: Page) -> None:
     await expect(teacher.locator(".standings tbody tr", has_text=ARABIC).locator("b")).to_have_text("+38.00")
 
 
+@pytest.mark.parametrize("proxy", ["nginx"], indirect=True)
 async def test_two_rounds_with_a_kill_give_results_that_equal_the_fills(room: Classroom) -> None:
     game, teacher = room.game, await room.open_teacher()
     async with teacher.context.expect_page() as opened:
         await teacher.locator(".commands").get_by_role("link", name="Open the projector's screen").click()
     projector = await opened.value
     await expect(projector.locator(".invitation .join-code")).to_have_text(game.join_code)
-    assert (teacher.url, await projector.evaluate("sessionStorage.length")) == (f"{game.url}/teach", 0)
-    ada, layla, bot = await room.join("Ada"), await room.join(ARABIC), game.join("Bot").client
-    assert await ada.evaluate("isSecureContext") is False
+    assert (teacher.url, await projector.evaluate("sessionStorage.length")) == (f"{room.origin}/teach", 0)
+    await expect(projector.locator(".invitation .address")).to_have_text(f"{room.origin}/play")
+    ada, layla = await room.join("Ada"), await room.join(ARABIC)
+    bot = game.join("Bot", room.origin.replace(PUBLIC_NAME, game.venue.host), room.proxy.tls).client
     await expect(projector.locator(".arrivals h2")).to_have_text("3 players")
     await play_first_round(teacher, projector, ada, layla, bot)
 
@@ -246,9 +265,9 @@ async def test_two_rounds_with_a_kill_give_results_that_equal_the_fills(room: Cl
     await expect(ada.locator(".take.buy")).to_have_text("Buy 1 at \N{EN DASH} Reconnecting…")
     await expect(ada.locator(".take.buy")).to_be_disabled()
     await layla.close()
-    await asyncio.to_thread(game.restart)
+    await asyncio.to_thread(game.restart, *room.proxy.options)
     layla = await layla.context.new_page()
-    await layla.goto(f"{room.origin}/play")
+    await layla.goto(room.origin)
     await expect(layla.locator(".news-item").first).to_contain_text("You have counted 73.5")
     await take(ada, "buy", "Buy 1 at 60.0 Ask · 4 offered", "Bought 1 \N{MULTIPLICATION SIGN} Beans at 60.0")
     await press(teacher, "End round", "End round")
@@ -299,19 +318,60 @@ async def join_by_typing(room: Classroom) -> Page:
     return phone
 
 
-async def test_teacher_keeps_one_of_the_players_at_an_address(room: Classroom) -> None:
-    for name in ("Eve", "Eve 2", "Eve 3"):
-        await asyncio.to_thread(room.game.join, name)
+async def send_forged(room: Classroom, forged: str, path: str, body: object = None, token: str = "") -> int:
+    """Send a request through the proxy from Eve's address, which claims another, and return its status."""
+    headers = {"Host": f"{PUBLIC_NAME}:{room.proxy.port}", "X-Forwarded-For": forged, "X-Real-IP": forged}
+    headers |= {"Authorization": f"Bearer {token}"} if token else {}
+    url, method = room.origin.replace(PUBLIC_NAME, room.game.venue.host) + path, "POST" if body else "GET"
+    async with (
+        aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=room.proxy.tls, local_addr=(EVE, 0))) as session,
+        session.request(method, url, json=body, headers=headers, server_hostname=PUBLIC_NAME) as response,
+    ):
+        return response.status
+
+
+@needs_linux
+@pytest.mark.parametrize("proxy", ["nginx", "caddy"], indirect=True)
+async def test_forged_addresses_and_a_flood_gain_nothing_behind_a_proxy(room: Classroom) -> None:
+    async def join_as_eve(number: int) -> int:
+        body = {"code": room.game.join_code, "name": f"Eve {number}"}
+        return await send_forged(room, f"203.0.113.{number}", "/api/v1/join", body)
+
+    assert [await join_as_eve(number) for number in (1, 2, 3)] == [200] * 3
+    ada = await room.join("Ada")
     teacher = await room.open_teacher()
     await expect(teacher.locator(".sharing")).to_contain_text("3 players use one address")
     await press(teacher, "Keep only one")
-    await expect(teacher.locator("dialog")).to_contain_text("Eve joined first, and stays. This removes Eve 2 and Eve 3")
+    await expect(teacher.locator("dialog")).to_contain_text("Eve 1 joined first, and stays. This removes Eve 2 and")
     await press(teacher, "Remove")
-    await expect_rows(teacher, ".players td.names", "Eve")
+    await expect_rows(teacher, ".players td.names", "Ada", "Eve 1")
+    assert await join_as_eve(4) == 403
+
+    tokens = ("", await ada.evaluate("localStorage['ordinal-player-token:/class/']"), room.game.teacher_token)
+    for path in ("/metrics", "/api/v1/pipeline"):
+        assert [await send_forged(room, "127.0.0.1", path, token=token) for token in tokens] == [403, 403, 200]
+    await ada.goto(f"{room.origin}/play/")
+    await expect(ada.locator(".who b")).to_have_text("Ada")
+    assert f'Client("{room.origin}", TOKEN)' in await copy_from_help(ada, "A first bot, in Python")
+    assert (await copy_from_help(ada, "Install the client")).startswith(f"pip install {room.origin}/client/")
+
+    raise_descriptor_limit()
+    await teacher.close()
+    await ada.goto("about:blank")
+    await asyncio.to_thread(room.game.command, "start", 1)
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as flood:  # at Ada's own address
+        sockets = []
+        with suppress(aiohttp.WSServerHandshakeError):
+            while True:
+                sockets.append(await flood.ws_connect(f"{room.game.url}/api/v1/stream"))
+        assert len(sockets) == 768
+        await ada.goto(room.origin)
+        await expect(ada.locator(".take.buy")).to_contain_text("No sellers")
 
 
 async def test_player_is_told_of_rejects_and_of_what_the_teacher_does(room: Classroom) -> None:
     teacher, phone = await room.open_teacher(), await join_by_typing(room)
+    assert await phone.evaluate("isSecureContext") is False
     await expect_rows(teacher, ".players td.names", MARKUP)
     await press(teacher, "Start round 1")
     await enter_limit(phone, "buy", "", "Enter your price first.")

@@ -47,7 +47,12 @@ async def test_invalid_status_fails_health_with_a_reason(tmp_path: Path, documen
     monitor = Monitor(monitor_config(), StatusClient(tmp_path), dict)
     async with await listen_unix(Reply, tmp_path / "sequencer.sock"):
         await monitor.poll_once()
-    api = PublicApi(MarketDataSource(monitor.config, dict, lambda: monitor.entities), HttpLimits(), monitor.disconnects)
+    api = PublicApi(
+        MarketDataSource(monitor.config, dict, lambda: monitor.entities),
+        HttpLimits(),
+        monitor.disconnects,
+        lambda: monitor.tokens,
+    )
     async with TestClient(TestServer(build_application(monitor, api))) as client:
         ready, metrics, console = [await client.get(path) for path in ("/health/ready", "/metrics", "/")]
         assert (ready.status, metrics.status, console.status) == (503, 200, 200)

@@ -36,7 +36,7 @@ def build(directory: Path, monitor: Monitor | None = None) -> tuple[web.Applicat
     monitor = monitor or create_monitor(directory)
     source = MarketDataSource(monitor.config, dict, lambda: monitor.entities)
     api, operator = (
-        PublicApi(source, HttpLimits(), monitor.disconnects),
+        PublicApi(source, HttpLimits(), monitor.disconnects, lambda: monitor.tokens),
         OperatorService(Deployment(demo_venue(), directory)),
     )
     return build_applications(monitor, api, operator, Members(monitor, demo_venue(), dict), Valuer(monitor, source))

@@ -37,10 +37,12 @@ def test_the_local_console_of_the_demo_is_a_viewer() -> None:
         (LOOPBACK, {"Host": "10.0.0.1"}, "127.0.0.1"),
         (LOOPBACK, {"X-Forwarded-For": "10.0.0.7"}, "127.0.0.1"),
         (replace(LOOPBACK, http_hosts=("venue.example.com",)), {}, "127.0.0.1"),
+        (replace(LOOPBACK, public_url="https://localhost"), {}, "127.0.0.1"),
+        (replace(LOOPBACK, trusted_proxies=("127.0.0.1/32",)), {}, "127.0.0.1"),
         (LOOPBACK, {"Host": "evil.test"}, "127.0.0.1"),
         (replace(LOOPBACK, cors_origins=("*",)), {"Origin": "https://app.test"}, "127.0.0.1"),
     ],
-    ids=["listening address", "peer", "host", "proxy header", "published name", "foreign name", "listed origin"],
+    ids=["address", "peer", "host", "proxy header", "name", "URL", "trusted proxy", "foreign name", "listed origin"],
 )
 def test_operator_paths_need_a_token_off_loopback(entry: MonitorEntry, headers: dict[str, str], peer: str) -> None:
     given = ({}, *({"Authorization": f"Bearer {secret}"} for secret in "XV"))

@@ -36,7 +36,14 @@ export class ApiError extends Error {
   }
 }
 
-function storedToken(key) {
+/** Return a key for the browser's storage, which venues under different paths of one host would otherwise share. */
+export function storageKey(name) {
+  const { pathname } = new URL(".", document.baseURI);
+  return pathname === "/" ? name : `${name}:${pathname}`;
+}
+
+function storedToken(name) {
+  const key = storageKey(name);
   return {
     get: () => sessionStorage.getItem(key),
     set: (value) => sessionStorage.setItem(key, value),
@@ -55,9 +62,18 @@ export function randomId() {
 /** Return the header with the token for a path. A public read needs none, but is then not metered by address. */
 function authorize(path, method = "GET") {
   const hasUse = MEMBER_PATH.test(path) || method === "GET";
-  const isOperators = OPERATOR_PATH.test(path) || TEACHER_PATH.test(path);
+  const prefersOperator = path.startsWith("pipeline") && operatorToken.get(); // a game hides it from its players
+  const isOperators = OPERATOR_PATH.test(path) || TEACHER_PATH.test(path) || prefersOperator;
   const token = isOperators ? operatorToken.get() : hasUse && memberToken.get();
   return token ? { Authorization: `Bearer ${token}` } : {};
+}
+
+/** Return the subprotocols that carry a token in the feed's handshake, so that a full venue keeps a place for it. */
+export function listSubprotocols() {
+  const token = memberToken.get() ?? operatorToken.get();
+  if (!token) return [];
+  const base64 = btoa(String.fromCharCode(...new TextEncoder().encode(token)));
+  return ["ordinal", `bearer.${base64.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "")}`];
 }
 
 let reads = 0;

@@ -1,5 +1,7 @@
 // One instrument's market data, kept current over the WebSocket (docs/bots/http-api.md).
 
+import { listSubprotocols } from "./api.js";
+
 const KEPT_TRADES = 50;
 const CONTRACT_KEYS = ["closes_at", "open_interest", "announced_price", "settles_at", "settlement_price"];
 const SILENCE_MS = 5000; // the server sends a heartbeat every second
@@ -17,7 +19,7 @@ export function subscribe(symbol, depth, onChange, signal) {
 
   function connect() {
     const url = new URL("api/v1/stream", document.baseURI);
-    socket = new WebSocket(url.href.replace(/^http/, "ws"));
+    socket = new WebSocket(url.href.replace(/^http/, "ws"), listSubprotocols());
     sequence = 0;
     socket.onopen = () => socket.send(JSON.stringify({ type: "subscribe", symbol, depth }));
     socket.onmessage = ({ data }) => receive(JSON.parse(data));

@@ -1,13 +1,8 @@
-// The command that installs this venue's Python client (docs/bots/python.md).
+// The venue's address for programs, and the command that installs its Python client (docs/bots/python.md).
 
-import { WHEEL } from "../client/wheel.js";
+import { PUBLIC_URL, WHEEL } from "../client/wheel.js";
 
-/** Return the address of the client's wheel. Pass the `origin` of the venue if the reader's differs from the page's. */
-export function wheelUrl(origin = new URL("..", import.meta.url)) {
-  return new URL(`client/${WHEEL}`, origin).href;
-}
-
-/** Return the pip command. `origin` is as for `wheelUrl`. */
-export function installCommand(origin) {
-  return `pip install ${wheelUrl(origin)}`;
-}
+export { PUBLIC_URL };
+export const VENUE_URL = PUBLIC_URL || new URL("..", import.meta.url).href.replace(/\/$/, "");
+export const WHEEL_URL = `${VENUE_URL}/client/${WHEEL}`;
+export const INSTALL_COMMAND = `pip install ${WHEEL_URL}`;

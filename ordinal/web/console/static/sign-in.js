@@ -3,7 +3,7 @@
 import { get, memberToken, operatorToken } from "./api.js";
 import { closeButton, openDialog } from "./dialog.js";
 import { el, patch } from "./dom.js";
-import { installCommand, wheelUrl } from "./install.js";
+import { INSTALL_COMMAND, WHEEL_URL } from "./install.js";
 import { actionButton, field, form, onAction } from "./widgets.js";
 
 const neverAborted = new AbortController().signal;
@@ -49,8 +49,8 @@ export function openSignIn() {
     tokenForm(operatorToken, "Operator token"),
     el(
       "div.install",
-      el("p.hint", "To trade from Python, install ", el("a", { href: wheelUrl() }, "the client"), ":"),
-      el("code", installCommand()),
+      el("p.hint", "To trade from Python, install ", el("a", { href: WHEEL_URL }, "the client"), ":"),
+      el("code", INSTALL_COMMAND),
     ),
     el("div.buttons.last", el("p.hint", "Tokens are kept until you close this tab."), closeButton("Close")),
   );

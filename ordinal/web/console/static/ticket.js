@@ -1,7 +1,7 @@
 // The order ticket. A submission has one client_order_id, which every retry repeats.
 // Every order has a limit, and that is never worse than a price that the user has had time to read (decision 166).
 
-import { ApiError, memberToken, randomId, sendUntilAnswered, sleep } from "./api.js";
+import { ApiError, memberToken, randomId, sendUntilAnswered, sleep, storageKey } from "./api.js";
 import { describeNeed } from "./contract.js";
 import { el, patch } from "./dom.js";
 import { decimalsOf, formatLike, grouped, toLabel } from "./format.js";
@@ -22,7 +22,7 @@ const CANCEL_REASONS = {
   CONTRACT_CLOSED: "Trading in the contract has ended",
 };
 const DEFAULT_LOTS = 10;
-const UNANSWERED_KEY = "ordinal-unanswered-order"; // in sessionStorage, so that it survives a reload
+const UNANSWERED_KEY = storageKey("ordinal-unanswered-order"); // in sessionStorage, so that it survives a reload
 
 /** An input for a price or a quantity. An initial `value` from the venue has the decimals of the tick or lot size. */
 export function decimalInput(name, value) {
