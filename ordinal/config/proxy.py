@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 from ordinal.errors import ConfigErrors, UsageError
 from ordinal.exchange.records.tables import format_value
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _HOST_NAME = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")
@@ -32,7 +33,7 @@ def read_proxy_options(public_url: str | None, trusted_proxies: Sequence[str] | 
         try:
             return normalize(text)
         except ValueError as error:
-            raise UsageError(f"{option} {format_value(text)}: {error}") from None
+            raise UsageError(f"{option} {format_value(text)}: {reason_of(error)}") from None
 
     url = "" if public_url is None else read("--public-url", _normalize_url, public_url)
     return ProxySettings(url, tuple(read("--trusted-proxy", _normalize_network, it) for it in trusted_proxies or ()))
@@ -45,7 +46,7 @@ def read_proxy_keys(public_url: str, trusted_proxies: Sequence[str], errors: Con
         try:
             return normalize(text)
         except ValueError as error:
-            errors.add(f"venue.{key}", f"{format_value(text)}: {error}")
+            errors.add(f"venue.{key}", f"{format_value(text)}: {reason_of(error)}")
             return ""
 
     url = public_url and read("public_url", _normalize_url, public_url)

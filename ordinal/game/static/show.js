@@ -81,7 +81,8 @@ function showMarkets({ contracts }, news) {
 
 function joinSteps({ is_joining_open }) {
   if (!readCode()) return el("p.muted", "To show the join code, open this screen from the teacher's.");
-  const address = invitation?.address.replace(/^http:\/\//, "");
+  const segments = invitation?.address.replace(/^http:\/\//, "").split(/\b(?=\/)/);
+  const address = segments?.flatMap((segment) => [segment, el("wbr")]); // a long one wraps before a slash
   return [
     is_joining_open && invitation && qrCode(invitation.qr),
     el(
