@@ -256,11 +256,19 @@ PROXY = Proxies([HOST])
 EVE, ADA = (f"X-Forwarded-For: {address}\r\n" for address in ("192.0.2.66", "192.0.2.1"))
 
 
-@pytest.mark.parametrize("connections", [25, 200], ids=["parsed", "peeked"])
-async def test_clients_of_a_proxy_take_turns(connections: int) -> None:
+async def test_client_of_a_proxy_overtakes_a_flood_of_new_connections() -> None:
     async with serve(proxies=PROXY) as server:
-        server.pile_up(connections, request("/costly", EVE))
-        assert await server.probe(headers=ADA) < connections * 0.6
+        server.pile_up(300, request("/costly", EVE))
+        assert await server.probe(headers=ADA) < 25
+
+
+async def test_client_of_a_proxy_gets_no_more_time_for_more_connections() -> None:
+    async with serve(proxies=PROXY) as server:
+        server.pile_up(27, request("/costly", EVE) * 100)
+        server.pile_up(3, request("/costly", ADA) * 100)
+        while await server.probe() < 150:
+            pass
+        assert server.done["192.0.2.1"] > 40
 
 
 async def test_a_proxys_connections_are_evicted_by_client() -> None:
