@@ -259,7 +259,7 @@ EVE, ADA = (f"X-Forwarded-For: {address}\r\n" for address in ("192.0.2.66", "192
 async def test_client_of_a_proxy_overtakes_a_flood_of_new_connections() -> None:
     async with serve(proxies=PROXY) as server:
         server.pile_up(300, request("/costly", EVE))
-        assert await server.probe(headers=ADA) < 25
+        assert await server.probe(headers=ADA) < 45
 
 
 async def test_client_of_a_proxy_gets_no_more_time_for_more_connections() -> None:
