@@ -83,6 +83,8 @@ class OwnedSession:
         """Set this to journal each acknowledgement of reports at once, and not with the next state record."""
         self.event_counters: tuple[Counter[ClientEvent], ...] = ()
         """Each of these counts the client's events."""
+        self.find_received: Callable[[], int] | None = None
+        """Returns the MsgSeqNum up to which a client that has left counts as having all messages. A sandbox sets it."""
         self.on_published = store.on_published
         """See MessageStore. It is bound here, to save a call on the order path."""
         self._limits = limits
@@ -140,9 +142,13 @@ class OwnedSession:
         fix.reject_logon(reason, instant())
         store.record_sent()
         if has_unacked_reports and requires_logout:
-            store.writer.stage([self.journal.requeue_unacked()])
+            self.requeue_unacked()
         await store.writer.wait_settled()
         self.connection.write(fix.data_to_send())
+
+    def requeue_unacked(self) -> None:
+        """Send the unacknowledged messages again after the next Logon, with new sequence numbers."""
+        self.store.writer.stage([self.journal.requeue_unacked()])
 
     def start(self, logon_seq_num: int, logon_events: list[Event], now: Instant) -> None:
         """Take over the connection, once the reply to its Logon is durable."""
@@ -161,6 +167,9 @@ class OwnedSession:
         self.active, self._replay = False, None
         writer = self.store.writer
         writer.on_appended = writer.on_lost = writer.on_wanted = None
+        if self.find_received is not None:
+            self.journal.acknowledge(self.find_received())
+            self.find_received = None
         self.fix.disconnected()
         self.handler.on_logout(self.end or ConnectionEnd.LOST)
 

@@ -32,6 +32,8 @@ from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.sites import check_fetch_site
 from ordinal.gateway.message_log.files import UNIDENTIFIED
+from ordinal.sandbox.proxy.first_use import Identity
+from ordinal.sandbox.proxy.numbers import Forecast
 from ordinal.sandbox.proxy.proxy import Handover, Proxy
 from ordinal.sandbox.proxy.tls import TlsPorts
 from ordinal.sandbox.routes import ROUTES, Context
@@ -63,6 +65,7 @@ class Sandbox:
         self._host = host
         self._port_base = port_base
         self._first_rules = rules.text
+        self._forecasts: dict[Identity, Forecast] = {}
         self._sockets: dict[str, socket.socket] = {}
         self._is_open = asyncio.Event()
         self._changing = asyncio.Lock()
@@ -132,7 +135,7 @@ class Sandbox:
         self, entities: Entities, rules: Rules, handover: Handover | None = None, earlier: Proxy | None = None
     ) -> None:
         venue = self._venue = SandboxVenue(declare_entities(self._config, entities), rules, ROUTES, self._serve_http)
-        await venue.open(self._dialect)
+        await venue.open(self._dialect, self._forecasts)
         if handover is not None:
             await venue.proxy.resume(handover)
         if earlier is not None:
@@ -163,6 +166,7 @@ class Sandbox:
         async with self._change_venue():
             self._venue.members.fail_unanswered()
             handover = await self._venue.detach_clients() if keeps_sessions else None
+            self._venue.proxy.remember_numbers()
             await self._venue.close()
             shutil.rmtree(default_data_dir(self._config.file))
             self._config = write_config(self._directory, is_exposed=not is_loopback(self._host))

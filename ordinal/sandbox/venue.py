@@ -40,7 +40,8 @@ from ordinal.sandbox.combined_port import CombinedApplication
 from ordinal.sandbox.members.api import SandboxMembers
 from ordinal.sandbox.members.balances import SandboxValuer
 from ordinal.sandbox.orders.driver import RuleDriver
-from ordinal.sandbox.proxy.first_use import PASSWORD_HASH, FirstUse
+from ordinal.sandbox.proxy.first_use import PASSWORD_HASH, FirstUse, Identity
+from ordinal.sandbox.proxy.numbers import Forecast
 from ordinal.sandbox.proxy.proxy import LOGON_TIMEOUT_S, Handover, Proxy
 from ordinal.sandbox.rules.rules import Rules
 from ordinal.sandbox.run_ids import RunIds, create_suffix
@@ -136,8 +137,11 @@ class SandboxVenue:
         # The proxy and the driver would not find a restarted service.
         self._host = Host(self._config, bodies, held=self._config.services, restarts_services=False)
 
-    async def open(self, dialect: str) -> None:
-        """Start the services in order. A session that is created on first use gets `dialect`. Raises CommandError."""
+    async def open(self, dialect: str, forecasts: dict[Identity, Forecast]) -> None:
+        """Start the services in order. Raises CommandError.
+
+        A session that is created on first use gets `dialect`. For `forecasts`, see NextLogons.
+        """
         write_deployment(self._venue, self._data_dir)
         write_process_config(self._config)
         running = spawn(self._run_host(), self._fail)
@@ -155,7 +159,7 @@ class SandboxVenue:
         with waiting_for("current market data"):
             await self._wait_until(lambda: not self._gateway.market_data.market.stale)
         first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
-        self.proxy = Proxy(self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)))
+        self.proxy = Proxy(self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)), forecasts)
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
         self.driver = self.proxy.driver = RuleDriver(client, self._rules, self.proxy, first_use.instruments)
         # aiohttp caches the application after a reset. Its routes must not keep the old orders in memory.

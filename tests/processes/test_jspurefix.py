@@ -13,6 +13,9 @@ from typing import Any
 
 import pytest
 
+from ordinal.client.sandbox import call_sandbox
+from ordinal.testing import TemporaryVenue
+from ordinal.testing.messages import ReceivedMessage
 from tests.kit.configs import write_demo
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import DEADLINE_S
@@ -105,11 +108,42 @@ async def rebuild_book(subscriber: NodeMember, snapshot: Json, last_price: float
     return {"bids": bids[::-1], "asks": asks}, traded
 
 
-@pytest.mark.long
-async def test_jspurefix_trades_and_rebuilds_the_book(tmp_path: Path) -> None:
+def require_jspurefix() -> None:
     if shutil.which("node") is None or not (INSTALLED / ".installed").exists():
         report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
         report("jspurefix is not installed (install npm; `make test-long` then installs it)")
+
+
+@pytest.mark.long
+async def test_jspurefix_keeps_its_store_across_resets_and_sandboxes(tmp_path: Path) -> None:
+    require_jspurefix()
+
+    async def trade(venue: TemporaryVenue) -> None:
+        async with log_on(tmp_path, venue.order_entry_port, "OMS") as trader:
+            await trader.request("D", "SAME", "1", 10, OrdType="2", Price=2.5)
+
+    def list_replies(venue: TemporaryVenue) -> list[str]:
+        entries = call_sandbox(venue.url, "GET", "/messages", search="Logon")["messages"]
+        return [ReceivedMessage(it)[34] for it in entries if it["kind"] == "out"]
+
+    with TemporaryVenue() as venue:
+        await trade(venue)
+        venue.reset()
+        await trade(venue)
+        assert (list_replies(venue), venue.list_received("2")) == (["4"], [])
+        venue.set_sequence_numbers("OMS", next_out=500)
+        await trade(venue)
+    with TemporaryVenue() as venue:
+        with pytest.raises(AssertionError):  # this engine disconnects without a Logout
+            await trade(venue)
+        await trade(venue)
+        low, high = map(int, list_replies(venue))
+        assert (low < 500, high - low) == (True, 1_000)
+
+
+@pytest.mark.long
+async def test_jspurefix_trades_and_rebuilds_the_book(tmp_path: Path) -> None:
+    require_jspurefix()
     config = write_demo(
         tmp_path, append="\n[limits]\nstall_timeout_ms = 120_000\nmarket_data_stale_ms = 120_000\n", market_data=True
     )

@@ -3,7 +3,7 @@
 import asyncio
 import re
 import socket
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 
 from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
@@ -27,8 +27,8 @@ class TokenRelay(Relay):
         self.has_begun = True  # a reset must not pass the connection on
         self._monitor = monitor
 
-    async def _identify(self, data: bytes) -> bool:
-        logon = parse_frame(data)
+    async def _identify(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> bool:
+        logon = parse_frame(first[0])
         assert logon is not None
         self.client, self.session = ClientSession(logon), logon.find(Tag.SENDER_COMP_ID).decode()
         return True

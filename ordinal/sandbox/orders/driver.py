@@ -49,7 +49,14 @@ from ordinal.sandbox.orders.orders import ClientOrder, ClientOrders, Order, as_k
 from ordinal.sandbox.orders.script import Script, check_fill_quantity
 from ordinal.sandbox.rules.requests import Request, build_free_request
 from ordinal.sandbox.rules.rules import ACCEPT, FAULT_ACTIONS, Rules, Step
-from ordinal.sandbox.rules.steps import FIX_ONLY, NotLoggedOnError, OrderEndedError, StepError, explain_fix_only
+from ordinal.sandbox.rules.steps import (
+    FIX_ONLY,
+    NotLoggedOnError,
+    OrderEndedError,
+    StepError,
+    explain_fix_only,
+    list_changes,
+)
 from ordinal.sandbox.wire import Frame, index_fields
 
 MAX_WAITING_SCRIPTS = 10_000
@@ -362,6 +369,16 @@ class RuleDriver:
             return False
         self._enqueue(sender.session, request)
         return True
+
+    def run_steps(self, sender: Address, logon: Frame, steps: tuple[Step, ...]) -> None:
+        """Run the steps that follow the reply to a Logon."""
+        request = build_free_request(sender, logon)
+        request.steps = steps
+        self._enqueue(sender.session, request)
+
+    def list_tags(self, sender: Address, logon: Frame, step: Step) -> list[list[Field]]:
+        """Return the `tags` of a step as a patch for the reply to a Logon. Raises StepError."""
+        return list_changes(self._open_script(build_free_request(sender, logon), None).resolve(step, None))
 
     async def _end(self, order: Order, step: Step) -> None:
         await self._wait_for_outcomes()

@@ -149,13 +149,13 @@ class Script:
             for message in self.render(step):
                 yield self.send(message)
         elif step.do == "reject" and self.request is not None and self.request.is_free:
-            yield self.send(_build_business_reject(self.request, self._resolve(step, self.order)))
+            yield self.send(_build_business_reject(self.request, self.resolve(step, self.order)))
         elif self._lacks_cl_ord_id():
             raise StepError("the request has no ClOrdID(11)")
         elif self.kept:
             yield from self._plan_kept(step)
         else:
-            yield from self._plan_for_matcher(self._resolve(step, self.order))
+            yield from self._plan_for_matcher(self.resolve(step, self.order))
 
     def _plan_for_matcher(self, step: Step) -> Records:
         request = self._find_unanswered()
@@ -174,7 +174,7 @@ class Script:
         else:
             yield from self._change(step)
 
-    def _resolve(self, step: Step, order: Order | None) -> Step:
+    def resolve(self, step: Step, order: Order | None) -> Step:
         """Return a step with what it takes from its request and order: the values of placeholders, and its fill."""
         request = self.request
         if step.do in ("bust", "correct") and step.fill is None and order and request and Tag.EXEC_ID in request.fields:
@@ -312,7 +312,7 @@ class Script:
         for order in orders:
             if order not in self._kept_scripts:
                 self._kept_scripts[order] = self._open_kept_script(order)
-            for report in self._kept_scripts[order].plan(self._find_change(), self._resolve(step, order)):
+            for report in self._kept_scripts[order].plan(self._find_change(), self.resolve(step, order)):
                 yield self._carry_report(order, report)
 
     def report_status(self, fields: Mapping[bytes, object]) -> ScriptStep:

@@ -14,7 +14,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.messages.trade_capture import SUBSCRIBE, UNSUBSCRIBE, TradeRejectReason
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.proxy.numbers import read_number
+from ordinal.sandbox.proxy.numbers import is_about_numbers, read_number
 from ordinal.sandbox.wire import Frame
 
 MAX_KEPT_SUBSCRIPTIONS = 5_000
@@ -43,11 +43,19 @@ class ClientSession:
         """MsgSeqNum(34) of the client's last message that was not a resend."""
         self.has_logout = False
         """Whether either side has sent a Logout."""
+        self.has_answered_logout = False
+        """Whether the client has answered a Logout of the sandbox."""
+        self.misses_messages = False
+        """Whether its Logout has complained of a sequence number."""
         self.is_unused = False
         """Whether a reset has kept the connection, and the client has sent no application message since."""
         pairs = zip(_REPLY_TAGS, map(logon.find, SUB_ID_TAGS), strict=True)
         self._reply_routing = [(tag, value) for tag, value in pairs if value]
         self._subscriptions: dict[Field, Frame] = {}
+        self._scripted: set[Field] = set()
+        """The IDs of the subscriptions that a rule has answered."""
+        self._unsettled: set[Field] = set()
+        """The IDs of the requests that may yet be rejected."""
 
     def on_received(self, frame: Frame) -> None:
         """Note a message from the client."""
@@ -55,23 +63,47 @@ class ClientSession:
         if frame.find(Tag.POSS_DUP_FLAG) != b"Y":
             self.last_seq_num = read_number(frame)
         if msg_type == LOGOUT:
+            self.has_answered_logout, self.misses_messages = self.has_logout, is_about_numbers(frame)
             self.has_logout = True
-        elif msg_type == LOGON and frame.find(Tag.RESET_SEQ_NUM_FLAG) == b"Y":
+        elif is_reset_logon(frame):
             self._subscriptions.clear()
         elif msg_type not in ADMIN_MSG_TYPES:
             self.is_unused = False
-            if tag := _REQUEST_ID_TAGS.get(msg_type):
-                self._on_request((tag, frame.find(tag)), frame)
+            if request_id := _find_request_id(frame):
+                self._on_request(request_id, frame)
 
     def _on_request(self, request_id: Field, frame: Frame) -> None:
-        kind = frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE)
+        if len(self._unsettled) >= MAX_KEPT_SUBSCRIPTIONS:
+            self._unsettled.clear()
+        self._unsettled.add(request_id)
+        kind, subscriptions = frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE), self._subscriptions
         if kind == UNSUBSCRIBE:
-            self._subscriptions.pop(request_id, None)
-        elif kind == SUBSCRIBE and len(self._subscriptions) < MAX_KEPT_SUBSCRIPTIONS:
-            self._subscriptions.setdefault(request_id, frame)
+            subscriptions.pop(request_id, None)
+        elif kind == SUBSCRIBE and request_id not in subscriptions and len(subscriptions) < MAX_KEPT_SUBSCRIPTIONS:
+            subscriptions[request_id] = frame
+            self._scripted.discard(request_id)
+            if len(self._scripted) > MAX_KEPT_SUBSCRIPTIONS:
+                self._scripted &= subscriptions.keys()
+
+    def reuses_id(self, frame: Frame) -> bool:
+        """Return whether a message subscribes with the ID of a request that may yet be rejected.
+
+        A reject names only the ID, so the earlier request must have its answer first. Call `on_settled` then.
+        """
+        return _find_request_id(frame) in self._unsettled and frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE) == SUBSCRIBE
+
+    def on_settled(self) -> None:
+        """Note that each request so far has had its reject, if it gets one."""
+        self._unsettled.clear()
+
+    def on_intercepted(self, frame: Frame) -> None:
+        """Note that a rule answers a request in place of the venue."""
+        request_id = _find_request_id(frame)
+        if request_id in self._subscriptions and read_number(self._subscriptions[request_id]) == read_number(frame):
+            self._scripted.add(request_id)
 
     def on_sent(self, frame: Frame) -> None:
-        """Note a message of the venue."""
+        """Note a message to the client."""
         msg_type = frame.msg_type
         if msg_type == LOGOUT:
             self.has_logout = True
@@ -91,14 +123,33 @@ class ClientSession:
         end = 1 + next(index for index, (tag, _) in enumerate(frame.fields) if tag == Tag.TARGET_COMP_ID)
         return Frame(frame.begin_string, [*frame.fields[:end], *missing, *frame.fields[end:]])
 
-    def list_repeats(self, sending_time: bytes, resend_from: int | None) -> list[Frame]:
-        """Return the Logon and the subscriptions, numbered from 1, and a request for a resend that was cut short."""
-        frames = [self.logon, *self._subscriptions.values()]
+    def list_repeats(self, sending_time: bytes, resend_from: int | None) -> tuple[list[Frame], list[Frame]]:
+        """Return the messages that restore the session, numbered from 1: those for the venue, and those for the rules.
+
+        The first are the Logon, a request for a resend that was cut short, and the subscriptions that the venue has
+        served. The others are the subscriptions that a rule has answered.
+        """
+        frames = [self.logon]
         if resend_from is not None:
             comp_ids = [(tag, self.logon.find(tag)) for tag in (Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID)]
             limits = (Tag.BEGIN_SEQ_NO, b"%d" % resend_from), (Tag.END_SEQ_NO, b"0")
-            frames.insert(1, Frame(self.logon.begin_string, [(Tag.MSG_TYPE, RESEND_REQUEST), *comp_ids, *limits]))
-        return [_repeat(frame, number, sending_time) for number, frame in enumerate(frames, 1)]
+            frames.append(Frame(self.logon.begin_string, [(Tag.MSG_TYPE, RESEND_REQUEST), *comp_ids, *limits]))
+        ids = sorted(self._subscriptions, key=self._scripted.__contains__)
+        first_scripted = len(frames) + len(self._subscriptions.keys() - self._scripted)
+        frames += map(self._subscriptions.__getitem__, ids)
+        repeats = [_repeat(frame, number, sending_time) for number, frame in enumerate(frames, 1)]
+        self._subscriptions, self._scripted = dict(zip(ids, repeats[len(repeats) - len(ids) :], strict=True)), set()
+        return repeats[:first_scripted], repeats[first_scripted:]
+
+
+def is_reset_logon(frame: Frame) -> bool:
+    """Return whether a message is a Logon with ResetSeqNumFlag(141)=Y."""
+    return frame.msg_type == LOGON and frame.find(Tag.RESET_SEQ_NUM_FLAG) == b"Y"
+
+
+def _find_request_id(frame: Frame) -> Field | None:
+    tag = _REQUEST_ID_TAGS.get(frame.msg_type)
+    return None if tag is None else (tag, frame.find(tag))
 
 
 def _ends_trade_subscription(ack: Frame) -> bool:

@@ -1,26 +1,40 @@
-"""Chooses and sets the sequence numbers of a sandbox's sessions (decision 197)."""
+"""Chooses and sets the sequence numbers of a sandbox's sessions (decision 197).
+
+A client with a file store continues its numbers, but a sandbox's log is new. The first Logon therefore decides them. It
+has the client's own number, but seldom the one that the client expects, and either mistake has a price. A reply that is
+too low ends the connection. One that is too high needs a gap fill, whose cost in some engines grows with the gap.
+
+So the process remembers each client across resets. For one that it does not know, it guesses, and errs on the low side:
+
+- Most engines answer a low number with a Logout that names the right one. The next Logon gets that.
+- Others name none, or only disconnect. Until a client has shown that it accepts a guess, the next guess is higher.
+"""
 
 import re
-import time
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.fields import SEQ_NUM_DIGITS, parse_unsigned
-from ordinal.gateway.fix.dictionary.tags import LOGOUT, Tag
+from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.ports.registry import Application
+from ordinal.sandbox.proxy.first_use import MAX_SESSIONS, Identity
 from ordinal.sandbox.wire import Frame
-from ordinal.times import Instant, UtcSeconds
+from ordinal.times import Instant
 
-_CLOCK_ORIGIN_S = 1_700_000_000
-_LOWEST_GUESS, _HIGHEST_GUESS = 1_000_000, 2_000_000_000
+_SMALL_GAP = 1_000
+"""The most by which a first guess exceeds the client's own number, and the rise from there to the second guess."""
+_GROWTH = 4
+"""A first guess allows for this many answers to each message. Each rise is also this many times the previous one."""
+_HIGHEST_GUESS = 2_000_000_000
 """Many engines keep a sequence number in 31 bits."""
-_ANSWERS_PER_MESSAGE = 1_000
-_TOO_LOW = re.compile(rb"too low\D+([1-9][0-9]{0,17})", re.IGNORECASE)
-"""The Text(58) of a Logout in the QuickFIX family: `MsgSeqNum too low, expecting 17 but received 2`."""
+_ABOUT_NUMBERS = re.compile(rb"too low|seq.*num", re.IGNORECASE)
+_EXPECTED = re.compile(rb"expect\D*([1-9][0-9]{0,17})", re.IGNORECASE)
+"""QuickFIX, QuickFIX/J, QuickFIX/n and QuickFIX/Go all write `MsgSeqNum too low, expecting 17 but received 2`."""
 
 
 class Numbers(NamedTuple):
@@ -39,63 +53,147 @@ def read_number(frame: Frame, tag: bytes = Tag.MSG_SEQ_NUM) -> int:
     return max(0, parse_unsigned(frame.find(tag), SEQ_NUM_DIGITS))
 
 
-def adopt_numbers(logon: Frame, earlier: Numbers, now: UtcSeconds) -> Numbers:
-    """Return the numbers that a session's first Logon implies. `earlier` has those from before a reset, if any."""
+class Forecast(NamedTuple):
+    """The MsgSeqNum that a client will expect in the reply to its next Logon.
+
+    `next_in` is the number that this Logon should have, or 0 if that is unknown. `rise` is 0 unless `next_out` is a
+    guess. It is then what to add if the client does not accept that.
+    """
+
+    next_out: int
+    next_in: int = 0
+    rise: int = 0
+
+
+def choose_reply_number(logon: Frame, earlier: Forecast | None) -> Forecast:
+    """Return the number for the reply to a session's first Logon, given what is known of its client."""
     number = read_number(logon)
-    if logon.find(Tag.RESET_SEQ_NUM_FLAG) == b"Y" or not number:
-        return Numbers()
     if expected := read_number(logon, Tag.NEXT_EXPECTED_MSG_SEQ_NUM):
-        return Numbers(number, expected)
+        return Forecast(expected)
     if number == 1:
-        return Numbers(1, 1)
-    if earlier.next_in is not None and number >= earlier.next_in:
-        return Numbers(number, earlier.next_out)
-    # A number that is too high costs a gap fill, but one that is too low ends the session. The guess must also exceed
-    # that of an earlier process and all that it has sent since, so it rises with the time and with the client's number.
-    guess = max(_LOWEST_GUESS, now - _CLOCK_ORIGIN_S) + number * _ANSWERS_PER_MESSAGE
-    return Numbers(number, min(guess, _HIGHEST_GUESS))
+        return Forecast(1)
+    if earlier is None or number < earlier.next_in:
+        return Forecast(min(number * _GROWTH, number + _SMALL_GAP), rise=_SMALL_GAP)
+    if 0 < earlier.next_in < number:  # it has tried to connect meanwhile, or has used another sandbox
+        return earlier._replace(rise=_SMALL_GAP)
+    return earlier
 
 
-def find_expected_number(message: Frame) -> int | None:
-    """If a message is a client's Logout for a MsgSeqNum that was too low, return the number that it has expected."""
-    match = _TOO_LOW.search(message.find(Tag.TEXT)) if message.msg_type == LOGOUT else None
-    return None if match is None else int(match[1])
+def is_about_numbers(logout: Frame) -> bool:
+    """Return whether a client's Logout complains of a sequence number."""
+    return _ABOUT_NUMBERS.search(logout.find(Tag.TEXT)) is not None
+
+
+def find_expected_number(logout: Frame) -> int | None:
+    """Return the MsgSeqNum that a client has expected, if its Logout names one."""
+    match = _EXPECTED.search(logout.find(Tag.TEXT).replace(b"(34)", b""))
+    return int(match[1]) if match and is_about_numbers(logout) else None
+
+
+@dataclass(slots=True)
+class Attempt:
+    """A client's Logon. With a `refusal`, the gateway answers it with a Logout."""
+
+    client: Identity
+    logon: Frame
+    refusal: Reason | None
+    adopted: Forecast | None = None
+    """Set if this Logon has decided the session's numbers."""
 
 
 class NextLogons:
-    """The numbers with which each session continues at its next Logon."""
+    """The numbers with which each session continues at its next Logon.
 
-    def __init__(self) -> None:
+    `forecasts` outlasts the venue. It has the clients whose next Logon decides their numbers.
+    """
+
+    def __init__(self, forecasts: dict[Identity, Forecast]) -> None:
         self.chosen: dict[str, Numbers] = {}
         """By session, the numbers that were set while it was not logged on."""
-        self._offered: dict[str, Numbers] = {}
-        self._adopting: set[str] = set()
-        """The sessions that will take their numbers from a Logon, until one is accepted."""
+        self._forecasts = forecasts
+        self._offered: dict[str, Attempt] = {}
+        self._latest: dict[str, Attempt] = {}
+        self._highest_out: dict[str, int] = {}
+        """By session, the highest next MsgSeqNum that it had when a test set its numbers."""
 
-    def offer(self, session: str, logon: Frame, earlier: Numbers) -> None:
-        """Note the numbers of a client's Logon, which the gateway is about to get."""
-        self._offered[session] = adopt_numbers(logon, earlier, UtcSeconds(int(time.time())))
+    def offer(self, session: str, attempt: Attempt) -> None:
+        """Note a Logon that the gateway is about to get."""
+        self._offered[session] = attempt
 
-    def start_afresh(self, session: str) -> None:
-        """Treat the next Logon of a session as its first."""
-        self._adopting.add(session)
+    def on_withheld(self, client: Identity, logon: Frame, current: Numbers) -> None:
+        """Note a Logon whose client has not waited for the reply. It has used a number, but still expects the same."""
+        if read_number(logon) == 1 and (current.next_in or 1) == 1:
+            self._store(client, Forecast(1))
 
-    def on_logon(self, session: str) -> bool:
-        """Note that a Logon was accepted, and return whether its numbers were adopted."""
-        was_adopting = session in self._adopting
-        self._adopting.discard(session)
-        return was_adopting
+    def find_refusal(self, session: str) -> Reason | None:
+        """Return the reason for which a rule refuses the Logon that the gateway is checking, if one does."""
+        attempt = self._offered.get(session)
+        return None if attempt is None else attempt.refusal
 
     def apply(self, owned: OwnedSession) -> None:
         """Set the numbers of a session that the gateway has acquired, before it checks the Logon."""
-        if owned.is_fresh:
-            self._adopting.add(owned.name)
-        numbers = self._offered.pop(owned.name, Numbers())
-        numbers = numbers if owned.name in self._adopting else Numbers()
-        if chosen := self.chosen.pop(owned.name, None):
-            self._adopting.discard(owned.name)
-            numbers = chosen.fill_from(numbers)
-        owned.renumber(*numbers)
+        attempt, chosen = self._offered.pop(owned.name, None), self.chosen.pop(owned.name, None)
+        implied = Numbers()
+        if attempt is not None and (owned.is_fresh or attempt.client in self._forecasts):
+            earlier, previous = self._forecasts.get(attempt.client), self._latest.get(owned.name)
+            adopted = Forecast(1)
+            if attempt.logon.find(Tag.RESET_SEQ_NUM_FLAG) != b"Y":
+                adopted = choose_reply_number(attempt.logon, earlier)
+                implied = Numbers(read_number(attempt.logon) or None, adopted.next_out)
+                if previous is not None and previous.adopted is not None and self.is_in_doubt(attempt.client):
+                    owned.requeue_unacked()  # the client has dropped what followed the previous reply
+            if chosen is None:
+                attempt.adopted = adopted
+            else:
+                self._forecasts.pop(attempt.client, None)
+        if attempt is not None:
+            self._latest[owned.name] = attempt
+        owned.renumber(*(chosen or Numbers()).fill_from(implied))
+
+    def on_reply(self, attempt: Attempt, reply: Frame) -> None:
+        """Note the Logon or the Logout with which the gateway has answered."""
+        if attempt.adopted is None:
+            return
+        number, rise = read_number(reply), attempt.adopted.rise
+        if reply.msg_type != LOGON:
+            self._store(attempt.client, Forecast(number + 1, rise=rise))
+        elif rise:
+            self._store(attempt.client, Forecast(max(number, min(number + rise, _HIGHEST_GUESS)), rise=rise * _GROWTH))
+        else:
+            self._forecasts.pop(attempt.client, None)
+
+    def on_received(self, attempt: Attempt, message: Frame) -> None:
+        """Note a message that a client has sent after the reply to its Logon."""
+        if attempt.adopted is None:
+            return
+        if message.msg_type != LOGOUT:
+            self._forecasts.pop(attempt.client, None)
+        elif expected := find_expected_number(message):
+            self._store(attempt.client, Forecast(expected))
+        elif is_about_numbers(message) and attempt.client not in self._forecasts:
+            self._store(attempt.client, Forecast(attempt.adopted.next_out + _SMALL_GAP, rise=_SMALL_GAP * _GROWTH))
+
+    def is_in_doubt(self, client: Identity) -> bool:
+        """Return whether a client has refused the number of the latest reply, or has yet to accept it."""
+        return client in self._forecasts and not self._forecasts[client].next_in
+
+    def on_numbers_set(self, session: str, before: Numbers, is_logged_on: bool) -> None:
+        """Note that a test sets a session's numbers. If the client refuses them, they stay wrong until a reset."""
+        self._highest_out[session] = max(before.next_out or 0, self._highest_out.get(session, 0))
+        if is_logged_on and (attempt := self._latest.get(session)):
+            self._forecasts.pop(attempt.client, None)
+            attempt.adopted = None
+
+    def remember(self, client: Identity, session: str, numbers: Numbers) -> None:
+        """Have the next Logon of a client count as a first one, and continue from `numbers` if it can."""
+        if client not in self._forecasts and numbers.next_out and numbers.next_in and numbers.next_in > 1:
+            self._store(client, Forecast(max(numbers.next_out, self._highest_out.get(session, 0)), numbers.next_in))
+
+    def _store(self, client: Identity, forecast: Forecast) -> None:
+        self._forecasts.pop(client, None)
+        self._forecasts[client] = forecast
+        if len(self._forecasts) > 2 * MAX_SESSIONS:
+            del self._forecasts[next(iter(self._forecasts))]
 
 
 class NumberedApplication:
@@ -109,7 +207,7 @@ class NumberedApplication:
         return self._application.profile(session)
 
     def validate_logon(self, session: SessionContext, now: Instant) -> Reason | None:
-        return self._application.validate_logon(session, now)
+        return self._next_logons.find_refusal(session.name) or self._application.validate_logon(session, now)
 
     async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
         self._next_logons.apply(owned)

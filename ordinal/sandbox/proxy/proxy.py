@@ -16,6 +16,7 @@ import time
 from collections import OrderedDict, defaultdict
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from itertools import chain
 from typing import NamedTuple, Protocol
 
@@ -36,6 +37,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     HEARTBEAT,
     INCREMENTAL_REFRESH,
     LOGON,
+    LOGOUT,
     ORDER_CANCEL_REJECT,
     SECURITY_LIST,
     SECURITY_STATUS,
@@ -44,7 +46,8 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.fix.reject_reasons import Reason, RejectCode, SessionRejectReason
+from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind
 from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
@@ -52,10 +55,10 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.sandbox.envelope import Address, encode_carried_fields, open_envelope
+from ordinal.sandbox.envelope import Address, apply_patch, encode_carried_fields, open_envelope
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.driver import RuleDriver
-from ordinal.sandbox.proxy.client_session import SUB_ID_TAGS, ClientSession
+from ordinal.sandbox.proxy.client_session import SUB_ID_TAGS, ClientSession, is_reset_logon
 from ordinal.sandbox.proxy.engines import find_remedy, refuse_version
 from ordinal.sandbox.proxy.faults import Fault, FaultScript
 from ordinal.sandbox.proxy.first_use import MAX_SESSIONS, FirstUse, Identity
@@ -69,14 +72,16 @@ from ordinal.sandbox.proxy.naming import (
     name_by_symbols,
 )
 from ordinal.sandbox.proxy.numbers import (
+    Attempt,
+    Forecast,
     NextLogons,
     NumberedApplication,
     Numbers,
-    find_expected_number,
     read_number,
 )
 from ordinal.sandbox.proxy.outbox import Outbox
 from ordinal.sandbox.proxy.wire_log import WireLog
+from ordinal.sandbox.rules.logons import LogonAnswer, plan_logon
 from ordinal.sandbox.rules.rules import SERVED_TYPES, Step
 from ordinal.sandbox.rules.steps import NotLoggedOnError, StepError
 from ordinal.sandbox.run_ids import RunIds
@@ -85,6 +90,7 @@ from ordinal.sandbox.wire import (
     Frame,
     adapt_inbound,
     find_logon_stand_ins,
+    index_fields,
     is_well_formed,
     keep_header,
     omit_foreign_tags,
@@ -108,16 +114,17 @@ _LOGOUT_WAIT_S = 2.0
 """How long a sandbox that stops waits for its clients to answer their Logouts."""
 _INPUT_WAIT_S, _OUTPUT_WAIT_S = 5.0, 1.0
 """How long a reset waits for the end of a client's burst, and then for the old venue's last messages."""
-_POLL_S = 0.002
+_ANSWER_WAIT_S = 5.0
+"""How long the messages of one read wait for the answers to earlier ones, which a sequence gap can hold up."""
+_POLL_S, _DELAY_POLL_S = 0.002, 0.05
 log = logger()
 
 
 class Handover(NamedTuple):
-    """What a reset keeps: connections that are logged on, those that have sent nothing yet, and earlier numbers."""
+    """What a reset keeps: connections that are logged on, and those that have sent nothing yet."""
 
     relays: "list[Relay]"
     silent: "list[Relay]"
-    earlier_numbers: dict[Identity, Numbers]
 
 
 class Tokens(Protocol):
@@ -133,11 +140,9 @@ class Proxy:
     driver: RuleDriver
     tokens: Tokens
 
-    def __init__(self, gateway: Gateway, first_use: FirstUse, ids: RunIds) -> None:
+    def __init__(self, gateway: Gateway, first_use: FirstUse, ids: RunIds, forecasts: dict[Identity, Forecast]) -> None:
         self.ids = ids
-        self.next_logons = NextLogons()
-        self.earlier_numbers: dict[Identity, Numbers] = {}
-        """The numbers that clients had before a reset."""
+        self.next_logons = NextLogons(forecasts)
         self.log = WireLog()
         self.first_use = first_use
         self.gateway = gateway
@@ -192,14 +197,15 @@ class Proxy:
         await asyncio.gather(*(relay.stop_output() for relay in relays))
         kept = [relay for relay in relays if relay.is_suspended and not relay.task.done()]
         self.connections.difference_update(kept, silent)
-        numbers = {identity: self.get_numbers(name) for identity, name in self.first_use.names.items()}
-        earlier = {key: it for key, it in self.earlier_numbers.items() if key not in numbers} | numbers
-        latest = dict([*earlier.items()][-MAX_SESSIONS:])
-        return Handover(kept, silent, latest)
+        return Handover(kept, silent)
+
+    def remember_numbers(self) -> None:
+        """Note where each session stands, for its client's first Logon after a reset."""
+        for client, name in self.first_use.names.items():
+            self.next_logons.remember(client, name, self.find_current_numbers(name))
 
     async def resume(self, handover: Handover) -> None:
         """Continue the sessions of an earlier venue in this one. Their clients notice nothing."""
-        self.earlier_numbers = handover.earlier_numbers
         with suppress(ApiError, CommandError):  # each connection then tries again, and reports its own error
             await self.first_use.open_sessions({relay.identity: relay.session for relay in handover.relays})
         await asyncio.gather(*(relay.resume(self) for relay in handover.relays))
@@ -212,13 +218,18 @@ class Proxy:
 
     def get_numbers(self, name: str) -> Numbers:
         """Return the numbers with which a session continues. They are None if its first Logon will decide them."""
+        return self.next_logons.chosen.get(name, Numbers()).fill_from(self.find_current_numbers(name))
+
+    def find_current_numbers(self, name: str) -> Numbers:
+        """Return the gateway's numbers of a session."""
         session = self.find_session(name)
-        current = Numbers() if session is None else Numbers(*session.numbers)
-        return self.next_logons.chosen.get(name, Numbers()).fill_from(current)
+        return Numbers() if session is None else Numbers(*session.numbers)
 
     def set_numbers(self, name: str, numbers: Numbers) -> None:
         """Set a session's numbers now or, if it is not logged on, for its next Logon. Raises StepError."""
         session, chosen = self.find_session(name), self.next_logons.chosen
+        if session is not None:
+            self.next_logons.on_numbers_set(name, self.find_current_numbers(name), session.is_logged_on)
         if session is not None and session.owned is not None and session.is_logged_on:
             session.owned.renumber(*numbers)
             session.owned.flush()
@@ -290,10 +301,8 @@ class Proxy:
             raise NotLoggedOnError(f"session {session} is not logged on")
         elif step.do == "disconnect":
             relay.disconnect()
-        else:
-            reason = Reason(GatewayRejectReason.VENUE_STOPS, step.text or "SCRIPTED: a step of the sandbox")
-            if context := self.find_session(session):
-                context.log_out(reason, ConnectionEnd.LOGOUT)
+        elif context := self.find_session(session):
+            context.log_out(_explain_logout(GatewayRejectReason.VENUE_STOPS, step), ConnectionEnd.LOGOUT)
 
 
 class Relay:
@@ -327,8 +336,12 @@ class Relay:
         """Held while input is forwarded, and during a reset."""
         self._awaits_input = self._has_ended_input = False
         self._is_logon_repeated = False
-        self._is_number_adopted = False
-        """Whether the Logon has decided the numbers, and the client has sent nothing since."""
+        self._attempt: Attempt | None = None
+        """The client's Logon, once the gateway may have it."""
+        self._answer = LogonAnswer()
+        self._is_logon_answered = asyncio.Event()
+        self._logged_ahead = 0
+        """How many messages are in the log already, because they have waited for a delayed reply to the Logon."""
         self._next_in = 1
         self._resend_from: int | None = None
         self._resources = ExitStack()
@@ -349,12 +362,12 @@ class Relay:
                 first = await anext(inbound, None)
             async with self._forwarding:
                 self.has_begun = self.is_logging_on = True
-            if first is not None and await self._identify(first[0]):
+            if first is not None and await self._identify(first, inbound):
                 await self._relay(first, inbound)
 
-    async def _identify(self, data: bytes) -> bool:
-        """Find or create the session that a Logon names. Return False if that fails."""
-        logon = parse_frame(data)
+    async def _identify(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> bool:
+        """Find or create the session that a Logon names, and apply its rule. Return False if the connection ends."""
+        logon = parse_frame(data := first[0])
         if logon is None or logon.msg_type != LOGON:
             return True  # the gateway rejects it, and logs why
         if logout := refuse_version(logon, time.time_ns()):
@@ -372,13 +385,45 @@ class Relay:
         if not await self._open_session(self.identity.sender_comp_id):
             self._proxy.log.add(self.session, ChunkKind.IN, data)
             return False
-        proxy, kept = self._proxy, self._proxy.relays.get(self.session)
-        earlier = proxy.earlier_numbers.get(self.identity, Numbers())
-        if kept is not None and kept.client.is_unused:
-            await kept.give_way()
-            earlier = proxy.get_numbers(self.session)
-        proxy.next_logons.offer(self.session, logon, earlier)
+        self._answer = plan_logon(
+            self._proxy.driver.rules.find_steps(index_fields([*logon.fields, (Tag.BEGIN_STRING, logon.begin_string)]))
+        )
+        if self._answer.delay_s and not await self._delay_logon(first, inbound):
+            self._proxy.next_logons.on_withheld(self.identity, logon, self._proxy.find_current_numbers(self.session))
+            self._proxy.add_event(self.session, "disconnected: the client has not waited for the reply to its Logon")
+            return False
+        await self._offer_logon(logon)
         return True
+
+    async def _delay_logon(self, pieces: list[bytes], inbound: AsyncIterator[list[bytes]]) -> bool:
+        """Wait before the gateway gets the Logon, and add further input to `pieces`. Return False if the client leaves.
+
+        No sequence number is used meanwhile, and a reset does not wait for the end of the delay.
+        """
+        self.is_logging_on, due = False, self._loop.time() + self._answer.delay_s
+        while True:
+            for data in pieces[self._logged_ahead :]:
+                self._proxy.log.add(self.session, ChunkKind.IN, data, is_garbled=parse_frame(data) is None)
+            self._logged_ahead = len(pieces)
+            if (left_s := due - self._loop.time()) <= 0:
+                self.is_logging_on = True
+                return True
+            if not _has_input(self._socket) or sum(map(len, pieces)) > _READ_BYTES:
+                await asyncio.sleep(min(left_s, _DELAY_POLL_S))
+            elif more := await anext(inbound, None):
+                pieces += more
+            else:
+                return False
+
+    async def _offer_logon(self, logon: Frame) -> None:
+        proxy, reply, refusal = self._proxy, self._answer.reply, None
+        if (kept := proxy.relays.get(self.session)) is not None and kept.client.is_unused:
+            await kept.give_way()
+            proxy.next_logons.remember(self.identity, self.session, proxy.find_current_numbers(self.session))
+        if reply.do == "logout":  # for most other codes, the gateway sends no Logout while a report is unacknowledged
+            refusal = _explain_logout(SessionRejectReason.INVALID_LOGON_OPTION, reply)
+        self._attempt = Attempt(self.identity, logon, refusal)
+        proxy.next_logons.offer(self.session, self._attempt)
 
     async def _open_session(self, wanted_name: str) -> bool:
         try:
@@ -448,7 +493,7 @@ class Relay:
         while pieces is not None:
             async with self._forwarding:
                 with suppress(OSError):  # the venue has closed the connection, which its reader will notice
-                    await self._forward_frames(pieces)
+                    await self._forward_input(pieces)
             await self._proxy.driver.wait_for_room(self.session)
             self._awaits_input = True
             pieces = await anext(inbound, None)
@@ -457,29 +502,79 @@ class Relay:
         async with self._forwarding:
             self._end_input()
 
-    async def _forward_frames(self, pieces: list[bytes]) -> None:
-        if self._is_disconnected:
+    async def _forward_input(self, pieces: list[bytes]) -> None:
+        """Forward messages in one write, unless what the proxy does with one depends on the answer to another."""
+        batch: list[tuple[bytes, Frame | None]] = []
+        deadline = self._loop.time() + _ANSWER_WAIT_S
+        for data in pieces:
+            frame = parse_frame(data)
+            is_known = frame is not None and self.session != UNIDENTIFIED
+            if frame is not None and is_known and self.client.reuses_id(frame):
+                await self._forward_batch(batch)
+                await self._wait_for_answers(deadline)
+            if self._is_disconnected:
+                return
+            self._note_received(data, frame)
+            batch.append((data, frame))
+            if frame is not None and is_known and (self.is_logging_on or is_reset_logon(frame)):
+                self._is_logon_answered.clear()
+                await self._forward_batch(batch)
+                await self._wait_for_logon_answer(None if self.is_logging_on else deadline)
+        await self._forward_batch(batch)
+
+    async def _forward_batch(self, batch: list[tuple[bytes, Frame | None]]) -> None:
+        """Adapt and send the messages of a batch, and empty it."""
+        if not batch:
             return
-        frames = [*map(parse_frame, pieces)]
-        for data, frame in zip(pieces, frames, strict=True):
-            self._proxy.log.add(self.session, ChunkKind.IN, data, is_garbled=frame is None)
-            if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
-                self._remedies.add(remedy)
-                self._warn("wrong option", remedy)
-            if frame is not None and self.session != UNIDENTIFIED:
-                self._note_received(frame)
+        pieces = [data for data, _ in batch]
         if self.session != UNIDENTIFIED:
-            adapted = iter(await self._adapt_all([*filter(None, frames)]))
-            pieces = [data if frame is None else next(adapted) for data, frame in zip(pieces, frames, strict=True)]
+            adapted = iter(await self._adapt_all([frame for _, frame in batch if frame is not None]))
+            pieces = [data if frame is None else next(adapted) for data, frame in batch]
+        batch.clear()
         await self._loop.sock_sendall(self._venue, b"".join(pieces))
 
-    def _note_received(self, frame: Frame) -> None:
-        self.client.on_received(frame)
-        if self._is_number_adopted:
-            self._is_number_adopted = False
-            if expected := find_expected_number(frame):
-                self._proxy.next_logons.start_afresh(self.session)
-                self._proxy.next_logons.chosen[self.session] = Numbers(next_out=expected)
+    async def _wait_for_logon_answer(self, deadline: float | None) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                if not self._reading.done():
+                    await self._is_logon_answered.wait()
+
+    async def _wait_for_answers(self, deadline: float) -> None:
+        """Wait until the first answer to each request so far has come from the venue or from a rule."""
+        session, quiet_polls = self._proxy.find_session(self.session), 0
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                await self._proxy.driver.wait_until_idle(self.session)
+                while quiet_polls < 2 and session and (owned := session.owned) and not owned.is_input_delayed:
+                    is_answered = (
+                        owned.fix.next_in > self.client.last_seq_num and owned.awaited_journal_position is None
+                    )
+                    quiet_polls = quiet_polls + 1 if is_answered and not _has_input(self._venue) else 0
+                    await asyncio.sleep(_POLL_S)
+        self.client.on_settled()
+
+    def _note_received(self, data: bytes, frame: Frame | None) -> None:
+        if self._logged_ahead:
+            self._logged_ahead -= 1
+        else:
+            self._proxy.log.add(self.session, ChunkKind.IN, data, is_garbled=frame is None)
+        if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
+            self._remedies.add(remedy)
+            self._warn("wrong option", remedy)
+        if frame is not None and self.session != UNIDENTIFIED:
+            self.client.on_received(frame)
+            if self._attempt is not None and self._is_accepted:
+                self._proxy.next_logons.on_received(self._attempt, frame)
+
+    @property
+    def _is_accepted(self) -> bool:
+        """Whether the gateway has accepted the Logon of this connection."""
+        return self._proxy.relays.get(self.session) is self
+
+    def _find_sender(self, frame: Frame) -> Address:
+        context = self._proxy.find_session(self.session)
+        participant = self.session if context is None else context.entry.participant
+        return Address(participant, self.session, encode_reply_routing(dict(frame.fields)))
 
     async def _adapt_all(self, frames: list[Frame]) -> list[bytes]:
         listed = zip(frames, await self._open_instruments(frames), strict=True)
@@ -488,10 +583,10 @@ class Relay:
     def _adapt_inbound(self, frame: Frame, symbols: Symbols) -> Frame:
         is_order_entry = self._purpose == "order_entry"
         is_served = frame.msg_type in (SERVED_TYPES if is_order_entry else _SERVED_ON_OTHER_PORTS)
-        if is_served and is_well_formed(frame) and (context := self._proxy.find_session(self.session)):
-            sender = Address(context.entry.participant, self.session, encode_reply_routing(dict(frame.fields)))
-            if context.is_logged_on and self._proxy.driver.intercept(sender, frame):
-                frame = keep_header(frame, HEARTBEAT)  # the venue must still count its MsgSeqNum
+        may_have_rule = is_served and self._is_accepted and is_well_formed(frame)
+        if may_have_rule and self._proxy.driver.intercept(self._find_sender(frame), frame):
+            self.client.on_intercepted(frame)
+            frame = keep_header(frame, HEARTBEAT)  # the venue must still count its MsgSeqNum
         is_for_rules = is_order_entry and not is_served
         if frame.msg_type in FILTERING_TYPES:
             return self._adapt_filters(adapt_inbound(frame, self._to_venue, is_for_rules), symbols)
@@ -531,13 +626,8 @@ class Relay:
             batch: list[bytes] = []
             for frame in filter(None, map(parse_frame, pieces)):
                 self._note_report(frame)
-                if self._is_disconnected or (frame.msg_type == LOGON and not self._on_logon()):
+                if self._is_disconnected or (adapted := self._adapt_for_client(frame)) is None:
                     continue
-                if self.session != UNIDENTIFIED:
-                    self.client.on_sent(frame)
-                    adapted = self.client.address_reply(self._proxy.ids.to_client(self._adapt_outbound(frame)))
-                else:
-                    adapted = frame
                 frames, delay_s, faults = self._proxy.find_faults(self.session).apply(adapted)
                 if not faults and not delay_s:
                     batch += frames
@@ -546,21 +636,72 @@ class Relay:
                 batch = []
                 for fault in faults:
                     self._proxy.add_event(self.session, f"fault {fault}: MsgSeqNum {read_number(frame)}")
+                if not any(map(parse_frame, frames)):
+                    self.outbox.omitted.add(read_number(frame))
                 for each in frames:
                     self.outbox.put([each], delay_s, is_garbled=parse_frame(each) is None)
                 if "disconnect" in faults:
                     self.disconnect()
             self.outbox.put(batch)
             await self.outbox.wait_for_room()
+        self._is_logon_answered.set()
         if not self.is_suspended:
             self.outbox.close()
 
-    def _on_logon(self) -> bool:
-        """Note the gateway's Logon, and return whether the client must get it."""
-        self._proxy.relays[self.session], self.is_logging_on = self, False
-        is_adopted, is_repeated = self._proxy.next_logons.on_logon(self.session), self._is_logon_repeated
-        self._is_number_adopted, self._is_logon_repeated = is_adopted, False
-        return not is_repeated
+    def _adapt_for_client(self, frame: Frame) -> Frame | None:
+        """Return a message of the gateway as the client gets it, or None if it does not."""
+        if self.session == UNIDENTIFIED:
+            return frame
+        if frame.msg_type in (LOGON, LOGOUT):
+            self._is_logon_answered.set()
+            is_first, is_repeated = not self._is_accepted, self._is_logon_repeated
+            if frame.msg_type == LOGON:
+                self._on_logon(frame)
+                if is_repeated:
+                    return None
+            if is_first and self._attempt is not None:
+                frame = self._complete_reply(self._attempt, frame)
+        adapted = self.client.address_reply(self._proxy.ids.to_client(self._adapt_outbound(frame)))
+        self.client.on_sent(adapted)
+        return adapted
+
+    def _on_logon(self, reply: Frame) -> None:
+        self._proxy.relays[self.session] = self
+        self.is_logging_on = self._is_logon_repeated = False
+        if is_reset_logon(reply):
+            self.outbox.omitted.clear()
+        if (session := self._proxy.find_session(self.session)) and session.owned is not None:
+            session.owned.find_received = partial(self._find_received, session.owned.fix)
+
+    def _complete_reply(self, attempt: Attempt, reply: Frame) -> Frame:
+        """Return the reply to the client's Logon with the tags of its rule, and start the rule's later steps."""
+        proxy, answer, sender = self._proxy, self._answer, self._find_sender(attempt.logon)
+        proxy.next_logons.on_reply(attempt, reply)
+        if reply.msg_type != LOGON:
+            return reply
+        if attempt.adopted is not None and attempt.adopted.rise:
+            remedy = "if the client expects a higher one, let it log on again, or use `ordinal sandbox numbers`"
+            proxy.add_event(self.session, f"the reply's MsgSeqNum {read_number(reply)} is a guess; {remedy}")
+        try:
+            patch = proxy.driver.list_tags(sender, attempt.logon, answer.reply) if answer.reply.tags else []
+        except StepError as error:
+            proxy.add_event(self.session, f"the rule ends at its step accept: {error}")
+            return reply
+        if answer.later:
+            proxy.driver.run_steps(sender, attempt.logon, answer.later)
+        return Frame(reply.begin_string, apply_patch(list(reply.fields), patch))
+
+    def _find_received(self, fix: Session) -> int:
+        """Return the MsgSeqNum up to which the client has all messages if it has logged out in order, and else 0.
+
+        A venue waits for an acknowledgement, and repeats the rest after a Logon with 141=Y. A test seldom lasts until
+        the TestRequest that asks for one, so it would get all its earlier fills again.
+        """
+        is_in_order = (
+            fix.has_peer_left_in_order or self.client.has_answered_logout
+        ) and not self.client.misses_messages
+        is_in_doubt = self._attempt is not None and self._proxy.next_logons.is_in_doubt(self._attempt.client)
+        return self.outbox.delivered_until if is_in_order and not is_in_doubt else 0
 
     def _adapt_outbound(self, frame: Frame) -> Frame:
         source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""
@@ -672,19 +813,24 @@ class Relay:
         self._forwarding.release()
 
     async def _log_on_again(self) -> bool:
-        frames = self.client.list_repeats(timestamp_text(time.time_ns()), self._resend_from)
+        frames, scripted = self.client.list_repeats(timestamp_text(time.time_ns()), self._resend_from)
         repeats = await self._adapt_all(frames)
         if self.task.done() or self._is_disconnected:
             return False
         # The gateway's Logon takes the last number that the client already has, and is not forwarded.
         self._proxy.next_logons.chosen[self.session] = Numbers(1, self.outbox.next_out - 1)
+        self._attempt = Attempt(self.identity, self.client.logon, refusal=None)
+        self._proxy.next_logons.offer(self.session, self._attempt)
         self._is_logon_repeated = True
+        self._is_logon_answered.clear()
         await self._connect()
         await self._loop.sock_sendall(self._venue, b"".join(repeats))
+        await self._wait_for_logon_answer(None)
+        await self._forward_batch([(b"", frame) for frame in scripted])
         session = self._proxy.find_session(self.session)
         while session is not None and not self._reading.done():
             owned = session.owned
-            if owned is not None and not self._is_logon_repeated and owned.fix.next_in > len(frames):
+            if owned is not None and not self._is_logon_repeated and owned.fix.next_in > len(frames) + len(scripted):
                 owned.renumber(self._next_in, None)
                 owned.flush()
                 self._proxy.add_event(self.session, "the reset has kept the session")
@@ -695,10 +841,13 @@ class Relay:
     async def give_way(self) -> None:
         """Leave the session to a new client. An earlier test has left this connection open."""
         self._proxy.add_event(self.session, "a new Logon replaces the connection, which is unused since the reset")
-        self._proxy.next_logons.start_afresh(self.session)
         self.outbox.drain_venue()
         self.disconnect()
         await asyncio.wait([self._reading], timeout=_OUTPUT_WAIT_S)
+
+
+def _explain_logout(code: RejectCode, step: Step) -> Reason:
+    return Reason(code, step.text or "SCRIPTED: a step of the sandbox")
 
 
 def _has_input(client: socket.socket) -> bool:

@@ -30,6 +30,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     DATA_TAGS,
     HEADER_TAGS,
+    LOGON,
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
@@ -167,8 +168,10 @@ class Condition(Table, frozen=True, kw_only=True):
         return frozenset(_MSG_TYPES.get(name, name.encode()) for name in names)
 
     def find_problems(self) -> Iterator[Problem]:
-        if not self.message or not ADMIN_MSG_TYPES.isdisjoint(self.list_types()):
-            yield not_allowed("message", self.message, "application messages, since the session answers the others")
+        if not self.message or not ADMIN_MSG_TYPES.isdisjoint(self.list_types() - {LOGON}):
+            yield not_allowed(
+                "message", self.message, 'application messages and "A", since the session answers the others'
+            )
 
     def matches(self, fields: Fields) -> bool:
         """Return whether a request matches, apart from `message` and `nth`."""
@@ -298,7 +301,7 @@ def _read_rule(table: dict[str, Any]) -> _Rule:
     if not isinstance(listed, list) or not 0 < len(listed) <= _MAX_STEPS:
         allowed = f'1 to {_MAX_STEPS} steps in brackets, such as ["accept", "fill"]'
         raise InvalidKeysError([Problem("steps", f"missing or empty; allowed: {allowed}")])
-    steps, types = [], condition.list_types()
+    steps, types = list[Step](), condition.list_types()
     for number, values in enumerate(listed, 1):
         try:
             step = read_table(Step, values if isinstance(values, dict) else {"do": values})
@@ -309,11 +312,27 @@ def _read_rule(table: dict[str, Any]) -> _Rule:
             if step.do == "accept" and not types.isdisjoint(SERVED_TYPES) and (step != ACCEPT or len(listed) > 1):
                 problem = "the venue answers a market data or mass request at once; make a plain accept the only step"
                 raise InvalidKeysError([Problem("do", problem)])
+            if LOGON in types:
+                _check_logon_step(step, steps)
         except InvalidKeysError as error:
             problems = (Problem(f"steps[{number}].{problem.key}", problem.message) for problem in error.problems)
             raise InvalidKeysError(problems) from error
         steps.append(step)
     return _Rule(types, condition, tuple(steps))
+
+
+def _check_logon_step(step: Step, earlier: list[Step]) -> None:
+    """Raise InvalidKeysError if a step could have no effect in a rule for a Logon."""
+    reply = next((it.do for it in earlier if it.do != "delay"), None)
+    if step.do not in ("accept", "logout", "delay", "send"):
+        allowed = 'for a Logon, "accept", "logout", "send", or "delay", which withholds the reply for up to an hour'
+        raise InvalidKeysError([not_allowed("do", step.do, allowed)])
+    if reply == "logout":
+        raise InvalidKeysError([Problem("do", "an earlier logout refuses the Logon; put an accept before that")])
+    if reply is not None and step.do == "accept":
+        raise InvalidKeysError([Problem("do", f"an earlier {reply} has answered the Logon; make accept come first")])
+    if step.do == "accept" and step.text is not None:
+        raise InvalidKeysError([Problem("text", "before FIXT.1.1, a Logon has no Text(58); set it with tags")])
 
 
 def _describe(text: str, rule: int, problem: Problem) -> str:

@@ -13,7 +13,6 @@ import pytest
 
 from ordinal.api.errors import ApiError
 from ordinal.errors import CheckFailedError
-from ordinal.sandbox.proxy.numbers import Numbers, adopt_numbers
 from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.wire import Frame
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
@@ -29,9 +28,11 @@ def keep(sessions_of: RunningSandbox, **body: object) -> None:
     sessions_of.call("POST", "/reset", {"keep_sessions": True, **body})
 
 
-async def connect(sandbox: RunningSandbox, number: int, more: str = "", version: str = "FIX.4.4") -> FixClient:
+async def connect(
+    sandbox: RunningSandbox, number: int, more: str = "", version: str = "FIX.4.4", name: str = "OMS"
+) -> FixClient:
     """Send a Logon, and leave the reply unread."""
-    client = await FixClient.connect(sandbox.venue.order_entry_port, "OMS", number)
+    client = await FixClient.connect(sandbox.venue.order_entry_port, name, number)
     client.begin_string, client.target = version, "BROKER"
     await client.log_on(f"98=0|108=300|{more}{'1137=9|' * (version == 'FIXT.1.1')}")
     return client
@@ -270,14 +271,15 @@ async def test_new_client_replaces_one_that_an_earlier_test_left_connected(sandb
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.long
 async def test_first_logon_adopts_a_high_number_and_asks_for_nothing(sandbox: RunningSandbox, version: str) -> None:
-    client = Trader(await connect(sandbox, 57, version=version))
-    (high,) = numbers(await client.fix.frames(1))
+    client = Trader(await connect(sandbox, 57, version=version, name="UNKNOWN"))
+    high = 228
+    assert numbers(await client.fix.frames(1)) == [high]
     await client.fix.send(client.fix.frame("2", "7=112|16=0|"))
-    assert (await client.read(1, 35, 34, 123, 36), high > 1_000_000) == ([f"4 112 Y {high + 1}"], True)
+    assert await client.read(1, 35, 34, 123, 36) == [f"4 112 Y {high + 1}"]
     await client.order()
     assert await client.read(2, 34, 39) == [f"{high + 1} 0", f"{high + 2} 2"]
     await client.fix.log_off()
-    later = await connect(sandbox, client.fix.number + 5, version=version)  # only the first Logon is adopted
+    later = await connect(sandbox, client.fix.number + 5, version=version, name="UNKNOWN")  # this is not adopted
     assert rows(await later.frames(2), 35, 7) == ["A -", f"2 {client.fix.number}"]
 
 
@@ -297,16 +299,6 @@ async def test_logout_for_a_low_number_decides_the_next_logon(sandbox: RunningSa
     client.close()
     await until(lambda: "disconnected" in sandbox.call("GET", "/messages")["messages"][-1]["text"])
     assert rows(await (await connect(sandbox, 3)).heartbeat("in step"), 35, 34) == ["A 77", "0 78"]
-
-
-def test_guess_exceeds_what_an_earlier_sandbox_has_sent_and_fits_in_31_bits() -> None:
-    def guess(number: int, now_s: int) -> int | None:
-        return adopt_numbers(Frame(b"FIX.4.4", [(b"35", b"A"), (b"34", b"%d" % number)]), Numbers(), now_s).next_out
-
-    now_s = 1_800_000_000
-    assert [guess(5, now_s), guess(7, now_s), guess(7, now_s + 60), guess(5, 0), guess(10**8, now_s)] == [
-        100_005_000, 100_007_000, 100_007_060, 1_005_000, 2_000_000_000,
-    ]  # fmt: skip
 
 
 @pytest.mark.long

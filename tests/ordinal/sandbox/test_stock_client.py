@@ -39,3 +39,18 @@ def test_stored_numbers_suit_each_new_sandbox(sandbox: RunningSandbox, tmp_path:
             exec_ids |= {report[17] for report in trade(client)}
             assert (len(client.logons), client.rejected, len(sandbox.venue.list_received("D"))) == (2, [], 1)
     assert len(exec_ids) == 6
+
+
+def test_stored_numbers_are_learned_from_a_logout_and_outlast_a_refused_logon(
+    sandbox: RunningSandbox, tmp_path: Path
+) -> None:
+    (tmp_path / "store").mkdir()
+    (tmp_path / "store" / "FIX.4.4-OLD-ORDINAL.seqnums").write_text("0000000005 : 0000009000")
+    sandbox.set_rules(rule('{ do = "logout", text = "wrong password" }', "A", "nth = 2"))
+    with StockClient(tmp_path, sandbox.venue.order_entry_port, "OLD", reset="N", stored=True) as client:
+        trade(client)
+        assert (client.logons[-1], client.rejected) == (("received", 9_001, False), [])
+    assert [it["Text"] for it in sandbox.venue.list_received("5")[:1]] == [
+        "MsgSeqNum too low, expecting 9000 but received 20"
+    ]
+    assert sandbox.venue.list_received("2") == []

@@ -32,4 +32,5 @@ class Launcher extends SessionLauncher {
   makeFactory () { return { makeSession: config => new Member(config) } }
 }
 
-new Launcher(require(process.argv[2])).run().then(() => process.exit(0))
+// process.exit() would cut short the last write to the file store.
+new Launcher(require(process.argv[2])).run()

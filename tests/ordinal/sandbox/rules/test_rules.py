@@ -50,7 +50,7 @@ def test_first_rule_wins_and_nth_counts_every_match() -> None:
         ('[[rule]]\nsteps = [{ do = "fill", text = "a\\u0001b" }]', "line 2: rule[1].steps[1].text: "),
         ('[[rule]]\nsteps = [{ do = "fill", after = 3601 }]', 'line 2: rule[1].steps[1].after: "3601" is not allowed'),
         ('[[rule]]\nsteps = ["fill"]\nside = buy\n', "line 3: not TOML: "),
-        ('[[rule]]\nmessage = "A"\nsteps = ["silent"]', 'line 2: rule[1].message: "A" is not allowed'),
+        ('[[rule]]\nmessage = "5"\nsteps = ["silent"]', 'line 2: rule[1].message: "5" is not allowed'),
         ('[[rule]]\nmessage = "ordr"\nsteps = ["silent"]', 'line 2: rule[1].message: "ordr" is not allowed'),
         ('[[rule]]\nmessage = "V"\nsteps = ["skip", "accept"]', "line 3: rule[1].steps[2].do: the venue answers "),
         ('[[rule]]\nsteps = ["send"]', "line 2: rule[1].steps[1].message: a message must start with its MsgType"),
