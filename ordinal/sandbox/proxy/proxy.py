@@ -98,6 +98,7 @@ from ordinal.sandbox.wire import (
     rename,
     take_frames,
 )
+from ordinal.times import MonotonicSeconds
 
 LOOPBACK = "127.0.0.1"
 LOGON_TIMEOUT_S = 120
@@ -533,13 +534,13 @@ class Relay:
         batch.clear()
         await self._loop.sock_sendall(self._venue, b"".join(pieces))
 
-    async def _wait_for_logon_answer(self, deadline: float | None) -> None:
+    async def _wait_for_logon_answer(self, deadline: MonotonicSeconds | None) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout_at(deadline):
                 if not self._reading.done():
                     await self._is_logon_answered.wait()
 
-    async def _wait_for_answers(self, deadline: float) -> None:
+    async def _wait_for_answers(self, deadline: MonotonicSeconds) -> None:
         """Wait until the first answer to each request so far has come from the venue or from a rule."""
         session, quiet_polls = self._proxy.find_session(self.session), 0
         with suppress(TimeoutError):
