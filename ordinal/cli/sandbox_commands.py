@@ -275,7 +275,13 @@ def send(
 
     Example: ordinal sandbox send OMS "35=B|148=Closing early|33=1|58=At noon"
     """
-    text = sys.stdin.buffer.read().decode("latin-1") if message == "-" else message
+    data = sys.stdin.buffer.read() if message == "-" else message.encode(errors="surrogateescape")
+    try:
+        text = data.decode()
+    except UnicodeDecodeError as error:
+        raise UsageError(
+            f"MESSAGE: byte {error.start} is not UTF-8; convert the text, for example with iconv"
+        ) from error
     print(_call(url, port_base, "POST", f"/sessions/{quote(session, safe='')}/send", {"message": text})["message"])
 
 

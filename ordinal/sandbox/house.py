@@ -76,10 +76,10 @@ def check_orders(orders: list[str]) -> None:
 
 
 def _split_order(text: str) -> tuple[Side, bytes, Description, bytes]:
-    match text.encode("latin-1", "replace").split(maxsplit=2):
+    match text.encode().split(maxsplit=2):
         case [b"buy" | b"sell" as side, quantity, rest] if b" " in rest.strip():
             name, price = rest.rsplit(maxsplit=1)
-            return Side.BUY if side == b"buy" else Side.SELL, quantity, parse_name(name.decode("latin-1")), price
+            return Side.BUY if side == b"buy" else Side.SELL, quantity, parse_name(name.decode()), price
     raise ApiError("rejected", f"{text[:100]!r} is not an order; allowed: buy|sell QUANTITY SYMBOL PRICE")
 
 

@@ -43,7 +43,7 @@ from ordinal.sandbox.rules.steps import FIX_ONLY, StepError, explain_fix_only
 from ordinal.sandbox.rules.templates import parse_template
 from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.venue import SandboxVenue
-from ordinal.sandbox.wire import index_fields
+from ordinal.sandbox.wire import decode_text, from_wire_text, index_fields
 
 _Table = TypeVar("_Table", bound=Table)
 _SIDE_NAMES = {f"{side:d}": side.name.lower() for side in Side}
@@ -272,7 +272,7 @@ async def run_step(context: Context, parameters: _StepOfOrder, body: bytes) -> S
 
     `id` is the order's `id`, its OrderID(37) or its ClOrdID(11). The optional body is JSON with the step's other keys.
     """
-    step = _read_table(Step, _read_json(body) | {"do": parameters.do}, "")
+    step = _read_table(Step, _read_json(body) | {"do": parameters.do}, "").to_wire()
     if float(step.after):
         raise ApiError("invalid_request", "after: only a rule's step can wait; omit it")
     await context.venue.wait_until_idle()
@@ -286,8 +286,8 @@ async def run_step(context: Context, parameters: _StepOfOrder, body: bytes) -> S
 
 async def send_messages(context: Context, parameters: _BySession, body: Messages) -> Done:
     """Send any message to a session. An order-entry client that is away gets it after its next Logon."""
-    step = _read_table(Step, {"do": "send", "message": body.message}, "")
-    if parse_template(body.message).refers_to_request:
+    step = _read_table(Step, {"do": "send", "message": body.message}, "").to_wire()
+    if parse_template(step.message or "").refers_to_request:
         raise ApiError(
             "invalid_request", "message: no request supplies its tags; write values, or use orders/ORDER/send"
         )
@@ -425,7 +425,11 @@ def _read_table(model: type[_Table], values: Keys, prefix: str) -> _Table:
 def _find_order(venue: SandboxVenue, identifier: str) -> Order:
     """Return the order with an identifier. Among those with one ClOrdID, the open ones take precedence."""
     orders, ids = venue.driver.orders.list_all(), venue.proxy.ids
-    found = [it for it in orders if identifier in (it.key + ids.suffix, _format_order_id(ids, it), it.cl_ord_id)]
+    found = [
+        it
+        for it in orders
+        if identifier in (it.key + ids.suffix, _format_order_id(ids, it), from_wire_text(it.cl_ord_id))
+    ]
     found = [order for order in found if order.is_open] or found[-1:]
     if not found:
         raise ApiError("not_found", f"no order has the id, OrderID or ClOrdID {identifier[:64]}; list the open orders")
@@ -436,7 +440,7 @@ def _find_order(venue: SandboxVenue, identifier: str) -> Order:
 
 
 def _format_order_id(ids: RunIds, order: Order) -> str | None:
-    return ids.present(order.order_id.decode("latin-1")) or None
+    return ids.present(decode_text(order.order_id)) or None
 
 
 def _present_order(ids: RunIds, order: Order) -> SandboxOrder:
@@ -445,11 +449,11 @@ def _present_order(ids: RunIds, order: Order) -> SandboxOrder:
     if order.is_open:
         implied = OrdStatus.PARTLY_FILLED if order.cum_qty else OrdStatus.NEW
         status = (order.find_status() or implied).name.lower() if order.order_id else "received"
-    terms = {tag: value.decode("latin-1") for tag, value in index_fields(state.terms).items()}
+    terms = {tag: decode_text(value) for tag, value in index_fields(state.terms).items()}
     return SandboxOrder(
         id=order.key + ids.suffix,
         order_id=_format_order_id(ids, order),
-        cl_ord_id=order.cl_ord_id,
+        cl_ord_id=from_wire_text(order.cl_ord_id),
         session=order.entry.session,
         symbol=terms.get(Tag.SYMBOL, ""),
         side=_SIDE_NAMES.get(terms.get(Tag.SIDE, ""), "other"),
@@ -457,7 +461,7 @@ def _present_order(ids: RunIds, order: Order) -> SandboxOrder:
         price=terms.get(Tag.PRICE) if isinstance(order, KeptOrder) or order.attributes.price else None,
         filled_quantity=format_number(state.cum_qty).decode(),
         status=status,
-        requests=[change.cl_ord_id for change in order.changes],
+        requests=[from_wire_text(change.cl_ord_id) for change in order.changes],
     )
 
 

@@ -375,3 +375,21 @@ def append_echo(fields: bytes, echo: bytes) -> bytes:
 def mask_credentials(data: bytes) -> bytes:
     """Return a frame for the message log: with its user name, but without its secrets."""
     return _SECRET.sub(rb"\1***", data)
+
+
+def decode_text(value: bytes) -> str:
+    """Return a field's value for a person or a rule. It is UTF-8 or, if that is impossible, Latin-1."""
+    try:
+        return value.decode()
+    except UnicodeError:
+        return value.decode("latin-1")
+
+
+def to_wire_text(text: str) -> str:
+    """Return a user's text as UTF-8, with one character for each byte, which is how records hold a field's value."""
+    return text.encode().decode("latin-1")
+
+
+def from_wire_text(text: str) -> str:
+    """Reverse `to_wire_text`."""
+    return decode_text(text.encode("latin-1", "replace"))

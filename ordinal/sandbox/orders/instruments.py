@@ -20,7 +20,7 @@ from ordinal.api.errors import ApiError
 from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.wire import NO_SYMBOL
+from ordinal.sandbox.wire import NO_SYMBOL, decode_text, from_wire_text
 
 MAX_INSTRUMENTS = 5_000
 ALIAS_PREFIX = "ALIAS-"
@@ -54,7 +54,7 @@ class Description(NamedTuple):
     @property
     def name(self) -> str:
         """The text that `parse_name` reads, such as `ES|167=FUT|200=202703`."""
-        return b"|".join([self.symbol, *map(b"=".join, self.qualifiers)]).decode("latin-1")
+        return decode_text(b"|".join([self.symbol, *map(b"=".join, self.qualifiers)]))
 
 
 def describe(fields: Iterable[Field]) -> Description | None:
@@ -72,15 +72,13 @@ def describe(fields: Iterable[Field]) -> Description | None:
 def parse_name(name: str) -> Description:
     """Read a symbol that may be followed by qualifiers, such as `ES|167=FUT|200=202703`. Raises ApiError."""
     match = _NAME.fullmatch(name)
-    if match is None or not re.fullmatch("[ -~\xa0-\xff]{1,256}", name):
-        raise ApiError("invalid_request", f"symbol {name[:64]!r}: allowed: 1 to 256 printable Latin-1 characters")
-    fields = [
-        (tag, value) for tag, _, value in (it.partition(b"=") for it in match[2].encode("latin-1").split(b"|")[1:])
-    ]
+    if match is None or not re.fullmatch("[^\x00-\x1f\x7f-\x9f]{1,256}", name):
+        raise ApiError("invalid_request", f"symbol {name[:64]!r}: allowed: 1 to 256 printable characters")
+    fields = [(tag, value) for tag, _, value in (it.partition(b"=") for it in match[2].encode().split(b"|")[1:])]
     if others := [tag for tag, _ in fields if tag not in QUALIFIER_TAGS]:
         allowed = b", ".join(sorted(QUALIFIER_TAGS, key=int)).decode()
         raise ApiError("invalid_request", f"{name}: tag {others[0].decode()} names no instrument; allowed: {allowed}")
-    return Description(match[1].encode("latin-1"), tuple(dict(fields).items()))
+    return Description(match[1].encode(), tuple(dict(fields).items()))
 
 
 class Use(Enum):
@@ -112,7 +110,7 @@ class Listing(msgspec.Struct):
     @property
     def is_default(self) -> bool:
         """Whether it was quoted by its symbol alone."""
-        return self.quoted_as == self.client_symbol
+        return self.quoted_as == from_wire_text(self.client_symbol)
 
     @property
     def description(self) -> Description:

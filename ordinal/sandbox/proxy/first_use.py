@@ -26,6 +26,7 @@ from ordinal.files import write_private_file
 from ordinal.gateway.http.tokens import DEMO, hash_token
 from ordinal.sandbox.orders.instruments import Description, Instruments, Listing, Use, build_alias
 from ordinal.sandbox.orders.script import AUTHOR
+from ordinal.sandbox.wire import from_wire_text
 
 MAX_SESSIONS = 500
 PASSWORD_HASH = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash(DEMO, salt=b"sandbox-salt")
@@ -157,7 +158,7 @@ class FirstUse:
 
     def _describe_instrument(self, state: VenueState, listing: Listing) -> Instrument:
         """Return a new instrument. It has the settings of the first one with its symbol, which may be declared."""
-        name = None if listing.symbol == listing.client_symbol else listing.client_symbol
+        name = None if listing.symbol == listing.client_symbol else from_wire_text(listing.client_symbol)
         first = self.instruments.list_siblings(listing)[0]
         if first is not listing:
             name = listing.description.name.replace("|", " ")[:_TITLE_LENGTH]

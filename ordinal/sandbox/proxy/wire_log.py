@@ -8,11 +8,11 @@ from operator import attrgetter
 
 import msgspec
 
-from ordinal.exchange.record_text import time_text
+from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.records.trading.entities import find_token_name
 from ordinal.gateway.message_log.files import ChunkKind, MessageLogEntry
 from ordinal.history.messages import entry_to_json, format_entry, search_messages
-from ordinal.sandbox.wire import mask_credentials
+from ordinal.sandbox.wire import decode_text, from_wire_text, mask_credentials
 
 WIRE_LOG_BYTES = 8 * 1024 * 1024
 """Size of a sandbox's message log. Above it, the oldest entries are dropped."""
@@ -27,6 +27,7 @@ BF:UserResponse BN:ExecutionAck
 _OTHER_NAMES = {msg_type: name for msg_type, _, name in (it.partition(":") for it in _OTHER_MESSAGES.split())}
 """By MsgType, the names of common messages that the venue does not support."""
 _UNSUPPORTED = re.compile(r"UnsupportedMessage(?=\((\w*)\))")
+_ESCAPED = re.compile(r"\\\\|((?:\\x[89a-f][0-9a-f])+)")
 _ENTRY_BYTES = 200
 _NUMBERS = itertools.count(1)
 """Continues across resets, so that a client can keep following the log."""
@@ -43,8 +44,8 @@ class LoggedField(msgspec.Struct, frozen=True):
 class LoggedMessage(msgspec.Struct, frozen=True):
     """A message `in` from a client, a message `out` to it, or an `event` such as a fault. Numbers only rise.
 
-    `text` has the bytes as Latin-1, and `line` the same with names. `name` and `fields` are empty unless it is a
-    well-formed message.
+    `text` has the bytes as UTF-8 or else as Latin-1, and `line` the same with names. `name` and `fields` are empty
+    unless it is a well-formed message.
     """
 
     number: int
@@ -101,4 +102,14 @@ def present_entry(entry: MessageLogEntry) -> LoggedMessage:
     if values.get("name") == "UnsupportedMessage" and (found := _UNSUPPORTED.search(line)):
         name = _OTHER_NAMES.get(found[1], "Message")
         values |= {"name": name, "line": line.replace(found[0], name, 1)}
-    return msgspec.convert(values | {"number": entry.connection, "session": entry.gateway}, LoggedMessage)
+    shown = msgspec.convert(values | {"number": entry.connection, "session": entry.gateway}, LoggedMessage)
+    if entry.data.isascii():
+        return shown
+    fields = [LoggedField(it.tag, it.name, from_wire_text(it.value)) for it in shown.fields]
+    text = "\x01".join(map(decode_text, entry.data.split(b"\x01")))
+    return msgspec.structs.replace(shown, text=text, fields=fields, line=_ESCAPED.sub(_unescape, shown.line))
+
+
+def _unescape(match: re.Match[str]) -> str:
+    """Return escaped bytes as the characters that they encode. An escaped backslash stays as it is."""
+    return printable(decode_text(bytes.fromhex(match[1].replace("\\x", "")))) if match[1] else match[0]

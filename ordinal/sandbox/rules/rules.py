@@ -43,6 +43,7 @@ from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
 from ordinal.sandbox.rules.requests import KINDS
 from ordinal.sandbox.rules.templates import TemplateError, parse_template
+from ordinal.sandbox.wire import decode_text, to_wire_text
 
 MAX_RULES_BYTES = 256 * 1024
 MAX_DELAY_S = 3_600
@@ -84,7 +85,7 @@ _COMPARISONS: Mapping[str, Callable[[Decimal, Decimal], bool]] = {
 _NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM, ENVELOPE_TAG])
 
 _NUMBER = r"[0-9]{1,12}(\.[0-9]{1,9})?"
-PRINTABLE = r"[ -~\xa0-\xff]{0,512}"
+PRINTABLE = r"[^\x00-\x1f\x7f]{0,512}"
 Seconds = Annotated[str, matching(_NUMBER, f"seconds, 0 to {MAX_DELAY_S}, such as 0.5"), ACCEPTS_INTEGER]
 _Pattern = Annotated[str, Meta(max_length=256, description='text in quotes, in which * and ? are wildcards: "VOD*"')]
 _Condition = Annotated[
@@ -117,7 +118,7 @@ class Step(Table, frozen=True, kw_only=True):
         | None
     ) = None
     reason: Annotated[int, Meta(ge=0, le=9_999, description="a value of the FIX reason field, 0 to 9999")] | None = None
-    text: Annotated[str, matching(PRINTABLE, "up to 512 printable Latin-1 characters in quotes")] | None = None
+    text: Annotated[str, matching(PRINTABLE, "up to 512 printable characters in quotes")] | None = None
     tags: _Tags | None = None
     fill: Annotated[int, Meta(ge=1, description="the number of one of the order's fills, from 1")] | None = None
     seconds: Seconds | None = None
@@ -140,11 +141,17 @@ class Step(Table, frozen=True, kw_only=True):
             yield Problem("seconds", "missing; allowed: the seconds by which the next report is late")
         if self.do == "send":
             try:
-                parse_template(self.message or "")
+                parse_template(to_wire_text(self.message or ""))
             except TemplateError as error:
                 yield Problem("message", str(error))
         if self.do == "correct" and self.quantity is None and self.price is None:
             yield Problem("price", "missing; a correction needs a price, a quantity or both")
+
+    def to_wire(self) -> "Step":
+        """Return a step that a user has written, with its texts as they are sent; see `to_wire_text`."""
+        text, message = (it and to_wire_text(it) for it in (self.text, self.message))
+        tags = self.tags and {tag: to_wire_text(it) if isinstance(it, str) else it for tag, it in self.tags.items()}
+        return msgspec.structs.replace(self, text=text, message=message, tags=tags)
 
 
 class Condition(Table, frozen=True, kw_only=True):
@@ -317,7 +324,7 @@ def _read_rule(table: dict[str, Any]) -> _Rule:
         except InvalidKeysError as error:
             problems = (Problem(f"steps[{number}].{problem.key}", problem.message) for problem in error.problems)
             raise InvalidKeysError(problems) from error
-        steps.append(step)
+        steps.append(step.to_wire())
     return _Rule(types, condition, tuple(steps))
 
 
@@ -363,7 +370,7 @@ def _find_line(text: str, rule: int, key: str) -> int:
 
 
 def _fits(value: bytes | None, pattern: str) -> bool:
-    return value is not None and fnmatchcase(value.decode("latin-1"), pattern)
+    return value is not None and fnmatchcase(decode_text(value), pattern)
 
 
 def _satisfies(value: bytes, condition: str | None) -> bool:

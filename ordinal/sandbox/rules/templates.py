@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
+from string import whitespace
 from typing import NamedTuple
 
 from ordinal.gateway.fix.dictionary.tags import (
@@ -63,13 +64,15 @@ class Template:
 
     def __init__(self, text: str) -> None:
         self.refers_to_request = False
-        logged = [_split(match[2], match[1]) for line in text.split("\n") if (match := _LOGGED.search(line.strip()))]
+        logged = [
+            _split(match[2], match[1]) for line in text.split("\n") if (match := _LOGGED.search(line.strip(whitespace)))
+        ]
         self._is_logged = bool(logged)
         if logged:
             fields = [field for message in _select_logged(logged) for field in message]
         else:
             separator = "\x01" if "\x01" in text else "|"
-            fields = _split(separator.join(line.strip() for line in text.split("\n")), separator)
+            fields = _split(separator.join(line.strip(whitespace) for line in text.split("\n")), separator)
         omitted = _OF_LOGGED_SESSION if logged else _WRITTEN_BY_SANDBOX
         fields = [field for field in fields if field[0] not in omitted]
         self._parts = self._parse(iter(fields), depth=0)

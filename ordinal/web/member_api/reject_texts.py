@@ -57,7 +57,8 @@ def explain_scripted_reject(fix_fields: str) -> tuple[str, str]:
     """Return the code and the message in the Text(58) of a sandbox's step. The text need not start with a code."""
     if (text := _SCRIPTED_TEXT.search(fix_fields)) is None:
         return RejectReason.SCRIPTED.name, describe_reject(RejectReason.SCRIPTED)
-    code, _, message = text[1].partition(": ")
+    written = text[1].encode("latin-1", "replace").decode(errors="replace")  # a record has one character for each byte
+    code, _, message = written.partition(": ")
     if code not in RejectReason.__members__:
-        return RejectReason.SCRIPTED.name, text[1]
+        return RejectReason.SCRIPTED.name, written
     return code, translate(message) or describe_reject(RejectReason[code])

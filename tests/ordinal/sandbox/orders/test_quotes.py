@@ -131,7 +131,7 @@ def test_invalid_quote_leaves_the_old_one(shared_sandbox: RunningSandbox) -> Non
         ("BTC%2FUSD", {"bid": "x"}, 'bid: "x" is not allowed'),
         ("BTC%2FUSD", {"bid": 1, "size": 1}, "size: no such key"),
         ("BTC%2FUSD%7C44=1", {"bid": 1}, "BTC/USD|44=1: tag 44 names no instrument"),
-        ("%E2%82%AC", {"bid": 1}, "symbol '€': allowed: 1 to 256 printable Latin-1"),
+        ("%07", {"bid": 1}, r"symbol '\x07': allowed: 1 to 256 printable characters"),
     ]:
         with pytest.raises(ApiError) as caught:
             shared_sandbox.call("PUT", f"/quotes/{symbol}", body)

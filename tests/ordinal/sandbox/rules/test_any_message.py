@@ -180,7 +180,7 @@ OUT 8=FIX.4.2\x019=60\x0135=8\x0134=2\x0143=Y\x0149=BANK\x0156=FUND\x0157=JO\x01
     ]
     for session, message, code in [
         ("NONE", "35=B", "not_found"), ("OMS", "148=x", "invalid_request"), ("OMS", "35=8|11={11}", "invalid_request"),
-        ("OMS", "35=B|58=€", "invalid_request"), ("OMS", f"35=B|58={'x' * 60_000}", "conflict"),
+        ("OMS", f"35=B|58={'x' * 60_000}", "conflict"),
     ]:  # fmt: skip
         with pytest.raises(ApiError) as caught:
             sandbox.call("POST", f"/sessions/{session}/send", {"message": message})
