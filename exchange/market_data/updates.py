@@ -98,7 +98,7 @@ class InstrumentUpdate:
 
     @property
     def is_new_result(self) -> bool:
-        """Whether the result was announced, replaced or paid."""
+        """Whether the result was announced, replaced, held, withdrawn or paid."""
         old, new = self._old_terms, self.instrument.terms
         return old is not new and _RESULT(old) != _RESULT(new)
 

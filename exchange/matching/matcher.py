@@ -79,6 +79,7 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     ResultAnnounced,
+    ResultWithdrawn,
     SafeModeSet,
     decode_reference_data,
 )
@@ -269,6 +270,8 @@ class Matcher:
                 self._listings.on_delisted(record)
             elif isinstance(record, ResultAnnounced):
                 self._listings.on_announced(record)
+            elif isinstance(record, ResultWithdrawn):
+                self._listings.on_withdrawn(record)
             elif isinstance(record, LimitSet) and record.name == reference_data.REMEMBERED_TRADES:
                 self._market.trades.window.set_limit(record.value)
             elif isinstance(record, CalendarSet):

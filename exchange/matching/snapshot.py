@@ -24,7 +24,7 @@ from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, Route, SelfTradeMode
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
-from ordinal.exchange.records.trading.reference_data import ResultAnnounced
+from ordinal.exchange.records.trading.reference_data import PaymentHeld, ResultAnnounced
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.terms import NO_TERMS, Terms
 from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
@@ -123,7 +123,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     """Only in a snapshot of release 1.0."""
     positions: PositionsSnapshot | None = None
     self_trade_modes: dict[str, SelfTradeMode] = {}
-    announced: dict[str, ResultAnnounced] = {}
+    announced: dict[str, ResultAnnounced | PaymentHeld] = {}
     latest_released: int = NO_ORDER
     is_in_safe_mode: bool = False
     missed_transitions: list[str] = []

@@ -17,8 +17,10 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantJoined,
     ParticipantSet,
+    PaymentDelaySet,
     RefdataRecord,
     ResultAnnounced,
+    ResultWithdrawn,
     RulesSet,
     SafeModeSet,
     SessionDisabled,
@@ -48,7 +50,11 @@ class VenueState:
         self.delisted: dict[str, InstrumentDelisted] = {}
         """A symbol is here or in `instruments`, never in both."""
         self.announced: dict[str, ResultAnnounced] = {}
-        """The results that have not been paid yet."""
+        """The results that have not been paid yet. One whose payment is held is a PaymentHeld."""
+        self.payment_delays: dict[str, int] = {}
+        """The delay of each contract's latest announcement, in seconds. The rules of release 1.1 record none."""
+        self.withdrawn: dict[str, ResultWithdrawn] = {}
+        """The listed contracts whose latest result was withdrawn."""
         self.last_settings: dict[str, Instrument] = {}
         """Every listed or delisted instrument."""
         self.revised: set[str] = set()
@@ -119,14 +125,11 @@ class VenueState:
             case InstrumentSet():
                 self._list(record)
             case InstrumentDelisted() if record.symbol in self.instruments:
-                self.revised.add(record.symbol)
-                del self.instruments[record.symbol]
-                self.announced.pop(record.symbol, None)
-                self.delisted[record.symbol] = record
+                self._delist(record)
             case InstrumentDelisted() if record.repeats and record.symbol in self.delisted:
                 self.delisted[record.symbol] = record
-            case ResultAnnounced():
-                self.announced[record.symbol] = record
+            case ResultAnnounced() | PaymentDelaySet() | ResultWithdrawn():
+                self._set_result(record)
             case ParticipantSet():
                 self._set_participant(record)
             case AccountSet():
@@ -200,6 +203,23 @@ class VenueState:
         self.instruments[symbol], self.last_settings[symbol] = record, instrument
         self.delisted.pop(symbol, None)
         self.identifiers |= dict.fromkeys(instrument.identifiers.items(), symbol)
+
+    def _delist(self, record: InstrumentDelisted) -> None:
+        self.revised.add(record.symbol)
+        del self.instruments[record.symbol]
+        self.announced.pop(record.symbol, None)
+        self.withdrawn.pop(record.symbol, None)
+        self.delisted[record.symbol] = record
+
+    def _set_result(self, record: ResultAnnounced | PaymentDelaySet | ResultWithdrawn) -> None:
+        if isinstance(record, PaymentDelaySet):
+            self.payment_delays[record.symbol] = record.delay_s
+        elif isinstance(record, ResultWithdrawn):
+            self.announced.pop(record.symbol, None)
+            self.withdrawn[record.symbol] = record
+        else:
+            self.withdrawn.pop(record.symbol, None)
+            self.announced[record.symbol] = record
 
     def _retire(self, symbol: str) -> None:
         """Note that an instrument's settings no longer apply. Another one may have taken its identifiers already."""

@@ -194,18 +194,21 @@ class MarketDataEncoder:
                 values = _format_indication(entry_type, instrument)
                 entries.append(f"279={0 if values else 2}\x01269={entry_type}\x01{symbol}{values}")
         if EntryType.SETTLEMENT in wanted and update.is_new_result:
-            entries.append(f"279=0\x01269=6\x01{symbol}{self._format_result(instrument.terms)}")
+            values = self._format_result(instrument.terms)
+            entries.append(f"279={0 if values else 2}\x01269=6\x01{symbol}{values}")
         if EntryType.OPEN_INTEREST in wanted and update.is_new_open_interest:
             size = "" if instrument.open_interest is None else f"271={instrument.open_interest}\x01"
             entries.append(f"279={0 if size else 2}\x01269=C\x01{symbol}{size}")
         return entries
 
     def _format_result(self, terms: Terms) -> str:
-        """Format the values of a settlement price entry. An announced price has the time at which it will be paid."""
+        """Format the values of a settlement price entry. An announced price has its time, unless it is held."""
         if terms.settlement_price is not None:
             return f"270={terms.settlement_price}\x01{_FINAL_FLAG}"
-        if terms.settles_at is None:
+        if terms.announced_price is None:
             return ""
+        if terms.settles_at is None:
+            return f"270={terms.announced_price}\x01{self._expected_flag}"
         date, _, time = self._format_time(terms.settles_at).partition("-")
         return f"270={terms.announced_price}\x01272={date}\x01273={time}\x01{self._expected_flag}"
 

@@ -221,12 +221,11 @@ class InstrumentPresenter:
             # If the contract has moved, it may still trade in a partition whose feed is behind.
             is_last_partition = venue.last_settings[symbol].partition == self._instrument.partition
             price = venue.delisted[symbol].settlement_price if is_last_partition else None
-        is_pending = price is None and terms.settles_at is not None
         return {
             "closes_at": None if terms.closes_at is None else time_text(terms.closes_at),
             "open_interest": open_interest if price is None else "0",
-            "announced_price": terms.announced_price if is_pending else None,
-            "settles_at": time_text(terms.settles_at or 0) if is_pending else None,
+            "announced_price": terms.announced_price if price is None else None,
+            "settles_at": time_text(terms.settles_at) if price is None and terms.settles_at is not None else None,
             "settlement_price": price,
         }
 

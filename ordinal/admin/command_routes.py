@@ -25,9 +25,11 @@ from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.loss import check_local_engine
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import check_amendment, guard_overdrafts
+from ordinal.admin.payments import report_held_payments, restart_delays_afterwards
 from ordinal.admin.pending import lift_command
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
 from ordinal.admin.replays import FindDamage, FindTradePrice
+from ordinal.admin.result_rules import describe_payment
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.client.admin_messages import (
@@ -97,10 +99,23 @@ async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) ->
     why, by = body.split_reason_and_name()
     who = f"{context.who} (by {by})" if by else context.who
     command = InstrumentHalted(parameters.symbol, who, why)
-    message = await run_emergency_command(context.deployment, command, context.names)
+    try:
+        message = await run_emergency_command(context.deployment, command, context.names)
+    except RejectedError as error:
+        raise RejectedError([*error.lines, *_warn_of_payment(context, parameters.symbol)]) from error
+    message = "\n".join([message, *_warn_of_payment(context, parameters.symbol)])
     if why != body.why:
         message += f"\nwhy: {by!r} is recorded as a name, and is not public"
     return Result(message)
+
+
+def _warn_of_payment(context: Context, symbol: str) -> list[str]:
+    """Return a line if a contract that a halt has just looked up has an announced result."""
+    results = (names.state.venue.announced.get(symbol) for names in context.names.values())
+    if (result := next(filter(None, results), None)) is None:
+        return []
+    remedy = "`instrument withdraw-result` withdraws it, and `kill venue` holds all payments"
+    return [f"WARNING: a halt does not stop the announced result. {describe_payment(result)}; {remedy}"]
 
 
 async def resume_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:
@@ -236,13 +251,19 @@ async def unkill_participant(context: Context, parameters: ByName, body: Command
 
 
 async def kill_venue(context: Context, parameters: Request, body: Command) -> Result:
-    """Cancel all orders of the venue, and reject new orders and replaces."""
-    return await _set_kill_switch(context, KillScope.VENUE, "", True, body)
+    """Cancel all orders of the venue, reject new orders and replaces, and hold the payments of announced results."""
+    result = await _set_kill_switch(context, KillScope.VENUE, "", True, body)
+    return Result("\n".join([result.message, *await report_held_payments(context)]))
 
 
 async def unkill_venue(context: Context, parameters: Request, body: Command) -> Result:
-    """Lift the kill switch of the venue. Those of sessions and participants stay active."""
-    return await _set_kill_switch(context, KillScope.VENUE, "", False, body)
+    """Lift the kill switch of the venue. Those of sessions and participants stay active.
+
+    The delay of each announced result that is overdue starts again.
+    """
+    async with restart_delays_afterwards(context) as lines:
+        result = await _set_kill_switch(context, KillScope.VENUE, "", False, body)
+    return Result("\n".join([result.message, *lines]))
 
 
 async def reset_session(context: Context, parameters: ByCompId, body: Command) -> Result:

@@ -12,6 +12,7 @@ from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.news import NewsPublisher
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.writer import VenueWriter
+from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
@@ -19,9 +20,10 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
+from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token, TokenRole
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
+from ordinal.gateway.http.tokens import check_role
 from ordinal.polling import poll_statuses
 
 _Result = TypeVar("_Result")
@@ -88,6 +90,14 @@ class Context:
     def data_dir(self) -> Path:
         """The data directory."""
         return self.deployment.data_dir
+
+    def require_role(self, role: TokenRole, subject: str) -> None:
+        """Raise ApiError, which starts with `subject`, if the request has a token without this role."""
+        if (token := self.authorize()) is not None:
+            try:
+                check_role(token, role)
+            except ApiError as error:
+                raise ApiError(error.code, f"{subject}: {error.message}") from error
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""

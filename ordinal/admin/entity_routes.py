@@ -10,7 +10,6 @@ from msgspec import UNSET, Meta, UnsetType
 
 from ordinal.admin import onboarding
 from ordinal.admin.attribution import encode_checked
-from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.context import (
     ByCompId,
     ByName,
@@ -26,12 +25,9 @@ from ordinal.admin.context import (
 from ordinal.admin.halts import lock_halts
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import (
-    check_announcement,
-    check_settlement,
     find_checks_in_use,
     find_early_moves,
     find_lines_in_use,
-    guard_overdrafts,
 )
 from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.replays import CountOrders
@@ -57,13 +53,11 @@ from ordinal.client.admin_messages import (
     Result,
     SetLeaderboard,
     SetPassword,
-    Settle,
     TokenResult,
 )
 from ordinal.config.demo_credentials import check_demo_credentials, find_guarded_host
 from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
-from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.authors import Author, Origin
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import (
@@ -91,7 +85,6 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.tokens import DEMO, generate_token, hash_token
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
-from ordinal.times import SECOND_NS
 
 _Table = TypeVar("_Table", bound=Table)
 _Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]
@@ -173,6 +166,7 @@ async def publish_plan(context: Context, peer: OperatorPeer, records: Sequence[R
 
 async def _plan(context: Context, peer: OperatorPeer, wanted: Wanted, why: str) -> Plan:
     """Plan a change, and check it against the halts and the ledger. Raises InvalidKeysError."""
+    _check_lowered_delays(context, wanted.entities.instruments)
     if problems := await find_checks_in_use(context, peer, wanted.entities.participants):
         raise InvalidKeysError(problems)
     plan = await context.writer.plan_with_halts(peer, wanted, context.who, why)
@@ -181,12 +175,23 @@ async def _plan(context: Context, peer: OperatorPeer, wanted: Wanted, why: str) 
     return plan
 
 
+def _check_lowered_delays(context: Context, instruments: Iterable[Instrument]) -> None:
+    """Raise ApiError if anyone but an administrator lowers a `min_settlement_delay_s`, even by omitting it."""
+    for new in instruments:
+        old = context.writer.log.state.last_settings.get(new.symbol)
+        before, after = old and old.min_settlement_delay_s, new.min_settlement_delay_s or 0
+        if before and after < before:
+            key = f"instrument[{new.symbol}].min_settlement_delay_s"
+            context.require_role("administrator", f"{key}: lowering it from {before} to {after}")
+
+
 async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str, outcome: str) -> Result:
     plan = await _plan(context, peer, wanted, why)
-    return await _carry_out(context, peer, plan, outcome)
+    return await carry_out(context, peer, plan, outcome)
 
 
-async def _carry_out(context: Context, peer: OperatorPeer, plan: Plan, outcome: str) -> Result:
+async def carry_out(context: Context, peer: OperatorPeer, plan: Plan, outcome: str) -> Result:
+    """Commit and publish a plan, and return the response to its request."""
     location = await publish_plan(context, peer, plan.records)
     message = "\n".join([f"{outcome}: {location}", *plan.notes]) if plan.records else "nothing to change"
     return Result(message, [*map(str, plan.changes)])
@@ -288,7 +293,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
         instrument, unconfirmed = _read_entity(context, Instrument, request)
         wanted = Wanted(Entities(instruments=(instrument,)))
         planning = _plan(context, peer, wanted, request.why)
-        return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+        return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
 
 async def patch_instrument(context: Context, parameters: _PatchInstrument, body: Keys) -> Result:
@@ -320,7 +325,7 @@ async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -
         if not request.confirm and not request.allow_overdraft:
             unconfirmed += await find_lines_in_use(context, peer, reader.dropped_lines)
         planning = _plan(context, peer, wanted, request.why)
-        return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+        return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
 
 async def _check_names(context: Context, given: Entities, only_new: bool, confirm: bool) -> list[Problem]:
@@ -383,7 +388,7 @@ async def put_session(context: Context, parameters: _PutSession, body: Keys) -> 
         wanted = Wanted(Entities(sessions=(session,)), {} if await _is_current(context, comp_id, password) else hashes)
         unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
         planning = _plan(context, peer, wanted, request.why)
-        return await _carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+        return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
 
 async def patch_session(context: Context, parameters: _PatchSession, body: Keys) -> Result:
@@ -434,53 +439,6 @@ async def delist_instrument(context: Context, parameters: BySymbol, body: Comman
     async with claim_venue(context) as peer:
         find_partition(context.writer.log.state, symbol)
         return await _change(context, peer, Wanted(delisted=(symbol,)), body.why, f"{symbol} delisted")
-
-
-async def settle_instrument(context: Context, parameters: BySymbol, body: Settle) -> Result:
-    """Cancel the orders of a cash-settled instrument, convert its positions to cash at `price`, and delist it for good.
-
-    The ledger converts the positions shortly after the response. Repeating the request changes nothing, unless it
-    has `again`. With `after_s`, trading ends and the price is announced now, and the venue pays that much later. Until
-    then, another request replaces the price and the delay.
-    """
-    symbol = parameters.symbol
-    if body.again and body.after_s:
-        raise InvalidKeysError([Problem("after_s", "not allowed with `again`, which repeats a payment; omit one")])
-    async with guard_overdrafts(context, body.allow_overdraft), claim_venue(context) as peer:
-        if symbol not in context.writer.log.state.delisted:
-            find_partition(context.writer.log.state, symbol)
-        wanted = Wanted(settled={symbol: body.price}, settles_again=body.again)
-        plan = await _plan(context, peer, wanted, body.why)
-        if plan.records and not body.allow_overdraft:
-            await check_settlement(context, peer, symbol, body.price)
-            if body.after_s:
-                await check_announcement(context, symbol)
-        outcome = f"{symbol} settled at {body.price}"
-        if body.after_s:  # the preview must not shorten the delay
-            settles_at = await estimate_venue_time(context.venue, context.data_dir) + body.after_s * SECOND_NS
-            wanted = replace(wanted, settles_at=settles_at)
-            outcome = f"{symbol} announced at {body.price}, to be paid at {time_text(settles_at)}"
-        return await _change(context, peer, wanted, body.why, outcome)
-
-
-async def pay_due_results(context: Context) -> list[str]:
-    """Settle the contracts whose announced result is due, in the name of whoever announced it. Return their symbols.
-
-    A replacement needs the same claim, so the plan log alone decides which of the two comes first (decision 184).
-    The same holds for safe mode, in which nothing is paid.
-    """
-    async with claim_venue(context) as peer:
-        if context.writer.log.state.safe_mode is not None:
-            return []
-        now = await fetch_venue_time(context.venue, context.data_dir)
-        due = [result for result in context.writer.log.state.announced.values() if result.settles_at <= now]
-        records: list[RefdataRecord] = []
-        for result in due:
-            wanted = Wanted(settled={result.symbol: result.price})
-            records += (await context.writer.plan(wanted, result.who, result.why)).records
-        await context.writer.commit(peer, records)
-        await context.writer.reconcile(peer)
-    return [result.symbol for result in due]
 
 
 async def remove_session(context: Context, parameters: ByCompId, body: Command) -> Result:
@@ -749,8 +707,6 @@ def _route_patch(path: str, handler: Callable[..., Any], role: TokenRole, model:
     return Route("PATCH", path, handler, role, table=msgspec.defstruct(f"Patch{model.__name__}", fields, kw_only=True))
 
 
-_PRICE = {"price`": 'allowed: decimal text such as "0.5", without a sign, up to 9 digits and 9 decimal places'}
-
 ENTITY_ROUTES = (
     _route_upsert(f"{PREFIX}/instruments/{{symbol}}", put_instrument, "market_operator", Instrument),
     _route_upsert(f"{PREFIX}/participants/{{name}}", put_participant, "administrator", Participant),
@@ -761,7 +717,6 @@ ENTITY_ROUTES = (
     _route_patch(f"{PREFIX}/participants/{{name}}", patch_participant, "administrator", Participant),
     _route_patch(f"{PREFIX}/sessions/{{comp_id}}", patch_session, "administrator", Session, "password"),
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/delist", delist_instrument, "market_operator"),
-    Route("POST", f"{PREFIX}/instruments/{{symbol}}/settle", settle_instrument, "market_operator", remedies=_PRICE),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/password", change_password, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/remove", remove_session, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator", in_safe_mode=True),

@@ -1,4 +1,4 @@
-"""Checks that an instrument is halted before a command cancels all of its orders."""
+"""Finds the halts and the venue's kill switch, as the matchers have them after every earlier command."""
 
 import shlex
 from collections.abc import Collection, Iterable
@@ -10,17 +10,21 @@ from ordinal.admin.stream_summary import StreamSummary
 from ordinal.config.venue import Venue
 from ordinal.config_paths import place_data_dir
 from ordinal.errors import UnreachableError
+from ordinal.exchange.hosting.pending_commands import PendingCommands, call_with_timeout
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.operator_commands import (
     InstrumentResumed,
+    KillScope,
+    KillSwitchSet,
     OperatorCommand,
     PhaseSet,
     decode_operator_command,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.telemetry.status import DecoderHostStatus
+from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.exchange.telemetry.status import DecoderHostStatus, KillSwitchStatus
 from ordinal.polling import poll_statuses
 
 
@@ -32,13 +36,28 @@ async def lock_halts(peer: OperatorPeer, partitions: Collection[str]) -> set[str
     halted: set[str] = set()
     for partition in (name for name in peer.venue.symbol_partitions if name in partitions):
         await peer.open(partition, operator_commands.STREAM)
-        phases = await _fetch_phases(peer, partition)
+        phases, _ = await _fetch_controls(peer, partition)
         halted.update(symbol for symbol, phase in phases.items() if phase == TradingPhase.HALTED.name)
     return halted
 
 
-async def _fetch_phases(peer: OperatorPeer, partition: str) -> dict[str, str]:
-    """Return the phase of each instrument, from a matcher that has applied every sequenced record."""
+async def is_venue_killed(peer: OperatorPeer) -> bool:
+    """Return whether the venue's kill switch is pending, or active in any partition. Raises UnreachableError."""
+    try:  # first, because a command stops being pending only once the log has it
+        pending = await call_with_timeout(PendingCommands(peer.data_dir).read)
+    except OSError as error:
+        raise UnreachableError(f"the pending commands cannot be read: {system_reason_of(error)}") from error
+    if any(isinstance(it.command, KillSwitchSet) and it.command.scope is KillScope.VENUE for it in pending):
+        return True
+    for partition in peer.venue.symbol_partitions:
+        _, switches = await _fetch_controls(peer, partition)
+        if any(switch.scope == "venue" for switch in switches):
+            return True
+    return False
+
+
+async def _fetch_controls(peer: OperatorPeer, partition: str) -> tuple[dict[str, str], list[KillSwitchStatus]]:
+    """Return each instrument's phase and the kill switches, from a matcher that has applied every sequenced record."""
     hosts = [
         process.name
         for process in peer.venue.processes_running("decoders")
@@ -49,7 +68,7 @@ async def _fetch_phases(peer: OperatorPeer, partition: str) -> dict[str, str]:
         for host in (await poll_statuses(peer.statuses, hosts, DecoderHostStatus)).values():
             for replica in host.decoders:
                 if replica.partition == partition and replica.trading is not None and replica.position >= sequenced:
-                    return replica.trading.phases
+                    return replica.trading.phases, [it for it in host.kill_switches if it.partition == partition]
     raise UnreachableError(f"{partition}: no matcher is up to date after {TIMEOUT_S:g} s; nothing was published")
 
 

@@ -6,6 +6,8 @@ from ordinal.admin.attribution import encode_checked
 from ordinal.admin.clock import estimate_venue_time
 from ordinal.admin.context import Context, wait_for_tokens
 from ordinal.admin.entity_routes import claim_venue, publish_plan
+from ordinal.admin.payments import plan_end_of_hold, publish_results
+from ordinal.admin.result_rules import describe_payment, list_due
 from ordinal.admin.safe_mode import enter_if_requested, tell_members
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.hosting.safe_mode_request import remove_request
@@ -14,8 +16,8 @@ from ordinal.exchange.records.trading.reference_data import SafeModeSet
 from ordinal.exchange.telemetry.reasons import system_reason_of
 
 _REMEDY = (
-    "safe mode stays on, because leaving it would pay for good; to replace a result, run `instrument settle SYMBOL"
-    " --price PRICE --after SECONDS`. If all are right, repeat the command with --confirm"
+    "safe mode stays on, because a restore can bring back a wrong result; replace it with `instrument settle`, or use"
+    " `instrument withdraw-result`. If all are right, repeat the command with --confirm, which restarts their delays"
 )
 
 
@@ -32,11 +34,9 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
         if state.safe_mode is None:
             return ["the venue is not in safe mode; nothing to change"]
         now = await estimate_venue_time(context.venue, context.data_dir)
-        results = sorted(state.announced.values(), key=lambda result: result.settles_at)
         due = [
             f"{result.symbol}: the announced result {result.price} has been due since {time_text(result.settles_at)}"
-            for result in results
-            if result.settles_at <= max(now, time.time_ns())  # after an old backup, venue time awaits `accept-clock`
+            for result in list_due(state, max(now, time.time_ns()))  # after an old backup, venue time is behind
         ]
         if due and not confirm:
             raise UsageError([*due, _REMEDY])
@@ -45,12 +45,10 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
         except OSError as error:
             problem = f"{error.filename or context.data_dir}: {system_reason_of(error)}"
             raise CheckFailedError(f"{problem}; safe mode stays on, so correct that and repeat the command") from error
-        await publish_plan(context, peer, [record])
+        postponed = plan_end_of_hold(context, now)
+        await publish_plan(context, peer, [*postponed, record])
         await tell_members(peer, context.writer, record)
+        await publish_results(context, peer, postponed)
         warning = await wait_for_tokens(peer, context.writer.log.end)
-    payments = [
-        f"{it.symbol} will be paid at {it.price} "
-        + ("now" if it.settles_at <= now else f"at {time_text(it.settles_at)}")
-        for it in results
-    ]
+    payments = map(describe_payment, context.writer.log.state.announced.values())
     return [f"safe mode left{warning}; halts and kill switches stay, and ordinal status lists them", *payments]

@@ -70,8 +70,8 @@ async def dump_config(context: Context, parameters: Request) -> VenueEntities:
 def _create_entry(model: type[_Entry], entity: Instrument | Participant) -> _Entry:
     """Return the entry of a list. Its JSON omits the new keys that are unused, because clients of 1.0 reject them."""
     entry = model(**asdict(entity))
-    for name in RELEASE_1_1_KEYS[type(entity)]:
-        if getattr(entry, name) is None:
+    for name in (*RELEASE_1_1_KEYS[type(entity)], "min_settlement_delay_s"):
+        if getattr(entry, name, UNSET) is None:
             force_setattr(entry, name, UNSET)  # only now, because the entry's own checks expect None
     return entry
 

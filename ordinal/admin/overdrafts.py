@@ -34,7 +34,6 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
-from ordinal.gateway.http.tokens import check_role
 from ordinal.gateway.ledger_api.responses import Balance
 from ordinal.polling import poll_statuses
 
@@ -42,7 +41,7 @@ LEDGER_WAIT_S = 5.0
 """How long a command waits for the ledger to book the trades that precede it. It is below the TIMEOUT_S of a poll."""
 LISTED_OVERDRAFTS = 50
 
-_REMEDY = "nothing was changed; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
+_REMEDY = "no money has moved; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
 
 _Status = TypeVar("_Status", bound=ProcessStatus)
 
@@ -53,11 +52,8 @@ async def guard_overdrafts(context: Context, allow_overdraft: bool) -> AsyncIter
 
     Two commands that are harmless by themselves may together overdraw a member.
     """
-    if allow_overdraft and (token := context.authorize()) is not None:
-        try:
-            check_role(token, "administrator")
-        except ApiError as error:
-            raise ApiError(error.code, f"allow_overdraft: {error.message}") from error
+    if allow_overdraft:
+        context.require_role("administrator", "allow_overdraft")
     async with context.amending.take_turn(context.who):
         context.authorize()
         yield
@@ -92,14 +88,13 @@ async def check_settlement(context: Context, peer: OperatorPeer, symbol: str, pr
 async def check_announcement(context: Context, symbol: str) -> None:
     """Raise ApiError if a checked member could withdraw what it owes between an announcement and the payment."""
     state = context.writer.log.state
-    if state.last_settings[symbol].max_price is not None:
-        return
     with _convert_failures():
         available = await read_available(context.queries, list_checked(context, state))
     if debtors := [name for name, amounts in available.items() if Decimal(amounts.get(symbol, 0)) < 0]:
         problem = f"{symbol} has no max_price, so its short sellers could withdraw what they owe before the payment"
         names = ", ".join(debtors[:LISTED_OVERDRAFTS])
-        raise ApiError("overdraft_not_allowed", f"after_s: {problem} ({names}); omit it to pay at once\n{_REMEDY}")
+        key = "min_settlement_delay_s" if state.last_settings[symbol].min_settlement_delay_s else "after_s"
+        raise ApiError("overdraft_not_allowed", f"{key}: {problem} ({names}); omit it to pay at once\n{_REMEDY}")
 
 
 async def find_checks_in_use(

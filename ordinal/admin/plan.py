@@ -42,8 +42,10 @@ from ordinal.exchange.records.trading.reference_data import (
     InstrumentSet,
     LimitSet,
     ParticipantSet,
+    PaymentDelaySet,
     RefdataRecord,
     ResultAnnounced,
+    ResultWithdrawn,
     RulesSet,
     SessionDisabled,
     SessionRemoved,
@@ -88,6 +90,9 @@ class Wanted:
     """The settlement price of each contract that ends."""
     settles_at: UtcNs | None = None
     """If set, those prices are only announced, and are to be paid at this time."""
+    settlement_delay_s: int = 0
+    """The delay from which `settles_at` was computed."""
+    withdrawn_results: tuple[str, ...] = ()
     settles_again: bool = False
     """Whether to publish a settlement again if the contract is already settled."""
     removed_sessions: tuple[str, ...] = ()
@@ -185,6 +190,8 @@ class _Planner:
             self._delist(symbol)
         for symbol, price in wanted.settled.items():
             self._settle(symbol, price)
+        for symbol in wanted.withdrawn_results:
+            self._withdraw(symbol)
         if wanted.removed_sessions:
             self._remove_sessions()
         for name in wanted.revoked_tokens:
@@ -259,6 +266,8 @@ class _Planner:
             return
         if new.symbol in self._state.announced and old.closing_time != new.closing_time:
             self._keep(f"{key}.closes_at", old.closes_at, new.closes_at, ", because the result has been announced")
+        if new.symbol in self._state.announced and old.min_settlement_delay_s != new.min_settlement_delay_s:
+            self._plan.notes.append(f"the announced result of {new.symbol} keeps its time, until you announce it again")
         if _to_number(old.max_price) != _to_number(new.max_price):
             self._keep(f"{key}.max_price", old.max_price, new.max_price, ", so add a contract with a new symbol")
         self._keep(f"{key}.base", old.base_asset, new.base_asset, ", so add an instrument with a new symbol")
@@ -311,10 +320,27 @@ class _Planner:
     def _announce(self, symbol: str, price: str, settles_at: UtcNs) -> None:
         self._require_rules(Rules.RELEASE_1_1, "after_s")
         if not self._facts.monitors:
-            message = "needs a process with the role `monitor`, which makes the payment; add one, or settle at once"
+            remedy = "add one, or settle at once, without a min_settlement_delay_s"
+            message = f"needs a process with the role `monitor`, which makes the payment; {remedy}"
             self._problems.append(Problem("after_s", message, is_conflict=True))
+        if self._wanted.settlement_delay_s and self._state.rules >= Rules.RELEASE_1_2:
+            self._plan.records.append(PaymentDelaySet(symbol, self._wanted.settlement_delay_s))
         action = f"announced at {price}, to be paid at {time_text(settles_at)}"
         self._add(ResultAnnounced(symbol, price, settles_at), [Change(f"instrument[{symbol}]", action)])
+
+    def _withdraw(self, symbol: str) -> None:
+        key, state = f"instrument[{symbol}]", self._state
+        if (result := state.announced.get(symbol)) is None:
+            paid = state.delisted[symbol].settlement_price if symbol in state.delisted else None
+            message = "has no announced result" if paid is None else f"was settled at {paid}, which is final"
+            if symbol not in state.withdrawn:
+                self._problems.append(Problem(key, message, is_conflict=True))
+        elif state.rules < Rules.RELEASE_1_2:
+            message = f"{Rules.RELEASE_1_2.requirement}. Until then, announce the result again with a longer delay"
+            self._problems.append(Problem("withdraw-result", message, is_conflict=True))
+        else:
+            changes = [Change(key, f"result {result.price} withdrawn")]
+            self._add(ResultWithdrawn(symbol, result.price, result.settles_at), changes)
 
     def _set_participants(self, participants: tuple[Participant, ...]) -> None:
         renamed, problems = check_display_names(self._state, participants)
@@ -501,7 +527,9 @@ def list_absent(state: VenueState, given: Entities) -> list[str]:
 def name_entity(record: RefdataRecord | DefineAsset) -> str:
     """Return the name of the instrument, participant, account or session that a record is about, or else ""."""
     match record:
-        case InstrumentSet(Instrument(symbol=name)) | InstrumentDelisted(name) | ResultAnnounced(name):
+        case InstrumentSet(Instrument(symbol=name)) | InstrumentDelisted(name):
+            return name
+        case ResultAnnounced(name) | ResultWithdrawn(name):
             return name
         case ParticipantSet(Participant(name=name)) | AccountSet(Account(name=name)):
             return name
@@ -546,6 +574,7 @@ def find_missing_records(
     # A contract that arrives must not be open for a moment, so its result precedes it.
     results = {symbol: venue.announced[symbol] for symbol in listings if symbol in venue.announced}
     records += _find_different(results, held.announced)
+    records += _find_different({it: venue.withdrawn[it] for it in listings if it in venue.withdrawn}, held.withdrawn)
     records += _find_different(listings, held.instruments)
     records += (venue.removed.get(name, SessionRemoved(name)) for name in select(held.sessions) if name not in sessions)
     for name, session in sessions.items():

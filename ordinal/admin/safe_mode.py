@@ -6,20 +6,17 @@ releases any clock or gateway. The ledger needs no record: only its service subm
 a token or the host's command line has sent one.
 """
 
-import secrets
 from pathlib import Path
 
 from ordinal.admin.attribution import Attribution, encode_checked
+from ordinal.admin.news import publish_notices
 from ordinal.admin.operator_peer import OperatorPeer, operator_peer
 from ordinal.admin.rules import list_outdated_processes
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.safe_mode_request import load_request
-from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.trading import news
-from ordinal.exchange.records.trading.news import NewsPublished, select_news_partition
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.telemetry.status import SafeModeStatus
@@ -47,17 +44,8 @@ async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: 
 
 
 async def tell_members(peer: OperatorPeer, writer: VenueWriter, record: SafeModeSet) -> None:
-    """Publish a change of the mode as news for all. Do not wait for its delivery: in a start, no partitioner runs yet.
-
-    The reason is not included, because it may describe a break-in.
-    """
-    venue = peer.venue
-    if venue.symbol_partitions and writer.log.state.rules >= Rules.RELEASE_1_1:
-        partition, public = map(select_news_partition, (venue.symbol_partitions, venue.user_partitions))
-        headline, text = _ENTERED if record.active else _LEFT
-        item = NewsPublished(secrets.token_hex(8), headline, text, None, public, record.who, "")
-        await peer.claim(partition, news.STREAM)
-        await peer.publish(partition, news.STREAM, [encode(item)], repeatable=True)
+    """Publish a change of the mode as news for all. The reason is not included, because it may describe a break-in."""
+    await publish_notices(peer, writer.log.state, record.who, [_ENTERED if record.active else _LEFT])
 
 
 async def enter_if_requested(peer: OperatorPeer, writer: VenueWriter) -> None:

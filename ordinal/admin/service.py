@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
-from ordinal.admin.entity_routes import ENTITY_ROUTES, add_known_token, claim_venue, pay_due_results
+from ordinal.admin.entity_routes import ENTITY_ROUTES, add_known_token, claim_venue
 from ordinal.admin.idempotency import RequestJournal, check_key
 from ordinal.admin.joining import JOINING, JOINING_ROUTES, Applicant, admit
 from ordinal.admin.leave_safe_mode import leave_safe_mode
@@ -17,6 +17,10 @@ from ordinal.admin.log_queries import create_queries
 from ordinal.admin.news import NewsPublisher
 from ordinal.admin.news_routes import NEWS_ROUTES, publish_news
 from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.payments import handle_due_results
+from ordinal.admin.plan import name_entity
+from ordinal.admin.result_routes import RESULT_ROUTES
+from ordinal.admin.result_rules import plan_due_results
 from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.safe_mode import enter_if_requested
 from ordinal.admin.writer import VenueWriter
@@ -29,6 +33,7 @@ from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.records.trading.entities import Token
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, ResultAnnounced
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
@@ -38,7 +43,7 @@ from ordinal.monitor.monitor import Monitor
 
 log = logger()
 
-ADMIN_ROUTES = (*LIST_ROUTES, *ENTITY_ROUTES, *COMMAND_ROUTES, *JOINING_ROUTES, *NEWS_ROUTES)
+ADMIN_ROUTES = (*LIST_ROUTES, *ENTITY_ROUTES, *RESULT_ROUTES, *COMMAND_ROUTES, *JOINING_ROUTES, *NEWS_ROUTES)
 
 _ROUTES = {(route.method, route.path): route for route in ADMIN_ROUTES}
 _PATIENCE_S = 0.5
@@ -47,6 +52,11 @@ _RULES_INTERVAL_S = 1.0
 _REQUESTS_INTERVAL_S = 0.5
 
 _RESULTS_INTERVAL_S = 0.25
+_RESULT_EVENTS = {
+    InstrumentDelisted: "announced result paid",
+    PaymentHeld: "payment held",
+    ResultAnnounced: "payment postponed",
+}
 
 
 class OperatorService:
@@ -178,16 +188,17 @@ class OperatorService:
                     log.info("plan not completed yet", reason=logged)
 
     async def pay_results(self, monitor: Monitor) -> None:
-        """Settle each contract whose announced result is due, until cancelled. Every monitor does this."""
+        """Pay, hold or postpone each announced result that is due, until cancelled. Every monitor does this."""
         logged = ""
         while True:
             await asyncio.sleep(_RESULTS_INTERVAL_S)
-            times = [result.settles_at for result in monitor.entities.announced.values()]
-            if not times or monitor.venue_time < min(times) or monitor.is_in_safe_mode():
+            if not monitor.entities.announced:
+                continue
+            if not plan_due_results(monitor.entities, monitor.venue_time, monitor.are_payments_held()):
                 continue
             try:
-                for symbol in await pay_due_results(self._context):
-                    log.info("announced result paid", symbol=symbol)
+                for record in await handle_due_results(self._context):
+                    log.info(_RESULT_EVENTS[type(record)], symbol=name_entity(record))
                 logged = ""
             except (ApiError, CommandError, ForeignRecordsError, InvalidKeysError, LogError) as error:
                 if logged != reason_of(error):

@@ -181,7 +181,7 @@ async def delist_instrument(admin: AdminClient, symbol: Symbol, why: Why = "") -
     return await admin.delist(symbol, why)
 
 
-@api_command(_instrument, "settle", 'RAIN --price 1 --why "it rained"')
+@api_command(_instrument, "settle", 'RAIN --price 1 --after 3600 --why "it rained"')
 async def settle_instrument(
     admin: AdminClient,
     symbol: Symbol,
@@ -193,18 +193,27 @@ async def settle_instrument(
             metavar="SECONDS",
             min=0,
             max=MAX_SETTLEMENT_DELAY_S,
-            help="Announce now, and pay this much later.",
+            help="Announce now, and pay this much later. Default: the contract's min_settlement_delay_s.",
         ),
     ] = 0,
     why: Why = "",
     again: Annotated[bool, typer.Option("--again", help="Repeat a settlement whose record was quarantined.")] = False,
     allow_overdraft: AllowOverdraft = False,
+    confirm: Annotated[
+        bool, typer.Option("--confirm", help="Pay at once, although the contract is open or has another result.")
+    ] = False,
 ) -> Result:
     """End a cash-settled instrument: cancel its orders, convert every position to cash, and delist it for good.
 
-    With --after, trading ends and members see the result at once. Until it is paid, another `settle` replaces it.
+    With a delay, trading ends and members see the result at once. Until it is paid, another `settle` replaces it.
     """
-    return await admin.settle(symbol, price, why, again, allow_overdraft, after_s)
+    return await admin.settle(symbol, price, why, again, allow_overdraft, after_s, confirm)
+
+
+@api_command(_instrument, "withdraw-result", 'RAIN --why "wrong contract"')
+async def withdraw_result(admin: AdminClient, symbol: Symbol, why: Why = "") -> Result:
+    """Withdraw an announced result before it is paid. The contract is halted until you resume it, or stays closed."""
+    return await admin.withdraw_result(symbol, why)
 
 
 @api_command(admin_app, "phase", "reopening-auction ALFA --for 60", context_settings=_EITHER_SPELLING)
@@ -488,7 +497,7 @@ async def accept_system_clock(admin: AdminClient, why: Why) -> Result:
 def leave_safe_mode(
     context: typer.Context,
     why: Why = "",
-    confirm: Annotated[bool, typer.Option("--confirm", help="Also pay the announced results that are due.")] = False,
+    confirm: Annotated[bool, typer.Option("--confirm", help="Restart the delay of each overdue result.")] = False,
     data: Data = None,
     port_base: PortBase = None,
     by: By = None,

@@ -108,6 +108,7 @@ lot = "1"
 largest_order = 1000
 max_position = 10000                    # of each member, long or short
 taker_fee = "1"                         # in percent of a trade's value
+min_settlement_delay_s = 600            # a result is paid at least this long after you announce it
 # closes_at = 2030-06-01T00:00:00Z      # set this to a time before the result can be known
 """
 

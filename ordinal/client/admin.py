@@ -191,13 +191,22 @@ class AdminClient:
         again: bool = False,
         allow_overdraft: bool = False,
         after_s: int = 0,
+        confirm: bool = False,
     ) -> Result:
         """Cancel a cash-settled instrument's orders, convert its positions to cash at `price`, and delist it.
 
-        With `after_s`, end trading and announce the price now, and pay that many seconds later.
+        With `after_s`, end trading and announce the price now, and pay that many seconds later. The default is the
+        contract's `min_settlement_delay_s`. Paying at once needs `confirm`, unless the contract has closed, no other
+        price is announced and payments are not held.
         """
-        body = Settle(price=price, why=why, again=again, allow_overdraft=allow_overdraft, after_s=after_s)
+        body = Settle(
+            price=price, why=why, again=again, allow_overdraft=allow_overdraft, after_s=after_s, confirm=confirm
+        )
         return await self._post("/instruments/{symbol}/settle", body, symbol=symbol)
+
+    async def withdraw_result(self, symbol: str, why: str = "") -> Result:
+        """Withdraw a contract's announced result before it is paid. The contract is halted, unless it has closed."""
+        return await self._post("/instruments/{symbol}/withdraw-result", Command(why=why), symbol=symbol)
 
     async def control_session(
         self, comp_id: str, action: Literal["remove", "disable", "enable", "reset"], why: str = ""

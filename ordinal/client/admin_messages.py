@@ -110,12 +110,14 @@ class Settle(MoveFunds, frozen=True, kw_only=True):
     """The final price of a contract, as decimal text. It may be 0, and need not be a multiple of the tick size.
 
     `again` publishes an earlier settlement again, after its record was quarantined. Nothing is booked twice.
-    With `after_s` above 0, the price is announced now and paid that many seconds later.
+    With `after_s` above 0, the price is announced now and paid that many seconds later. Otherwise the contract's
+    `min_settlement_delay_s` applies. Without that too, the price is paid at once, which may need `confirm`.
     """
 
     price: DecimalText
     again: bool = False
     after_s: Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S)] = 0
+    confirm: bool = False
 
 
 NEWS_HEADLINE_CHARACTERS = 200

@@ -73,8 +73,7 @@ class Floor:
         for symbol in listed:
             await _allow_no_change(self._admin.halt(symbol, "The round is over"))
         for symbol in listed:
-            # Every position has collateral, so the check for overdrafts could only wait for the ledger.
-            await self._admin.settle(symbol, f"{results[symbol]:f}", "The round is over", allow_overdraft=True)
+            await self._admin.settle(symbol, f"{results[symbol]:f}", "The round is over", confirm=True)
 
     async def _select_listed(self, symbols: Collection[str]) -> list[str]:
         return [it.symbol for it in (await self._admin.list_instruments()).instruments if it.symbol in symbols]

@@ -27,6 +27,7 @@ from ordinal.exchange.telemetry.status import (
     FAILED,
     OK,
     Check,
+    DecoderHostStatus,
     Health,
     IndexerStatus,
     MonitorStatus,
@@ -178,7 +179,7 @@ class Monitor:
     def _observe(self) -> None:
         now = time.monotonic()
         self._evaluated = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
-        self._overdue = _describe_overdue(self.entities, self.venue_time)
+        self._overdue = _describe_overdue(self.entities, self.venue_time, self.are_payments_held())
         self._collector.is_in_safe_mode = None if self.tokens is None else self.is_in_safe_mode()
         health = self.health
         supervisors = select_statuses(self.polled, NodeStatus)
@@ -205,6 +206,11 @@ class Monitor:
     def is_in_safe_mode(self) -> bool:
         """Return whether the venue is in safe mode, or has yet to record a request for it."""
         return self.entities.safe_mode is not None or has_request(Path(self.config.data_dir))
+
+    def are_payments_held(self) -> bool:
+        """Return whether the venue is in safe mode, or a matcher has last reported the venue's kill switch."""
+        hosts = select_statuses(self.polled, DecoderHostStatus).values()
+        return self.is_in_safe_mode() or any(it.scope == "venue" for host in hosts for it in host.kill_switches)
 
     @property
     def health(self) -> Health:
@@ -257,7 +263,7 @@ class Monitor:
         return self._metrics[has_sessions]
 
 
-def _describe_overdue(entities: VenueState, now: UtcNs) -> str:
+def _describe_overdue(entities: VenueState, now: UtcNs, is_held: bool) -> str:
     """Return the reason of the check `settlements`, or "" if no payment is overdue."""
     overdue = [it for it in entities.announced.values() if it.settles_at + _OVERDUE_S * SECOND_NS <= now]
     if not overdue:
@@ -265,7 +271,8 @@ def _describe_overdue(entities: VenueState, now: UtcNs) -> str:
     first = min(overdue, key=lambda result: result.settles_at)
     others = f" and {len(overdue) - 1} more" if len(overdue) > 1 else ""
     problem = f"the payment of {first.symbol}{others} has been due since {time_text(first.settles_at)}"
-    return f"{problem}; the monitor's log has the cause"
+    cause = "the venue's kill switch holds it" if is_held else "the monitor's log has the cause"
+    return f"{problem}; {cause}"
 
 
 def _degrade(health: Health, name: str, reason: str) -> Health:

@@ -120,7 +120,7 @@ async def test_a_settlement_closes_the_position_in_the_members_books(tmp_path: P
         await bolt.order("B", "buy 100 RAIN 0.40")
         (trade_id,) = values(await bolt.until("|150=F|"), 527)
         expect_position("100", "0")
-        administer(venue, "instrument", "settle", "RAIN", "--price", "1")
+        administer(venue, "instrument", "settle", "RAIN", "--price", "1", "--confirm")
         expect_position("0", "60")
         administer(venue, "instrument", "settle", "RAIN", "--price", "1", "--again")
         administer(venue, "correct", trade_id, "--quantity", "50")

@@ -75,7 +75,7 @@ async def change_entities(admin: Recorder) -> None:
     assert "EAST" in [participant.name for participant in (await admin.dump_config()).participant]
 
 
-async def trade(admin: Recorder, acme: Recorder, bolt: Recorder) -> None:
+async def trade(url: str, admin: Recorder, acme: Recorder, bolt: Recorder) -> None:
     assert (await acme.get_identity()).participant == "ACME"
     events = acme.follow_events(await acme.get_cursor())
     order = await acme.buy("RAIN", 5, "0.40", client_order_id="first")
@@ -97,6 +97,7 @@ async def trade(admin: Recorder, acme: Recorder, bolt: Recorder) -> None:
     (fill,) = await acme.list_fills()
     await admin.correct(fill.trade_id, CorrectTrade(quantity="1"))
     await admin.halt("RAIN")
+    send("PATCH", f"{url}/api/v1/admin/instruments/RAIN", closes_at="2020-01-01T00:00:00Z")  # it cannot confirm
     await admin.settle("RAIN", "1")
     await admin.bust(fill.trade_id)
     assert [it.kind for it in await acme.list_fills()] == ["bust", "correction", "fill"]
@@ -158,6 +159,7 @@ async def trade_beside_new_features(url: str, admin: Recorder, acme: AsyncClient
     assert (await acme.get_balances())["SNOW"].total == -2
     await admin.halt("SNOW", "a public reason")
     assert (await acme.get_book("SNOW")).symbol == "SNOW"
+    send("PATCH", f"{api}/instruments/SNOW", closes_at="2020-01-01T00:00:00Z")
     send("POST", f"{api}/instruments/SNOW/settle", price="1", after_s=3600)
     await admin.settle("SNOW", "1")
     async with asyncio.timeout(60):
@@ -194,7 +196,7 @@ async def main(url: str, ledger_url: str) -> None:
     ):
         admin, ledger, acme = Recorder(admin_client), Recorder(ledger_client), Recorder(acme_client)
         await change_entities(admin)
-        await trade(admin, acme, Recorder(bolt_client))
+        await trade(url, admin, acme, Recorder(bolt_client))
         await control_market(admin)
         await use_ledger(ledger)
         async with AsyncClient(url, "acme") as acme_again:

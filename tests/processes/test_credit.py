@@ -57,7 +57,7 @@ async def check_contract(venue: RunningVenue, crux: FixClient, bolt: FixClient) 
     assert "(required 11 RAIN, available 10 RAIN)" in await order(crux, "sell 11 RAIN 0.40")
     assert "|150=0|" in await order(crux, "sell 10 RAIN 0.40")
     for price, code in (("0", 0), ("0.00", 0), ("1", 2)):
-        assert admin(venue, "instrument", "settle", "RAIN", "--price", price)[0] == code
+        assert admin(venue, "instrument", "settle", "RAIN", "--price", price, "--confirm")[0] == code
     assert "|58=DELISTED" in (await bolt.until("|150=4|"))[-1]
     assert admin(venue, "instrument", "add", "RAIN", *terms)[0] == 2
     async with connect(venue.data / "run" / "ledger.ledger") as ledger, asyncio.timeout(DEADLINE_S):

@@ -86,6 +86,12 @@ def test_guide_leads_from_the_first_deposit_to_the_last_withdrawal(venue: Runnin
     announce, replace = guide.take("Announce the results")
     terminal.run(announce)
     wait_for(lambda: read_contract(venue, "RAIN", "announced_price", "settlement_price"), ["0", None])
+    assert (
+        "is below the min_settlement_delay_s"
+        in venue.run(*["admin", "instrument", "settle", "RAIN", "--price", "1", "--after", "1"]).stderr
+    )
+    for symbol in ("RAIN", "FINAL"):
+        venue.output("admin", "instrument", "change", symbol, "--set", "min_settlement_delay_s=1")
     terminal.run(replace.replace("--after 600", "--after 1"))
     expect_output(*guide.take("Announce the results", "text"))
     terminal.run(*guide.take("Pay out"))
@@ -112,7 +118,7 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
     secret = re.findall(r"ordinal_\S+", venue.output("admin", "token", "add", "desk", "--role", "administrator"))[0]
     async with connect_admin(url, secret) as staff:
         terms = {"tick": "0.01", "lot": "1", "largest_order": "100", "max_price": "1", "taker_fee": "1"}
-        await staff.set_instrument(Instrument(symbol="SNOW", cash_settled=True, **terms))
+        await staff.set_instrument(Instrument(symbol="SNOW", cash_settled=True, min_settlement_delay_s=1, **terms))
         tokens = []
         for name in ("cy", "di"):
             await staff.add_participant(name, {"opening_balances": {"USD": "100"}})

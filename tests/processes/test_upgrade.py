@@ -453,7 +453,7 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(old_release: Path, 
         on_postgres.start()
         venue.output("admin", "news", "Hello")
         venue.output("admin", "bust", busted["trade_id"], "--why", "entered in error")
-        venue.output("admin", "instrument", "settle", "RAIN", "--price", "1", "--why", "it rained")
+        venue.output("admin", "instrument", "settle", "RAIN", "--price", "1", "--confirm")
         venue.output("admin", "instrument", "halt", "BETA", "--why", "a public reason")
         trade_with_acme(venue, "ALFA", 16, "10.00")
 

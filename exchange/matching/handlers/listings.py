@@ -15,7 +15,13 @@ from ordinal.exchange.records.trading.entities import Instrument, parse_decimal
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, InstrumentSet, ResultAnnounced
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentDelisted,
+    InstrumentSet,
+    PaymentHeld,
+    ResultAnnounced,
+    ResultWithdrawn,
+)
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.terms import Terms, read_terms
@@ -63,6 +69,16 @@ class ListingHandler:
         instrument = self._market.instruments.get(record.symbol)
         if instrument is not None and instrument.phase is not TradingPhase.DELISTED:
             self._set_terms(instrument, instrument.terms)
+
+    def on_withdrawn(self, record: ResultWithdrawn) -> None:
+        """Remove a contract's result, and halt the contract unless its closing time has come."""
+        self._market.announced.pop(record.symbol, None)
+        instrument = self._market.instruments.get(record.symbol)
+        if instrument is not None and instrument.phase is not TradingPhase.DELISTED:
+            self._set_terms(instrument, structs.replace(instrument.terms, announced_price=None, settles_at=None))
+            # It still trades if the announcement has never reached this partition.
+            if not instrument.has_ended and instrument.phase is not TradingPhase.HALTED:
+                self._phases.halt(instrument, was_pending=False)
 
     def on_tick(self) -> None:
         """Publish the open interest of the contracts for which it has changed."""
@@ -115,7 +131,8 @@ class ListingHandler:
     def _set_terms(self, instrument: TradedInstrument, terms: Terms) -> None:
         """Give an instrument these terms and any announced result, follow them, and publish them if they are new."""
         if (result := self._market.announced.get(instrument.symbol)) is not None:
-            terms = structs.replace(terms, announced_price=result.price, settles_at=result.settles_at)
+            settles_at = None if isinstance(result, PaymentHeld) else result.settles_at
+            terms = structs.replace(terms, announced_price=result.price, settles_at=settles_at)
         was_changed, instrument.terms = terms != instrument.terms, terms
         self._phases.follow_terms(instrument)
         if was_changed:

@@ -103,6 +103,32 @@ class ResultAnnounced(Payload, frozen=True, tag=Kind.RESULT_ANNOUNCED.value):
     why: str = ""
 
 
+class PaymentHeld(ResultAnnounced, frozen=True, tag=Kind.PAYMENT_HELD.value):
+    """Replaces an announcement that fell due in safe mode or under the venue's kill switch, and has the same fields.
+
+    The price stays public, without a time. Only a later ResultAnnounced leads to a payment.
+    """
+
+
+class PaymentDelaySet(Payload, frozen=True, tag=Kind.PAYMENT_DELAY_SET.value):
+    """Notes the delay of the announcement in the same plan, so that it can start again. Only the plan log has it."""
+
+    symbol: _Text
+    delay_s: _Positive
+    who: str = CONFIG
+    why: str = ""
+
+
+class ResultWithdrawn(Payload, frozen=True, tag=Kind.RESULT_WITHDRAWN.value):
+    """Withdraws the announcement that has `price` and `settles_at`. The contract is halted, unless it has closed."""
+
+    symbol: _Text
+    price: DecimalText
+    settles_at: _Positive
+    who: str = CONFIG
+    why: str = ""
+
+
 class ParticipantSet(Payload, frozen=True, tag=Kind.PARTICIPANT_SET.value):
     """Lets a participant trade, or replaces its settings. It keeps its first `user_partition`.
 
@@ -278,6 +304,9 @@ RefdataRecord = (
     InstrumentSet
     | InstrumentDelisted
     | ResultAnnounced
+    | PaymentHeld
+    | PaymentDelaySet
+    | ResultWithdrawn
     | ParticipantSet
     | AccountSet
     | AssetSet

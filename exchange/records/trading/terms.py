@@ -8,8 +8,8 @@ from ordinal.times import UtcNs
 class Terms(Options, frozen=True):
     """What an instrument is about, and how it ends. Prices and quantities are decimal text.
 
-    `announced_price` will be paid at `settles_at`, unless the operator replaces it. The payment clears both, and sets
-    `settlement_price`.
+    `announced_price` will be paid at `settles_at`, unless the operator replaces or withdraws it. While the payment is
+    held, `settles_at` is None. The payment clears both, and sets `settlement_price`.
     """
 
     cash_settled: bool = False

@@ -51,7 +51,7 @@ class SessionList(Struct, frozen=True):
 class InstrumentRow(Struct, frozen=True):
     """A listed instrument. `status` is its trading phase, or `unknown` while no matcher reports one.
 
-    `announced_price` is a contract's result that will be paid at `settles_at`.
+    `announced_price` is a contract's result that will be paid at `settles_at`. That is null while the payment is held.
     """
 
     symbol: str
@@ -62,6 +62,7 @@ class InstrumentRow(Struct, frozen=True):
     quote: str
     max_price: str | None
     closes_at: str | None
+    min_settlement_delay_s: int
     announced_price: str | None
     settles_at: str | None
 

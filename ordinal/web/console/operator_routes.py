@@ -6,6 +6,7 @@ from typing import NamedTuple
 from ordinal.api.schemas import Request
 from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
+from ordinal.exchange.records.trading.reference_data import PaymentHeld
 from ordinal.exchange.telemetry.status import (
     DecoderHostStatus,
     GatewayStatus,
@@ -143,8 +144,9 @@ async def list_phases(context: ConsoleContext, parameters: Search) -> Instrument
         phase = phases.get(it.partition, {}).get(it.symbol, "unknown")
         closes_at = None if it.closing_time is None else time_text(it.closing_time)
         found = context.monitor.entities.announced.get(it.symbol)
-        result = (None, None) if found is None else (found.price, time_text(found.settles_at))
-        terms = it.quote_asset, it.max_price, closes_at
+        settles_at = None if found is None or isinstance(found, PaymentHeld) else time_text(found.settles_at)
+        result = None if found is None else found.price, settles_at
+        terms = it.quote_asset, it.max_price, closes_at, it.min_settlement_delay_s or 0
         rows.append(InstrumentRow(it.symbol, it.name, it.partition, it.cash_settled, phase.lower(), *terms, *result))
     return InstrumentRows(rows, total)
 

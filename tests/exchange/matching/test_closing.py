@@ -11,7 +11,13 @@ from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentDelisted,
+    LimitSet,
+    PaymentHeld,
+    ResultAnnounced,
+    ResultWithdrawn,
+)
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from ordinal.exchange.records.trading.terms import Terms
 from ordinal.times import DAY_NS, SECOND_NS
@@ -173,6 +179,36 @@ def test_announcement_ends_trading_and_is_public_until_the_payment() -> None:
     assert contract.read_public() == ("CLOSED", Terms(True, "Rain", announced_price="1", settles_at=CLOSE + 1), "3")
     contract.put("refdata", InstrumentDelisted("ALFA", settlement_price="1"))
     assert contract.read_public() == ("DELISTED", Terms(True, "Rain", settlement_price="1"), "0")
+
+
+def test_held_result_stays_public_without_a_time() -> None:
+    contract = Contract()
+    contract.put("refdata", ResultAnnounced("ALFA", "1", CLOSE))
+    assert contract.apply("refdata", PaymentHeld("ALFA", "1", CLOSE)) == ["TermsSet"]
+    contract.restart()
+    contract.change(description="Rain")
+    assert contract.read_public() == ("CLOSED", Terms(True, "Rain", announced_price="1"), "0")
+
+
+def test_withdrawn_result_leaves_the_contract_halted_until_it_is_resumed() -> None:
+    contract = Contract()
+    contract.put("refdata", ResultAnnounced("ALFA", "1", CLOSE))
+    assert contract.apply("refdata", ResultWithdrawn("ALFA", "1", CLOSE)) == ["HALTED", "TermsSet"]
+    contract.restart()
+    contract.change(closes_at=time_text(CLOSE), description="Rain")
+    assert contract.read_public() == ("HALTED", Terms(True, "Rain", closes_at=CLOSE), "0")
+    assert contract.apply("operator", RESUME) == ["CONTINUOUS"]
+    contract.trade(3)
+    assert contract.apply("refdata", ResultWithdrawn("ALFA", "0", CLOSE)) == ["HALTED"]  # of an unseen announcement
+
+
+def test_withdrawn_result_does_not_reopen_a_contract_after_its_closing_time() -> None:
+    contract = Contract()
+    contract.put("refdata", ResultAnnounced("ALFA", "1", CLOSE))
+    contract.set_time(CLOSE)
+    assert contract.apply("refdata", ResultWithdrawn("ALFA", "1", CLOSE)) == ["TermsSet"]
+    assert contract.apply("operator", RESUME)[0].startswith(REACHED)
+    assert "HALTED" in contract.change()
 
 
 @pytest.mark.parametrize("is_announced", [False, True])

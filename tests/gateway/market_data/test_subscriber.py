@@ -575,6 +575,10 @@ def test_result_is_a_settlement_entry_that_is_expected_until_it_is_paid(version:
     assert (
         client.publish(TermsChanged("ALFA", NOW, Terms(description="Rain", announced_price="0", settles_at=NOW))) == []
     )
+    (held,) = client.publish(TermsChanged("ALFA", NOW, Terms(announced_price="0")))
+    assert held.endswith("279=0|269=6|55=ALFA|270=0|" + ("" if version is Version.FIX_4_2 else "286=3|"))
+    (withdrawn,) = client.publish(TermsChanged("ALFA", NOW, Terms()))
+    assert withdrawn.endswith("268=1|279=2|269=6|55=ALFA|")
     (paid,) = client.publish(TermsChanged("ALFA", NOW, Terms(settlement_price="0.5")))
     assert paid.endswith("268=1|279=0|269=6|55=ALFA|270=0.5|286=2|")
 

@@ -138,7 +138,8 @@ def test_update_follows_each_step_in_the_life_of_a_contract() -> None:
         TermsChanged("ALFA", 1, Terms(closes_at=10**9)),
         OpenInterestChanged("ALFA", 2, "7"),
         TermsChanged("ALFA", 3, Terms(announced_price="0", settles_at=2 * 10**9)),
-        TermsChanged("ALFA", 4, Terms(settlement_price="1")),
+        TermsChanged("ALFA", 4, Terms(announced_price="0")),
+        TermsChanged("ALFA", 5, Terms(settlement_price="1")),
     ):
         send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
     keys = "book_sequence", "closes_at", "open_interest", "announced_price", "settles_at", "settlement_price"
@@ -146,7 +147,8 @@ def test_update_follows_each_step_in_the_life_of_a_contract() -> None:
         [1, "1970-01-01T00:00:01.000000Z", None, None, None, None],
         [2, "1970-01-01T00:00:01.000000Z", "7", None, None, None],
         [3, None, "7", "0", "1970-01-01T00:00:02.000000Z", None],
-        [4, None, "0", None, None, "1"],
+        [4, None, "7", "0", None, None],
+        [5, None, "0", None, None, "1"],
     ]
 
 

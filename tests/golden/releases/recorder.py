@@ -83,7 +83,7 @@ def trade_contract(venue: RunningVenue, ada: Client, bob: Client, cy: Client) ->
     admin(venue, "instrument settle SNOW --price 1 --after 3600")
     with pytest.raises(RejectError):
         bob.sell("SNOW", 10, "0.90")
-    admin(venue, "instrument settle SNOW --price 1 --allow-overdraft")
+    admin(venue, "instrument settle SNOW --price 1 --confirm")
 
 
 async def suspend(venue: RunningVenue, participant: str) -> None:

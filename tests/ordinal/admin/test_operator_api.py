@@ -33,7 +33,7 @@ VIEWER = {
 }  # fmt: skip
 MARKET_OPERATOR = {
     "PUT instruments/X", "POST instruments/X/halt", "POST instruments/X/resume", "POST instruments/X/delist",
-    "POST instruments/X/settle", "PATCH instruments/X",
+    "POST instruments/X/settle", "POST instruments/X/withdraw-result", "PATCH instruments/X",
     "POST phase", "POST orders/X/cancel", "POST trades/X/bust", "POST trades/X/correct", "POST sessions/X/kill",
     "POST sessions/X/unkill", "POST sessions/X/disable", "POST sessions/X/enable", "POST sessions/X/reset",
     "POST participants/X/kill", "POST participants/X/unkill", "POST venue/kill", "POST venue/unkill",

@@ -45,7 +45,7 @@ from tests.kit.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.long
 
-REMEDY = "nothing was changed; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
+REMEDY = "no money has moved; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
 _numbers = count(1)
 
 
@@ -114,7 +114,7 @@ async def refuse(command: Awaitable[object]) -> str:
     """Return the problem that the venue finds with a command."""
     with pytest.raises(ApiError) as caught:
         await command
-    problem, remedy = caught.value.message.split("\n")
+    problem, remedy, *_ = caught.value.message.split("\n")
     assert (caught.value.code, remedy) == ("overdraft_not_allowed", REMEDY)
     return problem
 
@@ -188,11 +188,15 @@ async def test_settlement_and_a_bust_after_it(desk: Desk) -> None:
     rain = await desk.add_instrument(cash_settled=True)
     seller, buyer = await desk.add_member({}, credit_lines={rain: "100"}), await desk.add_member({"USD": "40"})
     trade_id = await trade(seller, buyer, rain, 100, "0.40")
-    assert await refuse(desk.operator.settle(rain, "100")) == f"this would overdraw {seller.name} by 9960.00 USD"
+    assert (await find_refusal(desk.operator.settle(rain, "100", confirm=True)))[1].splitlines() == [
+        f"this would overdraw {seller.name} by 9960.00 USD",
+        REMEDY,
+        f"{rain} is halted, and keeps its orders; `instrument resume` reopens it",
+    ]
     with pytest.raises(ApiError, match=r"^forbidden"):
         await desk.operator.settle(rain, "100", allow_overdraft=True)
 
-    await desk.admin.settle(rain, "1", allow_overdraft=True)
+    await desk.admin.settle(rain, "1", allow_overdraft=True, confirm=True)
     await desk.withdraw(buyer, "100")
     assert (await desk.operator.settle(rain, "1")).message == "nothing to change"
     assert await refuse(desk.operator.bust(trade_id)) == f"this would overdraw {buyer.name} by 60.00 USD"
@@ -211,7 +215,7 @@ async def test_command_needs_the_flag_while_the_ledger_is_not_current(
     admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
 
     with venue.paused(*venue.find_all("transactor:clearing:a", "transactor:clearing:b")):
-        for command in (admin.bust(of_checked), admin.settle(rain, "1")):
+        for command in (admin.bust(of_checked), admin.settle(rain, "1", confirm=True)):
             assert (await refuse(command)).startswith("the ledger is not current (")
         await admin.bust(of_unchecked)
         await admin.bust(of_checked, allow_overdraft=True)
@@ -228,7 +232,7 @@ async def test_command_needs_the_flag_while_a_clearer_runs_release_1_0(
     await desk.add_member({})
     monkeypatch.setattr(overdrafts, "poll_statuses", poll_release_1_0)
     admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
-    assert "partitioner of sym-1 still runs release 1.0" in await refuse(admin.settle(rain, "1"))
+    assert "partitioner of sym-1 still runs release 1.0" in await refuse(admin.settle(rain, "1", confirm=True))
 
 
 @contextmanager
@@ -444,3 +448,79 @@ async def test_result_is_not_announced_to_a_short_seller_without_collateral(desk
         f"after_s: {rain} has no max_price, so its short sellers could withdraw what they owe before the payment "
         f"({seller.name}); omit it to pay at once"
     )
+
+
+async def wait_for_news(member: Member, symbol: str, *headlines: str) -> None:
+    """Wait until a member has these items about a contract, newest first."""
+    async with asyncio.timeout(DEADLINE_S):
+        while tuple(it.headline for it in await member.list_news() if it.text.startswith(f"{symbol}: ")) != headlines:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+
+
+async def test_paying_at_once_needs_confirm_unless_the_contract_has_closed(desk: Desk) -> None:
+    keys = {"cash_settled": True, "max_price": "1"}
+    rain = await desk.add_instrument(**keys, closes_at="2199-01-01T00:00:00Z")
+    status, body = await send(f"{desk.url}/api/v1/admin/instruments/{rain}/settle", "demo", {"price": "0"})
+    assert (status, body["code"]) == (409, "confirmation_required")
+    await wait_for_terms(desk, rain, status="continuous")
+    assert (await desk.operator.settle(rain, "0", confirm=True)).message.startswith(f"{rain} settled at 0")
+
+    snow = await desk.add_instrument(**keys, closes_at="2020-01-01T00:00:00Z")
+    await desk.operator.settle(snow, "1", after_s=3_600)
+    assert "although the announced result is 1\n" in (await find_refusal(desk.operator.settle(snow, "0")))[1]
+    assert (await desk.operator.settle(snow, "1")).message.startswith(f"{snow} settled at 1")
+
+
+async def test_only_an_administrator_shortens_the_minimum_delay(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
+    without = Instrument(symbol=rain, tick="0.01", lot="1", largest_order="1000", cash_settled=True, max_price="1")
+    for command in (
+        desk.operator.change_instrument(rain, {"min_settlement_delay_s": 599}),
+        desk.operator.change_instrument(rain, {"min_settlement_delay_s": None}),
+        desk.operator.set_instrument(without, confirm=True),
+    ):
+        assert (await find_refusal(command))[0] == "forbidden"
+    await desk.operator.change_instrument(rain, {"min_settlement_delay_s": 601, "closes_at": "2020-01-01T00:00:00Z"})
+    assert (await find_refusal(desk.operator.settle(rain, "1", after_s=600, confirm=True)))[0] == "conflict"
+    assert (await desk.operator.settle(rain, "1", confirm=True)).message.startswith(f"{rain} announced at 1")
+    await desk.admin.change_instrument(rain, {"min_settlement_delay_s": 0})
+    assert (await desk.operator.settle(rain, "1")).message.startswith(f"{rain} settled at 1")
+
+
+async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_ledger(
+    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1")
+    future, member = await desk.add_instrument(cash_settled=True), await desk.add_member({"USD": "1"})
+    monkeypatch.setattr(overdrafts, "LEDGER_WAIT_S", DEADLINE_S)
+    admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
+
+    with venue.paused(*venue.find_all("transactor:clearing:a", "transactor:clearing:b")):
+        previewed = asyncio.ensure_future(admin.settle(future, "1", confirm=True))
+        await wait_for_terms(desk, future, status="halted", status_reason="The contract is being settled")
+        await admin.settle(rain, "0", after_s=3_600)
+        await desk.operator.settle(rain, "1", after_s=3_600)
+        assert "a halt does not stop the announced result" in (await admin.halt(rain)).message
+        assert (await admin.withdraw_result(rain)).message == (
+            f"{rain}: the result 1 is withdrawn, and is not paid; the contract is halted until `instrument resume`"
+        )
+        assert not previewed.done()
+    assert (await previewed).message.startswith(f"{future} settled at 1")
+    await wait_for_terms(desk, rain, status="halted", announced_price=None, settles_at=None)
+    await wait_for_news(member, rain, "RESULT_WITHDRAWN")
+    await desk.operator.resume(rain)
+    assert (await member.buy(rain, 1, "0.10")).status == "new"
+
+
+async def test_kill_switch_holds_a_payment_and_lifting_it_starts_a_new_delay(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1", closes_at="2020-01-01T00:00:00Z")
+    member = await desk.add_member({})
+    await desk.operator.settle(rain, "1", after_s=3_600)
+    assert f"\n{rain}: the payment at 1 is held" in (await desk.operator.set_kill_switch("venue")).message
+    await desk.operator.settle(rain, "1", after_s=1)
+    await wait_for_terms(desk, rain, status="closed", announced_price="1", settles_at=None)
+    assert "kill switch holds the payments\n" in (await find_refusal(desk.operator.settle(rain, "1")))[1]
+
+    assert f"\n{rain} will be paid at 1 at " in (await desk.operator.set_kill_switch("venue", active=False)).message
+    await wait_for_terms(desk, rain, settlement_price="1")
+    await wait_for_news(member, rain, "PAYMENT_POSTPONED", "PAYMENT_HELD")

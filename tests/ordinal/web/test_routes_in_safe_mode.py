@@ -28,6 +28,7 @@ FOR_MEMBERS = {
 }
 FOR_OPERATORS = {
     "POST /api/v1/admin/instruments/{symbol}/halt",
+    "POST /api/v1/admin/instruments/{symbol}/withdraw-result",
     "POST /api/v1/admin/joining/close",
     "POST /api/v1/admin/orders/{order_id}/cancel",
     "POST /api/v1/admin/participants/{name}/kill",

@@ -37,9 +37,11 @@ function summarize({ message }) {
   return message.replace(/: \S+ position \d+(, \S+ position \d+)*( and \d+ more)?$/gm, "");
 }
 
-export const halt = (symbol) => ({
+export const halt = (symbol, hasResult) => ({
   title: `Halt ${symbol}`,
-  effect: "New orders are rejected until you resume it. Resting orders stay, and can be canceled. Everyone sees the reason.",
+  effect: hasResult
+    ? "A halt does not stop the payment of the announced result. Withdraw the result, or set the venue's kill switch."
+    : "New orders are rejected until you resume it. Resting orders stay, and can be canceled. Everyone sees the reason.",
   verb: "Halt",
   isDangerous: true,
   run: post(`instruments/${escape(symbol)}/halt`, () => ({ by: "" })), // with `by`, the reason is published as it is
@@ -67,31 +69,50 @@ export const setPhase = (symbol) => ({
   })),
 });
 
-/** A contract without collateral is paid at once by default, because a member could withdraw what it owes meanwhile. */
-export function settle({ symbol, max_price, announced_price, settles_at }) {
-  const delay = select("delay", DELAYS);
-  delay.value = max_price == null ? 0 : DEFAULT_DELAY_S;
+/** Offer no delay below a contract's minimum. */
+function listDelays(minimum) {
+  const allowed = Object.entries(DELAYS).filter(([seconds]) => seconds >= minimum);
+  return { [minimum]: `In ${grouped(String(minimum))} seconds`, ...Object.fromEntries(allowed) };
+}
+
+const describePayment = (settles_at) => (settles_at ? `would be paid on ${localTime(settles_at)}` : "is held");
+
+/** A contract without collateral is paid soonest by default, because a member could withdraw what it owes meanwhile. */
+export function settle({ symbol, max_price, min_settlement_delay_s, announced_price, settles_at }) {
+  const delay = select("delay", listDelays(min_settlement_delay_s));
+  delay.value = Math.max(min_settlement_delay_s, max_price == null ? 0 : DEFAULT_DELAY_S);
   const first =
     announced_price == null
       ? "Trading ends now, and its orders are canceled."
-      : `This replaces the result ${grouped(announced_price)}, which would be paid on ${localTime(settles_at)}.`;
+      : `This replaces the result ${grouped(announced_price)}, which ${describePayment(settles_at)}.`;
   return {
     title: announced_price == null ? `Settle ${symbol}` : `Replace the result of ${symbol}`,
-    effect: `${first} Members see the price at once, and you can replace it until it is paid. The payment is final.`,
+    effect: `${first} Members see the price at once, and you can replace or withdraw it until it is paid. The payment is final.`,
     verb: "Settle",
     isDangerous: true,
+    confirmation: `Pay ${symbol} at once all the same`,
     fields: [
       required("price", "Settlement price", { inputmode: "decimal", placeholder: max_price && `0 to ${max_price}` }),
       field("Pay", delay),
-      overdraftField(),
+      max_price == null && overdraftField(),
     ],
     run: post(`instruments/${escape(symbol)}/settle`, (values) => ({
       price: values.price,
-      ...omitEmpty({ after_s: Number(values.delay) }),
+      ...omitEmpty({ after_s: Number(values.delay), confirm: Boolean(values.confirm) }),
       ...allowOverdraft(values),
     })),
   };
 }
+
+export const withdrawResult = ({ symbol, announced_price, settles_at }) => ({
+  title: `Withdraw the result of ${symbol}`,
+  effect:
+    `The result ${grouped(announced_price)}, which ${describePayment(settles_at)}, is not paid, and members get news of that. ` +
+    "The contract is halted until you resume it, unless its closing time has passed.",
+  verb: "Withdraw",
+  isDangerous: true,
+  run: post(`instruments/${escape(symbol)}/withdraw-result`),
+});
 
 /** `description` names the trade. Without `id`, the dialog asks for one. */
 export const bust = (id, description = "a trade") => ({
@@ -110,7 +131,9 @@ const killPath = (scope, name) => (scope === "venue" ? "venue" : `${scope}s/${es
 
 export const kill = (scope, name) => ({
   title: `Kill switch for ${name || "the whole venue"}`,
-  effect: "All its orders are canceled, and new ones are rejected until you lift the switch.",
+  effect:
+    "All its orders are canceled, and new ones are rejected until you lift the switch." +
+    (scope === "venue" ? " No announced result is paid meanwhile." : ""),
   verb: "Cancel all orders",
   isDangerous: true,
   run: post(`${killPath(scope, name)}/kill`),
@@ -118,7 +141,9 @@ export const kill = (scope, name) => ({
 
 export const lift = (scope, name) => ({
   title: `Lift the kill switch of ${name || "the venue"}`,
-  effect: "New orders are accepted again, unless another switch applies. Canceled orders do not return.",
+  effect:
+    "New orders are accepted again, unless another switch applies. Canceled orders do not return." +
+    (scope === "venue" ? " The delay of each overdue result starts again." : ""),
   verb: "Lift",
   run: post(`${killPath(scope, name)}/unkill`),
 });

@@ -15,6 +15,12 @@ export function moment(time) {
   return time && el("time", { datetime: time, title: `${dateAndTime(time)} UTC` }, localTime(time));
 }
 
+/** A payment that is held, or that the venue has missed, gets a new time. */
+function paymentTime(time) {
+  if (time == null) return "Held by the operator";
+  return new Date(time) > new Date() ? moment(time) : "Due, but not paid yet";
+}
+
 function isPastClosingTime({ status: phase, closes_at }) {
   return phase === "closed" && closes_at != null && new Date(closes_at) <= new Date();
 }
@@ -26,7 +32,7 @@ export function describeTerms(instrument) {
   const result = [
     ["Settlement price", inQuote(settlement_price)],
     ["Announced result", inQuote(instrument.announced_price)],
-    ["Will be paid", moment(instrument.settles_at)],
+    ["Will be paid", instrument.announced_price != null && paymentTime(instrument.settles_at)],
   ].filter(([, value]) => value);
   const terms = [
     ["Pays at most", inQuote(instrument.max_price)],

@@ -25,13 +25,16 @@ export function closeButton(text) {
  *
  * `run(values, call)` gets the values of the named `fields`, and returns what the dialog then shows.
  * `call(method, path, body)` adds the reason and an idempotency key, which stays the same until the outcome is known.
+ * If the venue asks for `confirm`, a checkbox with the label `confirmation` appears, until another field is edited.
  */
-export function confirmCommand({ title, effect, verb, isDangerous, fields, hasReason = true, run }, onDone) {
+export function confirmCommand({ title, effect, verb, isDangerous, confirmation, fields, hasReason = true, run }, onDone) {
   const reason = el("input", { name: "why", required: "", pattern: ".*\\S.*", maxlength: 200, autocomplete: "off" });
   const inputs = el("fieldset", fields, hasReason && field("Reason", reason, "wide"));
   const button = el(isDangerous ? "button.primary.danger" : "button.primary", verb);
   const problem = el("p.down", { role: "alert" });
-  const body = form(submit, el("p", effect), inputs, problem, el("div.buttons", closeButton("Cancel"), button));
+  const consent = el("div.consent");
+  inputs.addEventListener("input", () => patch(consent));
+  const body = form(submit, el("p", effect), inputs, problem, consent, el("div.buttons", closeButton("Cancel"), button));
   const dialog = openDialog(title, body);
   const keys = new Map();
   let values;
@@ -60,10 +63,16 @@ export function confirmCommand({ title, effect, verb, isDangerous, fields, hasRe
       if (!(error instanceof ApiError)) throw error;
       inputs.disabled = !error.isFinal; // a retry must repeat the same request
       patch(problem, error.message, !error.isFinal && " The command may have run. A retry cannot run it twice.");
+      if (confirmation && error.code === "confirmation_required") askForConsent(error.message.split("\n")[0]);
       patch(button, error.isFinal ? verb : "Retry");
       button.ariaDisabled = "false";
     }
     onDone();
+  }
+
+  function askForConsent(doubt) {
+    patch(problem, `${doubt[0].toUpperCase()}${doubt.slice(1)}.`);
+    patch(consent, el("label", el("input", { type: "checkbox", name: "confirm", required: "" }), confirmation));
   }
 
   function showOutcome(outcome) {

@@ -602,7 +602,7 @@ async def test_a_web_member_trades_a_contract_without_self_trades_and_hears_of_i
         async with west.open_stream(cursor=cursor) as stream:
             administer(venue, "instrument", "settle", "RAIN", "--price", "0", "--after", "3600")
             await poll(west, "positions", lambda it: it["pnl"] == "4.00")
-            administer(venue, "instrument", "settle", "RAIN", "--price", "1")
+            administer(venue, "instrument", "settle", "RAIN", "--price", "1", "--confirm")
             while (event := await stream.receive())["event"] != "settlement":
                 pass
         paid = {"symbol": "RAIN", "position": "-10", "price": "1", "payment": "-10.00", "asset": "USD"}

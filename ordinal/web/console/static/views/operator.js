@@ -84,6 +84,7 @@ function showInstruments(signal) {
   const rowButtons = ({ symbol, status: phase, cash_settled, announced_price }) =>
     buttons(
       cash_settled && actionButton("settle", announced_price == null ? "Settle" : "Replace result", symbol),
+      announced_price != null && actionButton("withdraw", "Withdraw result", symbol),
       phase === "halted" ? actionButton("resume", "Resume", symbol) : actionButton("halt", "Halt", symbol),
       actionButton("phase", "Set phase", symbol),
     );
@@ -106,13 +107,17 @@ function showInstruments(signal) {
 
   const extras = [actionButton("phase", "Set phase of all"), actionButton("add", "Add instrument")];
   const options = { name: "listing", title: "Instruments", searchLabel: "Search instruments", intervalMs: 1000 };
-  const { halt, resume, setPhase: phase } = commands;
-  const settle = (symbol) => commands.settle(shown.find((row) => row.symbol === symbol));
+  const { resume, setPhase: phase } = commands;
+  const find = (symbol) => shown.find((row) => row.symbol === symbol);
+  const halt = (symbol) => commands.halt(symbol, find(symbol).announced_price != null);
+  const settle = (symbol) => commands.settle(find(symbol));
+  const withdraw = (symbol) => commands.withdrawResult(find(symbol));
   const add = () => commands.addInstrument(shown, (asset) => get("operator/unready", { asset }, signal));
-  return { ...pagedList({ ...options, extras, load }, signal), actions: { halt, resume, settle, phase, add } };
+  return { ...pagedList({ ...options, extras, load }, signal), actions: { halt, resume, settle, withdraw, phase, add } };
 }
 
 function describeNext({ announced_price, settles_at, closes_at }) {
+  if (announced_price != null && settles_at == null) return `The payment at ${grouped(announced_price)} is held`;
   if (announced_price != null) return [`Pays ${grouped(announced_price)} on `, moment(settles_at)];
   return closes_at && [new Date(closes_at) > new Date() ? "Closes on " : "Closed on ", moment(closes_at)];
 }

@@ -1,0 +1,147 @@
+"""Pays announced results, holds their payments, and tells the members. ordinal.admin.result_rules has the rules.
+
+Whoever pays, replaces or withdraws a result holds the claim of the plan log, so that log alone decides which comes
+first (decision 184). The kill switch is not in that log, because it must wait for no claim. The payer therefore looks
+for it while holding the claim, and the kill switch takes the claim afterwards, before it says what it holds.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
+from ordinal.admin.context import Context
+from ordinal.admin.entity_routes import claim_venue
+from ordinal.admin.halts import is_venue_killed
+from ordinal.admin.news import publish_notices
+from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.result_rules import describe_payment, list_due, plan_due_results, restart_delay
+from ordinal.errors import CommandError
+from ordinal.exchange.hosting.safe_mode_request import has_request
+from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.trading.reference_data import (
+    CONFIG,
+    PaymentHeld,
+    RefdataRecord,
+    ResultAnnounced,
+    ResultWithdrawn,
+)
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.streams.api import ForeignRecordsError, LogError
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import UtcNs
+
+_CLAIM_S = 2.0
+"""How long the venue's kill switch waits for the plan log. It is set and lifted without it too."""
+_LISTED_RESULTS = 20
+_FAILURES = (CommandError, ForeignRecordsError, LogError, ConnectionError, TimeoutError)
+
+
+async def find_hold(context: Context, peer: OperatorPeer) -> str:
+    """Return what holds the timed payments, or "". Raises UnreachableError if that cannot be known."""
+    if context.writer.log.state.safe_mode is not None or has_request(context.data_dir):
+        return "safe mode"
+    return "the venue's kill switch" if await is_venue_killed(peer) else ""
+
+
+async def handle_due_results(context: Context) -> list[RefdataRecord]:
+    """Pay, hold or postpone each announced result that is due. Return the records."""
+
+    async def plan(peer: OperatorPeer) -> list[RefdataRecord]:
+        now = await fetch_venue_time(context.venue, context.data_dir)
+        is_held = bool(await find_hold(context, peer))
+        return plan_due_results(context.writer.log.state, now, is_held)
+
+    async with context.connect() as peer:  # first without the claim, because a dead matcher makes this slow
+        await context.writer.log.update(peer)
+        if not await plan(peer):
+            return []
+    async with claim_venue(context) as peer:
+        records = await plan(peer)
+        await context.writer.commit(peer, records)
+        await publish_results(context, peer, records)
+    return records
+
+
+async def publish_results(context: Context, peer: OperatorPeer, records: Sequence[RefdataRecord]) -> None:
+    """Publish committed records, with news of each payment that is held or postponed, or result that is withdrawn."""
+    await context.writer.reconcile(peer)
+    await publish_notices(peer, context.writer.log.state, context.who or CONFIG, [*_write_notices(records)])
+
+
+def _write_notices(records: Iterable[RefdataRecord]) -> Iterable[tuple[str, str]]:
+    """Yield headlines and texts. None has the operator's reason, which is private."""
+    for record in records:
+        match record:
+            case PaymentHeld(symbol, price):
+                yield "PAYMENT_HELD", f"{symbol}: the payment at {price} is held. Its new time will be announced."
+            case ResultAnnounced(symbol, price, settles_at):
+                yield "PAYMENT_POSTPONED", f"{symbol}: the payment at {price} is postponed to {time_text(settles_at)}."
+            case ResultWithdrawn(symbol, price):
+                yield "RESULT_WITHDRAWN", f"{symbol}: the announced result {price} is withdrawn, and is not paid."
+
+
+def plan_end_of_hold(context: Context, now: UtcNs) -> list[RefdataRecord]:
+    """Return the records that give every due result a new delay. Commit them under the claim that ends a hold.
+
+    A monitor does the same for the payments that it has recorded as held, but none may have been running.
+    """
+    state = context.writer.log.state
+    return [restart_delay(state, result, now) for result in list_due(state, now)]
+
+
+async def report_held_payments(context: Context) -> list[str]:
+    """Return the lines that say what the venue's kill switch holds. Call this once it is active."""
+    async with _claim_if_announced(context) as peer:
+        state = context.writer.log.state
+        if not state.announced:
+            return []
+        if peer is None:
+            return ["timed payments are held, but the plan log is busy, so one that was due just now may be under way"]
+        lines = _shorten([f"{it.symbol}: the payment at {it.price} is held" for it in state.announced.values()])
+    if state.rules < Rules.RELEASE_1_2:
+        lines.append("WARNING: a monitor of release 1.1 pays all the same; announce each result with a longer delay")
+    return lines
+
+
+@asynccontextmanager
+async def restart_delays_afterwards(context: Context) -> AsyncIterator[list[str]]:
+    """Keep monitors from paying while the block lifts the venue's kill switch, and then restart the overdue delays.
+
+    The list that it yields then has the lines to print.
+    """
+    lines: list[str] = []
+    async with _claim_if_announced(context) as peer:
+        yield lines
+        if not context.writer.log.state.announced or context.writer.log.state.safe_mode is not None:
+            return
+        if peer is None:
+            lines.append("the plan log is busy or down, so a monitor will give the held payments their new delay")
+            return
+        try:
+            records = plan_end_of_hold(context, await estimate_venue_time(context.venue, context.data_dir))
+            await context.writer.commit(peer, records)
+            await publish_results(context, peer, records)
+        except _FAILURES as error:
+            lines.append(f"a monitor will give the held payments their new delay, because of: {reason_of(error)}")
+        else:
+            lines += _shorten([*map(describe_payment, context.writer.log.state.announced.values())])
+
+
+@asynccontextmanager
+async def _claim_if_announced(context: Context) -> AsyncIterator[OperatorPeer | None]:
+    """Yield a peer with the claim of the plan log, or None if no result is announced or that takes too long."""
+    async with AsyncExitStack() as stack:
+        claimant = None
+        with suppress(*_FAILURES):
+            async with asyncio.timeout(_CLAIM_S):
+                if (await context.read_state()).announced:
+                    peer = await stack.enter_async_context(context.connect())
+                    await context.writer.claim(peer)
+                    claimant = peer
+        yield claimant
+
+
+def _shorten(lines: list[str]) -> list[str]:
+    more = len(lines) - _LISTED_RESULTS
+    return lines if more <= 0 else [*lines[:_LISTED_RESULTS], f"and {more} more announced results"]

@@ -1,0 +1,83 @@
+"""Decides when a contract's result is paid (decision 184). These functions do no I/O.
+
+A payment cannot be undone, so its delay is the only time in which a wrong result can be corrected. That time counts
+only if the venue works normally when it ends. A result is therefore paid on time or not at all:
+
+- If it falls due during a hold, which is safe mode or the venue's kill switch, its payment is recorded as held.
+- When the hold ends, the result is announced again, and its delay starts anew.
+- So is a result that is found long overdue. The venue was then down, or its clock has jumped.
+"""
+
+from collections.abc import Iterator
+from decimal import Decimal
+
+from ordinal.api.errors import ApiError
+from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.trading.entities import Instrument
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentDelisted,
+    PaymentHeld,
+    RefdataRecord,
+    ResultAnnounced,
+)
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.times import SECOND_NS, UtcNs
+
+LATEST_PAYMENT_S = 60
+"""How long after its time a result may still be paid without a new delay. It allows for a restart."""
+UNRECORDED_DELAY_S = 600
+"""The new delay of a result that was announced under the rules of release 1.1, which do not record its delay."""
+
+
+def choose_delay_s(contract: Instrument, after_s: int) -> int:
+    """Return the delay of a settlement that asks for `after_s`, or 0 to pay at once. Raises ApiError."""
+    minimum = contract.min_settlement_delay_s or 0
+    if 0 < after_s < minimum:
+        problem = f"{after_s} is below the min_settlement_delay_s of {contract.symbol}, which is {minimum}"
+        raise ApiError("conflict", f"after_s: {problem}; omit it, or give at least that. Nothing was changed")
+    return after_s or minimum
+
+
+def list_doubts(state: VenueState, symbol: str, price: str, now: UtcNs) -> Iterator[str]:
+    """Yield each sign that paying a listed contract at once, at this price, is a mistake."""
+    closing_time = state.last_settings[symbol].closing_time
+    if closing_time is None:
+        yield "it has no closing time"
+    elif closing_time > now:
+        yield f"it does not close until {time_text(closing_time)}"
+    if (result := state.announced.get(symbol)) is not None and Decimal(result.price) != Decimal(price):
+        yield f"the announced result is {result.price}"
+
+
+def list_due(state: VenueState, now: UtcNs) -> list[ResultAnnounced]:
+    """Return the announced results whose time has come, including the held ones."""
+    return [it for it in state.announced.values() if it.settles_at <= now or isinstance(it, PaymentHeld)]
+
+
+def plan_due_results(state: VenueState, now: UtcNs, is_held: bool) -> list[RefdataRecord]:
+    """Return the records that pay, hold or postpone the due results, each in the name of whoever announced it."""
+    records: list[RefdataRecord] = []
+    for result in list_due(state, now):
+        if is_held:
+            if state.rules >= Rules.RELEASE_1_2 and not isinstance(result, PaymentHeld):
+                records.append(PaymentHeld(result.symbol, result.price, result.settles_at, result.who, result.why))
+        elif isinstance(result, PaymentHeld) or now - result.settles_at > LATEST_PAYMENT_S * SECOND_NS:
+            records.append(restart_delay(state, result, now))
+        else:
+            records.append(InstrumentDelisted(result.symbol, result.who, result.why, settlement_price=result.price))
+    return records
+
+
+def restart_delay(state: VenueState, result: ResultAnnounced, now: UtcNs) -> ResultAnnounced:
+    """Return the record that announces a result again, with its own delay or the contract's minimum if that is more."""
+    minimum = state.last_settings[result.symbol].min_settlement_delay_s or 0
+    delay_s = max(state.payment_delays.get(result.symbol, UNRECORDED_DELAY_S), minimum)
+    return ResultAnnounced(result.symbol, result.price, now + delay_s * SECOND_NS, result.who, result.why)
+
+
+def describe_payment(result: ResultAnnounced) -> str:
+    """Say what will become of an announced result."""
+    if isinstance(result, PaymentHeld):
+        return f"{result.symbol}: the payment at {result.price} is held, and will get a new delay"
+    return f"{result.symbol} will be paid at {result.price} at {time_text(result.settles_at)}"
