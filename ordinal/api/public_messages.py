@@ -73,7 +73,8 @@ class Instrument(Response, frozen=True):
     `close` is the closing price of the current trading day, and null until the instrument has closed. `previous_close`
     is the closing price of the last earlier day that has a trade. `settlement_price` is null unless the instrument is a
     contract that has been settled. `announced_price` is the result that will be paid at `settles_at`, unless the
-    operator replaces it. `open_interest` is the sum of a contract's long positions, or null if that is not known.
+    operator replaces or withdraws it. `settles_at` is null while the payment is held. `open_interest` is the sum of a
+    contract's long positions, or null if that is not known.
     """
 
     symbol: str

@@ -86,10 +86,8 @@ def test_guide_leads_from_the_first_deposit_to_the_last_withdrawal(venue: Runnin
     announce, replace = guide.take("Announce the results")
     terminal.run(announce)
     wait_for(lambda: read_contract(venue, "RAIN", "announced_price", "settlement_price"), ["0", None])
-    assert (
-        "is below the min_settlement_delay_s"
-        in venue.run(*["admin", "instrument", "settle", "RAIN", "--price", "1", "--after", "1"]).stderr
-    )
+    too_soon = venue.run("admin", "instrument", "settle", "RAIN", "--price", "1", "--after", "1")
+    assert "is below the min_settlement_delay_s" in too_soon.stderr
     for symbol in ("RAIN", "FINAL"):
         venue.output("admin", "instrument", "change", symbol, "--set", "min_settlement_delay_s=1")
     terminal.run(replace.replace("--after 600", "--after 1"))

@@ -493,11 +493,14 @@ async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_le
     rain = await desk.add_instrument(cash_settled=True, max_price="1")
     future, member = await desk.add_instrument(cash_settled=True), await desk.add_member({"USD": "1"})
     monkeypatch.setattr(overdrafts, "LEDGER_WAIT_S", DEADLINE_S)
+    phases = f"{desk.url}/api/v1/operator/instruments?search={future}"
     admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
 
     with venue.paused(*venue.find_all("transactor:clearing:a", "transactor:clearing:b")):
         previewed = asyncio.ensure_future(admin.settle(future, "1", confirm=True))
-        await wait_for_terms(desk, future, status="halted", status_reason="The contract is being settled")
+        async with asyncio.timeout(DEADLINE_S):  # market data is paused too, so ask the matchers
+            while (await send(phases, "demo"))[1]["instruments"][0]["status"] != "halted":  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
         await admin.settle(rain, "0", after_s=3_600)
         await desk.operator.settle(rain, "1", after_s=3_600)
         assert "a halt does not stop the announced result" in (await admin.halt(rain)).message

@@ -715,7 +715,9 @@ async def test_operator_adds_a_member_and_an_instrument(page: Page, traded: Trad
     await expect(page.locator(".report")).to_have_text("Accepted: Buy 1 X/USD at 2.00.")
 
 
-async def test_contract_is_listed_sold_short_and_settled(page: Page, traded: TradedVenue) -> None:
+async def test_contract_is_listed_sold_short_and_settled(
+    page: Page, traded: TradedVenue, failed_requests: list[str]
+) -> None:
     async with connect_admin(traded.url, "demo") as staff:
         secrets = {}
         for name, cash in (("LONG", {"USD": "100"}), ("SHORT", {"USD": "100"}), ("POOR", {})):
@@ -786,7 +788,7 @@ async def test_contract_is_listed_sold_short_and_settled(page: Page, traded: Tra
     await dialog.locator("button.primary").click()
     await expect(dialog.get_by_role("alert")).to_contain_text("although the announced result is 0.")
     await dialog.get_by_label("Pay RAIN at once all the same").check()
-    await page.screenshot(path="/tmp/m/result-1.png")
+    failed_requests.clear()
     await dialog.locator("button.primary").click()
     await dialog.get_by_role("button", name="Close").click()
     await expect(phone.locator(".quote .status")).to_contain_text("Settled")
