@@ -14,6 +14,7 @@ from ordinal.exchange.matching.auctions import indicate
 from ordinal.exchange.matching.budgets import Credit
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, list_cl_ord_ids, resolve_order
 from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.handlers.close_outs import CloseOutHandler
 from ordinal.exchange.matching.handlers.connections import ConnectionStateHandler
 from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.handlers.listings import ListingHandler
@@ -47,6 +48,7 @@ from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
+    CloseOut,
     KillSwitchSet,
     ResetBudgets,
     SuspendBudgets,
@@ -119,6 +121,7 @@ class Matcher:
         self._amendments = AmendmentHandler(partition, market, tape, live, self._credit)
         self._phases = PhaseHandler(market, tape, live, executor, self._stops)
         self._operator = OperatorHandler(market, tape, live, self._phases)
+        self._close_outs = CloseOutHandler(partition, market, tape, executor, self._stops, self._credit)
         self._listings = ListingHandler(market, tape, live, self._credit, self._phases)
         self._scripts = ScriptHandler(market, tape, live, executor, self._orders, self._mass_requests, self._amendments)
         # A cache keyed by stream name. It is derived data, so snapshots omit it.
@@ -312,8 +315,11 @@ class Matcher:
 
     def _on_command(self, stream: str, payload: bytes) -> None:
         command = decode_operator_command(payload)
-        if command is None:
+        if command is None or (isinstance(command, CloseOut) and self._market.rules < Rules.RELEASE_1_2):
             self._tape.write_input_rejected(stream)
+        elif isinstance(command, CloseOut):
+            self._apply_due_deadlines()
+            self._close_outs.on_command(command)
         elif isinstance(command, AmendTrade):
             self._amendments.on_command(command)
         elif isinstance(command, SuspendBudgets | ResetBudgets):

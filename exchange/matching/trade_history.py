@@ -60,6 +60,16 @@ class TradeHistory:
         prices = map(self._read_price, self.window.select(symbol))
         return next(filter(None, prices), self._final_prices.get(symbol))
 
+    def has_changed(self, participant: str, since: int) -> bool:
+        """Return whether a participant may have had a trade or an amendment from the log position `since` on."""
+        trades = (_decode_trade(payload) for _, payload in self.window.newest_first())
+        recent: Iterator[Trade | TradeAmended] = chain(
+            takewhile(lambda it: it.cause >= since, trades),
+            takewhile(lambda it: it.cause >= since, reversed(self._amendments.values())),
+        )
+        is_named = any(participant in (it.maker.participant, it.taker.participant) for it in recent)
+        return is_named or self.is_too_old((since, 0))
+
     def add_amendment(self, amended: TradeAmended) -> None:
         """Remember an amendment in place of any earlier one of its trade."""
         key = amended.trade_cause, amended.trade_number

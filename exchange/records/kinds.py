@@ -190,6 +190,7 @@ class Kind(IntEnum):
 
     SUSPEND_BUDGETS = 290
     RESET_BUDGETS = 291
+    CLOSE_OUT = 292
 
     MAX_PRICE_SET = 300
     POSITIONS_MOVED = 301

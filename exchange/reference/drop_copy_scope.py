@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, TypeGuard, get_args
 
+from ordinal.exchange.records.trading.entities import find_recipient
 from ordinal.exchange.records.trading.reference_data import SessionSet
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
 from ordinal.exchange.records.trading.trade_tape import (
@@ -94,7 +95,7 @@ class Scope:
         participant, session = event.participant, event.session
         if participant in self.participants:  # the usual case
             return session
-        if (session, participant) in self.sessions or (account, participant) in self.accounts:
+        if (find_recipient(session), participant) in self.sessions or (account, participant) in self.accounts:
             return session
         requester = event.requester if type(event) is OrderCanceled or type(event) is OrderReplaced else None
         if requester is not None and (requester.session, participant) in self.sessions:

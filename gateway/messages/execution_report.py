@@ -9,6 +9,7 @@ bytes that the member sent.
 
 from typing import Final
 
+from ordinal.exchange.records.trading.entities import CLOSE_OUT_SESSIONS
 from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from ordinal.exchange.records.trading.order_entry import SIDE_CODES, OrderAttributes, OrderOptions
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
@@ -107,6 +108,8 @@ _LIQUIDITY_FIELDS: Final = {
     Liquidity.AUCTION: "58=LIQUIDITY_AUCTION\x01",  # FIX 4.4 lacks 851=4, which the translation derives from this
 }
 
+_CLOSE_OUT_TEXT: Final = "58=CLOSE_OUT: the venue has entered this order, because the account was overdrawn\x01"
+
 _RequestReject = CancelRejected | OrderRejected | ReplaceRejected
 _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
     OrderRejected: NEW_ORDER_SINGLE,
@@ -178,6 +181,8 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
         msg_type, text = _format_reject(report, partition)
     if type(report) in _ORDER_REPORTS and (options := report.attributes.options) is not None:  # type: ignore[attr-defined]
         text = _apply_options(text, report, options)
+    if CLOSE_OUT_SESSIONS in report.session:
+        text = _override_fields(text, _CLOSE_OUT_TEXT)
     body = text.encode("latin-1", "replace")
     # The routing fields belong to the order's own session, not to another session that changed the order.
     return msg_type, report.route + body if report.route and routed and session == report.session else body

@@ -11,6 +11,7 @@ from ordinal.admin.activation import ReplicaPair, activate
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.budgets import reset_budgets
 from ordinal.admin.clock import accept_clock
+from ordinal.admin.close_out import close_out_participant
 from ordinal.admin.context import (
     ByCompId,
     ByName,
@@ -350,6 +351,7 @@ COMMAND_ROUTES = (
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/reset", reset_session, "market_operator"),
     Route("POST", f"{PREFIX}/quarantine", quarantine_record, "administrator"),
     Route("POST", f"{PREFIX}/participants/{{name}}/reset-budgets", reset_participant_budgets, "administrator"),
+    Route("POST", f"{PREFIX}/participants/{{name}}/close-out", close_out_participant, "administrator"),
     Route("POST", f"{PREFIX}/activate", activate_version, "administrator"),
     Route("POST", f"{PREFIX}/accept-clock", accept_system_clock, "administrator"),
     Route("POST", f"{PREFIX}/accept-damage", accept_damage, "administrator"),

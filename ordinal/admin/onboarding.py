@@ -74,7 +74,7 @@ async def check_never_funded(context: Context, table: Keys) -> None:
     if name not in (await context.read_state()).participants:
         raise ApiError("invalid_request", f"token[{table['name']}].participant: no such participant; add it first")
     # The ledger keeps a balance for every asset in which an account has had an entry, even once it is zero.
-    if await read_booked_balances(context, name):
+    if (account := await read_booked_balances(context, name)) is not None and account.balances:
         raise _forbid(f"token[{table['name']}]", f"give a token to {name}, which has held funds or has a credit line")
 
 

@@ -49,10 +49,22 @@ _BATCH_RECORDS = 64
 """Records that are published at a time, so that orders pass in between."""
 
 
+def _is_response(record: trade_tape.TapePayload) -> bool:
+    """Return False for a kill switch's cancel, and for accepting a parked order that the command then cancels."""
+    if isinstance(record, trade_tape.OrderAccepted):
+        return False
+    return not (isinstance(record, trade_tape.OrderCanceled) and record.reason is CancelReason.KILL_SWITCH)
+
+
+_ResponseTest = Callable[[trade_tape.TapePayload], bool]
+
+
 class Confirmation:
     """Subscribes before records are published, to collect their positions and the matcher's response."""
 
-    def __init__(self, writer: Publication, count: int, await_matcher: bool) -> None:
+    def __init__(
+        self, writer: Publication, count: int, await_matcher: bool, is_response: _ResponseTest = _is_response
+    ) -> None:
         self.reading = False
         self.positions: list[Position] = []
         """Partition positions of the settled records, in order."""
@@ -63,6 +75,7 @@ class Confirmation:
         self._next = writer.next
         self._end = writer.next + count
         self._await_matcher = await_matcher
+        self._is_response = is_response
 
     @property
     def settled(self) -> bool:
@@ -110,17 +123,10 @@ class Confirmation:
         elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
             records = map(trade_tape.decode_tape, run.payloads)
             responses = (record for record in records if record.cause == self.positions[0])
-            self.response = next((record for record in responses if not _precedes_response(record)), None)
+            self.response = next(filter(self._is_response, responses), None)
 
     def on_level(self, end: End) -> None:
         """Ignore level updates."""
-
-
-def _precedes_response(record: trade_tape.TapePayload) -> bool:
-    """Return whether a record is a kill switch's cancel, or accepts a parked order that the command then cancels."""
-    if isinstance(record, trade_tape.OrderAccepted):
-        return True
-    return isinstance(record, trade_tape.OrderCanceled) and record.reason is CancelReason.KILL_SWITCH
 
 
 class _CommandReader:
@@ -295,6 +301,7 @@ class OperatorPeer:
         payloads: Sequence[bytes],
         await_matcher: bool = False,
         repeatable: bool = False,
+        is_response: _ResponseTest = _is_response,
     ) -> Confirmation:
         """Publish records and wait until they are settled.
 
@@ -303,7 +310,7 @@ class OperatorPeer:
         they are `repeatable`. Raises UnreachableError if the sequencer stops responding before anything is sent.
         """
         client, writer = self._clients[partition], self._writers[partition, stream]
-        confirmation = Confirmation(writer, len(payloads), await_matcher)
+        confirmation = Confirmation(writer, len(payloads), await_matcher, is_response)
         if not payloads:
             return confirmation
         streams = (stream, trade_tape.STREAM) if await_matcher else (stream,)

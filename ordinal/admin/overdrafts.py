@@ -19,6 +19,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.tasks import spawn
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.errors import CommandError
+from ordinal.exchange.ledger.risk import RiskDecoder
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
@@ -34,7 +35,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
-from ordinal.gateway.ledger_api.responses import Balance
+from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.polling import poll_statuses
 
 LEDGER_WAIT_S = 5.0
@@ -178,10 +179,10 @@ async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mappi
     return problems
 
 
-async def read_booked_balances(context: Context, name: str) -> dict[str, Balance] | None:
+async def read_booked_balances(context: Context, name: str, await_blocks: bool = False) -> Balances | None:
     """Return an account's balances once the ledger has booked everything so far, or None if there is no such account.
 
-    Raises ApiError if the ledger does not catch up.
+    With `await_blocks`, the risk decoder must have relayed everything too. Raises ApiError if either does not catch up.
     """
     services = [process.name for process in context.venue.processes_running("ledger")]
     if not services:
@@ -189,15 +190,17 @@ async def read_booked_balances(context: Context, name: str) -> dict[str, Balance
     async with context.connect() as peer:
         try:
             end = await _wait_for_ledger(peer)
-            async with asyncio.timeout(LEDGER_WAIT_S):  # of several services, only one may be current
+            async with asyncio.timeout(LEDGER_WAIT_S):
+                if await_blocks:
+                    await _wait_for_decoder(peer, RiskDecoder.kind, CLEARING)
+                # Of several services, only one may be current.
                 service = await _wait_for_any(peer, services, LedgerStatus, lambda it: it.ready and it.position >= end)
-            found = await call_ledger(peer.config, [service.name], lambda it: it.get_balances(name), LEDGER_WAIT_S)
+            return await call_ledger(peer.config, [service.name], lambda it: it.get_balances(name), LEDGER_WAIT_S)
         except (ApiError, LogError, TimeoutError) as error:
             if isinstance(error, ApiError) and error.code == "unknown_account":
                 return None
             problem = f"the balances of {name} are not known, because the ledger is not current"
             raise ApiError("not_ready", f"{problem}; nothing was changed, so retry later") from error
-    return found.balances
 
 
 @contextmanager

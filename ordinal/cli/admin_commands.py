@@ -21,6 +21,7 @@ from ordinal.client.admin_messages import (
     DEFAULT_MAX_JOINED,
     MAX_JOINED,
     Activate,
+    CloseOutOrder,
     CorrectTrade,
     InstrumentList,
     Joining,
@@ -423,6 +424,19 @@ async def correct(
     """Correct the price of a trade, or lower its quantity."""
     body = CorrectTrade(price=price, quantity=quantity, confirm=confirm, why=why, allow_overdraft=allow_overdraft)
     return await admin.correct(trade_id, body)
+
+
+@api_command(admin_app, "close-out", 'DUNE ALFA --price 9.50 --why "chargeback of deposit 57"')
+async def close_out(
+    admin: AdminClient,
+    participant: Annotated[str, typer.Argument(metavar="PARTICIPANT", help="An overdrawn member.")],
+    symbol: Annotated[str, typer.Argument(metavar="SYMBOL", help="The instrument in which to close its position.")],
+    price: Annotated[str, typer.Option(help="The limit: the lowest price of a sale, or the highest of a buy.")],
+    quantity: Annotated[str | None, typer.Option(help="At most the position. Default: all of it.")] = None,
+    why: Why = "",
+) -> Result:
+    """Sell an overdrawn member's long position, or buy its short position back, with an IOC order."""
+    return await admin.close_out(participant, CloseOutOrder(symbol=symbol, price=price, quantity=quantity, why=why))
 
 
 @api_command(admin_app, "kill", 'participant ACME --why "runaway algorithm"', is_direct=True)

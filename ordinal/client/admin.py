@@ -30,6 +30,7 @@ from ordinal.client.admin_messages import (
     AdminCall,
     Apply,
     ClearedTrades,
+    CloseOutOrder,
     Command,
     CorrectTrade,
     Halt,
@@ -312,6 +313,10 @@ class AdminClient:
     async def reset_budgets(self, participant: str, why: str = "") -> Result:
         """Start a participant's credit budgets afresh, and end their suspension. Its open orders are canceled."""
         return await self._post("/participants/{name}/reset-budgets", Command(why=why), name=participant)
+
+    async def close_out(self, participant: str, order: CloseOutOrder) -> Result:
+        """Reduce an overdrawn member's position with an IOC order."""
+        return await self._post("/participants/{name}/close-out", order, name=participant)
 
     async def activate(self, activation: Activate) -> Result:
         """Switch a decoder to the version that the service's own process has loaded."""

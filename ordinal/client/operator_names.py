@@ -2,7 +2,7 @@
 
 from ordinal.api.errors import ApiError
 from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.admin_messages import Activate, Apply, CorrectTrade, Quarantine, Result, SetPhase
+from ordinal.client.admin_messages import Activate, Apply, CloseOutOrder, CorrectTrade, Quarantine, Result, SetPhase
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
 from ordinal.gateway.ledger_api.operations import (
@@ -51,6 +51,7 @@ __all__ = [
     "Budgets",
     "CallFunction",
     "Chain",
+    "CloseOutOrder",
     "CorrectTrade",
     "DefineAsset",
     "Deposit",

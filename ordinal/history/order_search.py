@@ -12,6 +12,7 @@ from ordinal.exchange.records.positions import End, Position, Record, skip_lost
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.ids import format_order_id, remove_run_suffix
+from ordinal.exchange.records.trading.operator_commands import CloseOut
 from ordinal.exchange.records.trading.order_entry import InvalidOrder, NewOrder, PossDupRequest, unwrap
 from ordinal.exchange.records.trading.scripts import ReleaseRequest
 from ordinal.exchange.records.trading.trade_tape import (
@@ -100,7 +101,7 @@ def unwrap_request(payload: Payload | None) -> Payload | None:
 
 def find_sender(record: Record, payload: Payload | None) -> tuple[str, str]:
     """Return the participant and the session of a request's record."""
-    if isinstance(payload, ReleaseRequest):
+    if isinstance(payload, ReleaseRequest | CloseOut):
         return payload.participant, payload.session
     _, participant, session = record.stream.split("/")
     return participant, session
@@ -110,7 +111,7 @@ def _find_by_position(log: History, partition: str, position: Position) -> Order
     """Return the order that a record entered, even if the matcher has not answered it."""
     for record in log.records(partition, position, End(position + 1)):
         payload = try_decode(decode_record, record.payload)
-        if isinstance(unwrap_request(payload), NewOrder | InvalidOrder):
+        if isinstance(unwrap_request(payload), NewOrder | InvalidOrder | CloseOut):
             order_id = format_order_id(partition, position)
             return OrderMatch(record.sequencing_time, order_id, find_sender(record, payload)[1])
     return None

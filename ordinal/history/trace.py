@@ -48,6 +48,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.trade_tape import (
     Fee,
+    OrderAccepted,
     OrderRejected,
     OrderReport,
     RequestRejected,
@@ -180,10 +181,11 @@ def trace_order(
             raise CheckFailedError(f"{order_id}: its position was lost in a restore or an accepted loss")
         payload = try_decode(decode_record, record.payload)
         order = unwrap_request(payload)
-        if isinstance(order, NewOrder | InvalidOrder) and (
+        if isinstance(order, NewOrder | InvalidOrder | operator_commands.CloseOut) and (
             traced := _Search(log, partition, record, find_sender(record, payload)[0]).run(ends, progress, notify)
         ):
-            return traced, order.units if isinstance(order, NewOrder) else None
+            subjects = (entry.subject for entry in traced)
+            return traced, next((it.units for it in subjects if isinstance(it, NewOrder | OrderAccepted)), None)
     raise CheckFailedError(f"{order_id}: no order has this OrderID")
 
 

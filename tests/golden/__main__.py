@@ -9,7 +9,7 @@ from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttribut
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.laws.clearing_programs import clearing_program, freeze_program
-from tests.laws.contract_programs import contract_program
+from tests.laws.contract_programs import close_out_program, contract_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
 from tests.laws.partitions import SequencedPartition
@@ -51,6 +51,7 @@ def generate_inputs() -> Inputs:
         "listings": listing_program(SEED, 120),
         "rulebook": rulebook_program(RULEBOOK_SEED, 56),
         "safe-mode": rulebook_program(RULEBOOK_SEED, 180),
+        "close-outs": close_out_program(SEED, 0),
         "news": news_program(SEED, 24),
         "script": script_program(SEED, 80),
         "amendments": [record for record in amendment_program(RULEBOOK_SEED, 56) if record.stream != "transactions"],

@@ -4,17 +4,60 @@ import random
 from functools import cache
 
 from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
+from ordinal.exchange.records.ledger.names import EXTERNAL
+from ordinal.exchange.records.ledger.operations import (
+    Deposit,
+    Forced,
+    FreezeAccount,
+    Leg,
+    Reversal,
+    UnfreezeAccount,
+    Withdrawal,
+)
 from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.operator_commands import ResetBudgets
+from ordinal.exchange.records.trading.operator_commands import CloseOut, ResetBudgets
+from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reference_data import ResultAnnounced
-from tests.exchange.ledger.risk.contract_venue import CONTRACTS, MEMBERS, ContractVenue, put_random_input
+from tests.exchange.ledger.risk.contract_venue import (
+    CONTRACTS,
+    MEMBERS,
+    ContractVenue,
+    put_random_input,
+    put_random_order,
+)
 from tests.kit.symbol_partition import BUY, SELL
 
 
 def contract_program(partition: str, seed: int, length: int) -> list[Record]:
     """Return one partition of a venue that received about `length` inputs. RAIN moves twice, and is settled."""
     return list(_run_venue(seed, length).logs[partition].records)
+
+
+def close_out_program(seed: int, length: int) -> list[Record]:
+    """Return sym-1 of a venue that closes out a long and a short position, and then receives `length` inputs."""
+    choice, venue = random.Random(seed), ContractVenue()
+    venue.list_contract("RAIN", taker_fee="1.5")
+    for member in MEMBERS:
+        venue.submit(Deposit(member, "USD", 1_000))
+    _open_position(venue)
+    for member, side, price in (("DUNE", Side.SELL, 60), ("ECHO", Side.BUY, 70)):
+        _close_out(venue, member, side, price)
+    for _ in range(length):
+        put_random_order(venue, choice, choice.choice(MEMBERS), "RAIN")
+        venue.run()
+    return list(venue.logs["sym-1"].records)
+
+
+def _close_out(venue: ContractVenue, member: str, side: Side, price: int) -> None:
+    """Charge a deposit back, and send one command twice. The first fills in part, and the second is stale."""
+    venue.submit(Forced(Reversal(1, (Leg(EXTERNAL, "USD", -1_000), Leg(member, "USD", 1_000)))))
+    venue.send("FORD", BUY + SELL - side, 3, price)
+    venue.run()
+    end = len(venue.logs["sym-1"].records)
+    for _ in range(2):
+        command = CloseOut(member, "close-out:", "RAIN", side, f"0.{price}", "5", "0", end, venue.now, "jane", "")
+        venue.put("sym-1", "operator", command)
+    venue.run()
 
 
 @cache

@@ -57,7 +57,7 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set, session_set
 from tests.laws.clearing_programs import clearing_program
-from tests.laws.contract_programs import contract_program
+from tests.laws.contract_programs import close_out_program, contract_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
 from tests.laws.partitions import FIVE_MINUTES, SequencedPartition, corrupt, request_on
@@ -384,6 +384,7 @@ CASES = (
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), partial(contract_program, "sym-1")),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), partial(contract_program, "sym-1")),
     Case("transactor", lambda: Transactor("clearing"), partial(contract_program, "clearing")),
+    Case("matcher", lambda: Matcher("sym-1"), close_out_program),
     Case("matcher", lambda: Matcher("sym-1"), script_program),
     Case("partitioner", lambda: UserPartitioner("sym-1"), script_program),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), script_program),

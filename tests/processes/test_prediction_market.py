@@ -4,6 +4,7 @@ import asyncio
 import csv
 import json
 import re
+import shlex
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -189,6 +190,53 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
     assert (reconciled.returncode, reconciled.stdout) == (0, "0 to book, 5 matched, 0 in conflict, 0 not in the file\n")
     for client in (entry, drop_copy):
         await client.log_off()
+
+
+async def test_the_venue_recovers_a_chargeback_by_a_close_out(venue: RunningVenue, tmp_path: Path) -> None:
+    """cy has spent its deposit on 100 RAIN, which are now bid at 0.90. It is frozen and killed."""
+    url = f"http://127.0.0.1:{venue.http_port}"
+    secret = re.findall(r"ordinal_\S+", venue.output("admin", "token", "add", "desk", "--role", "administrator"))[0]
+    async with connect_admin(url, secret) as staff:
+        await staff.change_instrument("RAIN", {"maker_fee": "0", "taker_fee": "0"})
+        tokens = []
+        for name, keys in (("cy", {}), ("di", {"opening_balances": {"USD": "200"}})):
+            await staff.add_participant(name, keys)
+            tokens.append((await staff.set_token(Token(name=name, role="trader", participant=name))).secret)
+        await staff.set_session(Session(comp_id="cy-1", participant="cy"), PASSWORD)
+        await staff.set_session(Session(comp_id="cy-books", participant="cy", purpose="drop_copy"), PASSWORD)
+        deposit = venue.report("ledger", "deposit", "cy", "10", "USD")["id"]
+        entry = await venue.logged_on("cy-1", PASSWORD)
+        async with AsyncClient(url, tokens[0]) as cy, AsyncClient(url, tokens[1]) as di:
+            await di.sell("RAIN", 100, "0.10")
+            await cy.buy("RAIN", 100, "0.10")
+            await di.buy("RAIN", 100, "0.90")
+            venue.output("ledger", "reverse", str(deposit), "--force")
+            venue.output("ledger", "freeze", "cy")
+            await staff.set_kill_switch("participant", "cy")
+
+            (block,) = Guide("docs/venue/credit.md").take("Close out a position", "text")
+            command, output = block.removeprefix("$ ordinal ").split("\n", 1)
+            printed = venue.output(*shlex.split(command.replace("DUNE", "cy")))
+            assert re.sub(r"(sym-1-|position )\d+", r"\g<1>412", printed) == output.replace("DUNE", "cy")
+            fill, *_ = await cy.list_fills("RAIN")
+            assert (fill.side, fill.quantity, str(fill.price)) == ("sell", 100, "0.90")
+            assert (await cy.get_order(fill.order_id)).session == "close-out:cy-1"
+        past = (await staff.list_commands()).commands[0]
+        assert (past.kind, past.who[:5], past.why) == ("close_out", "user:", "chargeback 881")
+
+    assert [read_cash(venue, name)[0] for name in ("cy", "di", "@external")] == ["80.00", "120.00", "-200.00"]
+    reports = await entry.until("|150=F|")
+    assert values(reports, 11) == [f"CLOSE-OUT-{fill.order_id}"] * 2 and values(reports, 39) == ["0", "2"]
+    await entry.log_off()
+    trace = venue.output("trace", fill.client_order_id)
+    assert "why=chargeback 881" in trace and "last_qty=100 last_px=0.90" in trace
+
+    def read_books() -> object:
+        done = ordinal("dropcopy", "positions", "books.toml", "--json", cwd=tmp_path)
+        return done.returncode or [(row["quantity"], row["realized_pnl"]) for row in json.loads(done.stdout)]
+
+    with ingesting(venue, tmp_path):
+        await until_equal(read_books, [("0", "80")])
 
 
 def read_cash(venue: RunningVenue, account: str) -> tuple[str, str]:

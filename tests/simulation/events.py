@@ -18,6 +18,7 @@ from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.credit import RevokeBudget
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.credit_lines import CheckedFill, list_checked_fills
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import read_fee
@@ -67,6 +68,8 @@ def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 phases[record.symbol] = record.phase.name
             case tape.Trade():
                 yield f"AuctionTrade in {phases.get(record.symbol)}" if record.is_auction else "Trade"
+                if is_close_out(record.taker):
+                    yield f"close-out fill in {'a contract' if record.symbol in evidence.max_prices else 'an asset'}"
                 yield from (
                     "fee" if fee > 0 else "rebate" for fee in map(read_fee, (record.maker, record.taker)) if fee
                 )
@@ -82,6 +85,8 @@ def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 yield "collateralized replace"
             case tape.TermsSet() if record.terms.announced_price is not None:
                 yield "announced result"
+            case tape.CommandRejected(reject_reason=RejectReason.STALE_ORDER):
+                yield "stale close-out"
             case tape.OrderRejected() if record.reject_reason in _NAMED_REJECTS:
                 yield f"reject for {record.reject_reason.name}"
 

@@ -1,6 +1,7 @@
 """The operator's part of the load: a schedule, phases, halts, busts, corrections, fees and credit."""
 
 import random
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from decimal import Decimal
@@ -8,15 +9,20 @@ from typing import Any
 
 from msgspec import structs
 
+from ordinal.admin.close_out import Reading, build_close_out
 from ordinal.admin.plan import Wanted
+from ordinal.api.errors import ApiError
+from ordinal.client.admin_messages import CloseOutOrder
 from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import Venue
+from ordinal.exchange.ledger.service.queries import LedgerQueries
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.entities import WEEKDAYS, Instrument, TradingHours
+from ordinal.exchange.records.trading.entities import WEEKDAYS, Instrument, Token, TradingHours
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
+    CloseOut,
     InstrumentHalted,
     InstrumentResumed,
     PhaseSet,
@@ -24,6 +30,8 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.gateway.ledger_api.presenter import Presenter
+from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.times import UtcNs
 from tests.simulation.checkers.evidence import ObservedRecord
 from tests.simulation.hosting import CONTRACT, FRACTIONAL, QUOTE, TRADERS
@@ -111,6 +119,32 @@ def draw_settlement(rng: random.Random, settles_at: UtcNs | None) -> Change:
         return Wanted(settled={CONTRACT: min(price, highest, key=Decimal)}, settles_at=settles_at)
 
     return change
+
+
+def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries) -> CloseOut | None:
+    """Draw a close-out as the operator service builds it, from balances that may lag. None if it refuses."""
+    presenter = Presenter(ledger.scales, {}, Token(name=_WHO, role="administrator"))
+    positions = [
+        (name, symbol)
+        for name in TRADERS
+        if ledger.has_account(name) and ledger.overdrafts(name)
+        for symbol, balance in ledger.balances(name).items()
+        if symbol in state.instruments and balance.total
+    ]
+    if not positions:
+        return None
+    name, symbol = rng.choice(positions)
+    amounts, overdrafts = ledger.balances(name), presenter.present_amounts(ledger.overdrafts(name))
+    last_cause, _ = ledger.last_trades().get(state.instruments[symbol].instrument.partition, (0, 0))
+    reading = Reading(
+        Balances(name, presenter.present_balances(amounts), False, overdrafts), last_cause, time.time_ns()
+    )
+    price = rng.choice(("9.95", "9.95", "0.01") if amounts[symbol].total > 0 else ("10.05", "10.05", "20"))
+    order = CloseOutOrder(symbol=symbol, price=price, quantity=rng.choice((None, "1", "2")), why=_WHY)
+    try:
+        return build_close_out(state, reading, order, _WHO)
+    except ApiError:
+        return None
 
 
 def _draw_rates(rng: random.Random) -> dict[str, Any]:

@@ -64,6 +64,9 @@ RARE_EVENTS = (
     "alert for TradeBusted",
     "crash during a settlement",
     "deposit into a frozen account",
+    "close-out fill in a contract",
+    "close-out fill in an asset",
+    "stale close-out",
 )
 """CI, and one part of the soak, could miss these by chance."""
 ROOT = Path(__file__).parents[2]

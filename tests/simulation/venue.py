@@ -41,6 +41,7 @@ from tests.simulation.machines import Machine
 from tests.simulation.market_operator import (
     Change,
     draw_change,
+    draw_close_out,
     draw_commands,
     draw_schedule,
     draw_settlement,
@@ -193,6 +194,19 @@ class SimulatedVenue:
         if commands := [each for each in commands if self.intervenes or not isinstance(each, AmendTrade)]:
             self._operator_tasks.append(partial(_send_commands, self._venue, partition, commands))
             self._start_operator()
+
+    def close_out(self) -> None:
+        """Queue a close-out of a member that the ledger service shows as overdrawn."""
+        if self.ledger is not None and self.ledger._view.state.overdrawn:
+            self._operator_tasks.append(self._close_out)
+            self._start_operator()
+
+    async def _close_out(self) -> None:
+        """Do not wait for the ledger, and sometimes send the command twice, so that the matcher gets stale ones."""
+        async with operator_peer(self._venue, DATA) as peer:
+            state = await VenueWriter(self._venue, DATA).log.update(peer)
+        if self.ledger is not None and (command := draw_close_out(self.world.rng, state, self.ledger.queries)):
+            await _send_commands(self._venue, self.symbols[command.symbol], [command] * self.world.rng.choice((1, 2)))
 
     def change_terms(self) -> None:
         """Queue a change of fee rates, of credit lines or of a credit check."""

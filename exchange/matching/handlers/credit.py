@@ -1,7 +1,8 @@
 """Checks orders against budgets, parks those that must wait, and deals with the ledger (docs/internals/credit.md)."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from enum import Enum, auto
 from operator import attrgetter
 from typing import Final
@@ -288,6 +289,20 @@ class CreditHandler:
             if instrument.max_price is not None and instrument.phase is not TradingPhase.DELISTED:
                 self.report_position(participant, instrument.symbol)
 
+    @contextmanager
+    def bypass_budget(self, participant: str, attributes: OrderAttributes) -> Iterator[None]:
+        """Let a close-out of a blocked participant fill without funds in its budget.
+
+        The ledger deducts fills only from a budget that it knows, so that is requested first. What the fills add to the
+        budget is returned at once, or the participant could spend it before the ledger has taken the debt from it.
+        """
+        budget = self._funds.find_budget(participant, attributes)
+        asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
+        self._request(participant, asset, 0)
+        yield
+        if budget.unused > 0:
+            self._return_unused(participant, asset, budget)
+
     def report_position(self, participant: str, symbol: str) -> None:
         """Tell the ledger a position that it cannot derive from this partition's trades."""
         position = self._market.positions.net[symbol].get(participant, 0)
@@ -339,7 +354,7 @@ class CreditHandler:
         credit = self._funds.credit.get(record.account)
         if isinstance(record, RecallBudget):
             budget = None if credit is None else credit.budgets.get(record.asset)
-            self._return_unused(record, budget or Budget())
+            self._return_unused(record.account, record.asset, budget or Budget(), record.recall)
         # Ignore the answer to a request from before the budgets were last closed: the ledger has dropped that budget.
         elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
@@ -381,14 +396,14 @@ class CreditHandler:
             if (lacking := increase - funds.credit[participant].open_budget(instrument.quote_asset).unused) > 0:
                 self._request(participant, instrument.quote_asset, lacking)
 
-    def _return_unused(self, recall: RecallBudget, budget: Budget) -> None:
+    def _return_unused(self, participant: str, asset: str, budget: Budget, recall: int = 0) -> None:
         if returned := max(0, budget.unused):
             budget.amount -= returned
             budget.refused_through = -1  # the ledger has free funds again, so the next order may ask for them
-            if self._funds.credit[recall.account].estimates:
-                self._funds.changed[recall.account, recall.asset] = None
+            if self._funds.credit[participant].estimates:
+                self._funds.changed[participant, asset] = None
         amounts = pack_amount(returned), pack_amount(budget.reserved)
-        self._tape.write_budget_report(BudgetReturned(recall.account, recall.asset, *amounts, recall.recall))
+        self._tape.write_budget_report(BudgetReturned(participant, asset, *amounts, recall))
 
     def _apply_grant(self, grant: GrantBudget, budget: Budget) -> None:
         budget.amount += int(grant.amount)

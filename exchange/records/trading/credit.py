@@ -41,7 +41,7 @@ class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value
 class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
     """The matcher gives up `amount`, which may be 0, and its open orders need `reserved` of the rest.
 
-    `recall` identifies the RecallBudget that this answers. It is 0 if this only reports a change of `reserved`.
+    `recall` identifies the RecallBudget that this answers. It is 0 for a change of `reserved`, and after a close-out.
     """
 
     amount: WideAmount

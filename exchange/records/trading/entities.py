@@ -497,6 +497,20 @@ def find_token_name(comp_id: str) -> str | None:
     return name if separator else None
 
 
+CLOSE_OUT_SESSIONS = "close-out:"
+"""The prefix of the session of an order that the venue has entered for a member. No CompID can have it."""
+
+
+def name_close_out_session(recipient: str) -> str:
+    """Return the session of a close-out whose reports go to the FIX session `recipient`, which may be empty."""
+    return f"{CLOSE_OUT_SESSIONS}{recipient}"
+
+
+def find_recipient(session: str) -> str:
+    """Return the CompID that gets the reports of an order with this session."""
+    return session.removeprefix(CLOSE_OUT_SESSIONS)
+
+
 def parse_decimal(text: str) -> tuple[int, int]:
     """Parse `"0.05"` as (5, 2). Trailing zeros set the display precision, so `"0.10"` is (10, 2)."""
     whole, _, fraction = text.partition(".")

@@ -13,7 +13,9 @@ import msgspec
 from ordinal.exchange.records.codec import Payload, try_decode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.times import UtcNs
 
 STREAM = "operator"
 EMERGENCY_STREAMS = "emergency/"
@@ -160,6 +162,26 @@ class ResetBudgets(Payload, frozen=True, tag=Kind.RESET_BUDGETS.value):
     why: str
 
 
+class CloseOut(Payload, frozen=True, tag=Kind.CLOSE_OUT.value):
+    """Enters an IOC limit order that reduces the position of an overdrawn participant. It needs the rules of 1.2.
+
+    The operator service read the participant's balances at `read_at`, when the ledger had booked this partition's
+    trades below the position `read_end`. `cash` is what a buy may spend. `session` is that of the order's reports.
+    """
+
+    participant: str
+    session: str
+    symbol: str
+    side: Side
+    price: _DecimalText
+    quantity: _DecimalText
+    cash: _DecimalText
+    read_end: int
+    read_at: UtcNs
+    who: str
+    why: str
+
+
 EmergencyCommand = KillSwitchSet | InstrumentHalted
 OperatorCommand = (
     AmendTrade
@@ -172,6 +194,7 @@ OperatorCommand = (
     | KillSwitchSet
     | SuspendBudgets
     | ResetBudgets
+    | CloseOut
 )
 _decode: Callable[[bytes], OperatorCommand] = msgspec.msgpack.Decoder(OperatorCommand).decode
 

@@ -17,6 +17,7 @@ import msgspec
 
 from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.trading.entities import find_recipient
 from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
@@ -382,9 +383,12 @@ def render_reports(
     for position, record in enumerate(records, first):
         for name, request_sequence_index in recipients(record):
             recipient = sessions.get(name)
-            if recipient is None:
+            if recipient is not None:
+                is_response = request_sequence_index is not None and not recipient.is_requeued(feed.name, position)
+            elif (recipient := sessions.get(name := find_recipient(name))) is not None:
+                is_response = False  # the session has not requested a close-out
+            else:
                 continue
-            is_response = request_sequence_index is not None and not recipient.is_requeued(feed.name, position)
             if is_response:
                 recipient.session.on_response()
             # The exact types come first, because a test for a base class of a schema is slower.

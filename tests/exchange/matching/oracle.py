@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from itertools import groupby
 from typing import Any
 
@@ -27,6 +28,7 @@ from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, Positio
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
+    CloseOut,
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
@@ -44,6 +46,7 @@ from ordinal.exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     NewOrder,
+    OrderAttributes,
     PossDupRequest,
     ReplaceOrder,
     ScopedStatusRequest,
@@ -91,6 +94,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 from tests.exchange.matching.oracle_acceptance import (
     find_new_terms,
     validate_combination,
+    validate_numbers,
     validate_phase,
     validate_replace_terms,
     validate_terms,
@@ -481,6 +485,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             case PhaseSet():
                 is_listed = command.symbol in self.instruments and not self.instruments[command.symbol].delisted
                 return (self.apply_deadlines() if is_listed or command.symbol is None else []) + self.set_phase(command)
+            case CloseOut():
+                return self.apply_deadlines() + self.close_out(command)
             case AmendTrade():
                 return self.amend_trade(command)
             case InstrumentHalted() | InstrumentResumed():
@@ -546,6 +552,61 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         del self.checked[participant]
         self.checked[participant] = SlowAccount(self.position)
         return tape
+
+    def close_out(self, command: CloseOut) -> list[Any]:
+        self.sender = command.participant, command.session
+        if (reason := next(self.validate_close_out(command), None)) is not None:
+            return [self.reject_command(reason)]
+        order = self.draft_close_out(command)
+        self.add_order(order)
+        tape = [OrderAccepted(*self.report(order), 0, 0), *self.place_order(order)]
+        self.on_recall(order.participant, self.spent_asset(order))
+        return tape + self.execute_stops(self.instruments[order.symbol])
+
+    def draft_close_out(self, command: CloseOut) -> SlowOrder:
+        listing = self.instruments[command.symbol].options
+        price, lots = (
+            Fraction(command.price) / Fraction(listing.tick),
+            Fraction(command.quantity) / Fraction(listing.lot),
+        )
+        attributes = OrderAttributes(None, command.symbol, command.side, 2, 3, int(lots), int(price))
+        cl_ord_id = f"CLOSE-OUT-{listing.partition}-{self.position}"
+        return self.draft_order(NewOrder(0, 0, b"", cl_ord_id, attributes, listing.units))
+
+    def validate_close_out(self, command: CloseOut) -> Iterator[RejectReason]:
+        """Check a command whose price and quantity are whole ticks and lots."""
+        name, instrument = command.participant, self.instruments[command.symbol]
+        if (KillScope.VENUE, "") in self.kill_switches:
+            yield RejectReason.KILL_SWITCH
+        if self.is_in_safe_mode:
+            yield RejectReason.SAFE_MODE
+        if name not in self.checked:
+            yield RejectReason.CREDIT_CHECK_REQUIRED
+        if self.stall_timeout_ms is not None and self.now - command.read_at > self.stall_timeout_ms * 10**6:
+            yield RejectReason.LATE_ORDER
+        for trade in self.trades:
+            is_own = any(order.participant == name for order in trade.orders)
+            latest = (trade.amended_by or trade.record.cause) if is_own else trade.record.cause
+            if (is_own or trade.has_left) and latest >= command.read_end:
+                yield RejectReason.STALE_ORDER
+        if self.checked[name].granted_since_block or self.open_orders(name):
+            yield RejectReason.STALE_ORDER
+        if instrument.delisted:
+            yield RejectReason.UNKNOWN_SYMBOL
+        order = self.draft_close_out(command)
+        yield from self.validate_max_price(order)
+        yield from validate_numbers(order.price, order.quantity, instrument.max_order_qty)
+        if instrument.has_ended:
+            yield RejectReason.CONTRACT_CLOSED
+        yield from validate_phase(order, instrument.phase)
+        yield from self.validate_prices(order)
+        released = Fraction()
+        if self.is_collateralized(order):
+            if Fraction(command.quantity) > sign(order.side) * self.position_in(order.symbol, name):
+                yield RejectReason.POSITION_LIMIT
+            released = self.collateral(order.symbol, -Fraction(command.quantity))
+        if order.side == BUY and self.cost(order, order.price, order.quantity) - released > Fraction(command.cash):
+            yield RejectReason.INSUFFICIENT_CREDIT
 
     def release(self, participant: str, blocked_through: int = -1, is_reset: bool = False) -> list[Any]:
         """Handle a participant's parked requests again, until one stays parked."""

@@ -8,16 +8,26 @@ from msgspec import structs
 
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf, InstrumentHalted, PhaseSet
+from ordinal.exchange.records.trading.operator_commands import (
+    AmendTrade,
+    CancelOnBehalf,
+    CloseOut,
+    InstrumentHalted,
+    KillScope,
+    KillSwitchSet,
+    PhaseSet,
+)
+from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import fields
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from tests.exchange.matching.random_programs import A_DAY
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, venue
-from tests.kit.records import day_end_at
+from tests.kit.records import day_end_at, participant_set
 
 Frame = list[tuple[int, str]]
 """The fields of a message, from BeginString(8) to CheckSum(10)."""
@@ -62,6 +72,7 @@ class Tour:
         await self._change_orders()
         await self._hold_auction()
         await self._end_day()
+        await self._close_out()
         await self._query_drop_copy()
         received = {}
         for client in (self.trader, self.copy, self.feed):
@@ -147,6 +158,20 @@ class Tour:
             await self._request("q", "PRODUCT", "530=3|")
         await self._request("F", "LAST", "41=NEVERSENT|54=1|")
         await self.copy.until("|11=LAST|")
+
+    async def _close_out(self) -> None:
+        """Have the venue sell for the killed ACME: an order that it has not sent, a fill and a cancel."""
+        await self._command(KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "ana", ""))
+        await self._command(PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "ana", ""))
+        await self._command(LimitSet(RULES, LATEST_RULES), participant_set("ACME", credit_check=True), stream="refdata")
+        buyer = await self._log_on("BOLT-1")
+        await _ask(buyer, "D", f"11=BID|55=ALFA|60={utc_now()}|54=1|38=4|40=2|44=9.50|", "|39=0|")
+        buyer.close()
+        order = "ACME", "close-out:ACME-1", "ALFA", Side.SELL, "9.40", "5", "0"
+        await self._command(CloseOut(*order, read_end=2**62, read_at=2**62, who="ana", why=""))
+        for client in (self.trader, self.copy):
+            reports = [(await client.until("|11=CLOSE-OUT-sym-1-"))[-1] for _ in range(3)]
+            assert values(reports, 39) == ["0", "1", "4"] and all("|58=CLOSE_OUT: " in it for it in reports)
 
     async def _query_drop_copy(self) -> None:
         await _ask(self.copy, "H", "11=MOC|55=ALFA|54=1|", "|11=MOC|")

@@ -22,10 +22,12 @@ from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.service import OperatorService
 from ordinal.client import (
     ApiError,
+    CloseOutOrder,
     CorrectTrade,
     Deposit,
     Instrument,
     Participant,
+    PlaceHold,
     Token,
     Withdrawal,
     connect,
@@ -202,6 +204,42 @@ async def test_settlement_and_a_bust_after_it(desk: Desk) -> None:
     assert await refuse(desk.operator.bust(trade_id)) == f"this would overdraw {buyer.name} by 60.00 USD"
     await desk.ledger.submit(Deposit(buyer.name, "60", "USD"))
     await desk.operator.bust(trade_id)
+
+
+async def test_close_outs_never_sell_more_than_the_member_has(
+    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Two partitions trade the same coin, and the proceeds of all coins do not pay the debt."""
+    coin = await desk.add_instrument()
+    pair = await desk.add_instrument(base=coin, partition="sym-2")
+    debtor, buyer = await desk.add_member({coin: "12"}), await desk.add_member({"USD": "1000"})
+    name, order = debtor.name, CloseOutOrder(symbol=coin, price="1")
+    assert await find_refusal(desk.admin.close_out(name, order)) == (
+        "conflict", f"{name} is not overdrawn; a close-out is only for an overdrawn member",
+    )  # fmt: skip
+    await desk.ledger.submit(PlaceHold(name, name, buyer.name, "2", coin))
+    deposit = await desk.ledger.submit(Deposit(name, "500", "USD"))
+    await desk.withdraw(debtor, "500")
+    venue.output("ledger", "reverse", str(deposit.id), "--force")
+    assert await find_refusal(desk.admin.close_out(name, CloseOutOrder(symbol=coin, price="1", quantity="11"))) == (
+        "conflict", f"quantity: 11 exceeds the position of {name}; allowed: at most 10, which is the default",
+    )  # fmt: skip
+    unfilled = await desk.admin.close_out(name, order)
+    assert unfilled.message.startswith(f"{name} sold 0 of 10 {coin} because no order was within the limit 1, in order ")
+
+    for symbol in (coin, pair):
+        await buyer.buy(symbol, 20, "2")
+    monkeypatch.setattr(overdrafts, "LEDGER_WAIT_S", 0.3)
+    admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
+    with venue.paused(*venue.find_all("transactor:clearing:a", "transactor:clearing:b")):
+        assert (await find_refusal(admin.close_out(name, order)))[0] == "not_ready"
+    commands = (desk.admin.close_out(name, CloseOutOrder(symbol=it, price="1")) for it in (coin, pair, coin))
+    outcomes = await asyncio.gather(*commands, return_exceptions=True)
+    assert sorted(it.code if isinstance(it, ApiError) else it.message.split("\n")[1] for it in outcomes) == [
+        f"{name} is still overdrawn by 480.00 USD", "conflict", "conflict",
+    ]  # fmt: skip
+    assert (await desk.ledger.get_balances(name)).balances[coin].total == "2"
+    await desk.ledger.submit(Deposit(name, "480", "USD"))
 
 
 async def test_command_needs_the_flag_while_the_ledger_is_not_current(

@@ -24,6 +24,7 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import CountedPositions, ListedTerms, read_fee
 from tests.simulation.hosting import QUOTE, TRADERS
@@ -74,7 +75,7 @@ def _check_tape(evidence: Evidence, partition: str) -> dict[str, tuple[Trade, se
             limit = terms.instruments[record.symbol].max_position
             for half in (record.maker, record.taker):
                 key = half.participant, record.symbol
-                if limit is not None and key not in busted:
+                if limit is not None and key not in busted and not is_close_out(half):
                     reach = positions.net[key] if half.attributes.side == Side.BUY else -positions.net[key]
                     assert reach <= Fraction(limit), f"{key} is beyond its max_position of {limit}: {record}"
     return trades

@@ -29,6 +29,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.gateway.sessions.delivery.dispatcher import recipients
+from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
 
 
@@ -57,7 +58,7 @@ def check(evidence: Evidence) -> None:
         if isinstance(report, Fill):
             fills[source, participant, report.cause, report.trade_number, report.order_position] += 1
         for session, sequence_index in recipients(report):
-            if sequence_index is not None:
+            if sequence_index is not None and not is_close_out(report):
                 answers[
                     source, participant, session, sequence_index, _request_seq_num(report), _logon_request_id(report)
                 ] += 1

@@ -7,6 +7,7 @@ There are two exceptions, which both last for one exchange with the ledger (docs
   to a request that was made since.
 - The ledger had revoked funds by the time that it booked the fill, and the matcher had not received that at the fill.
 
+A close-out needs no budget, and has its own checker.
 The balances checker allows a revocation only of funds that are gone, and requires the alerts.
 """
 
@@ -33,6 +34,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeAmended,
     TradeHalf,
 )
+from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import EXACT, CountedPositions, ListedTerms, read_fee
 from tests.simulation.hosting import QUOTE
@@ -142,6 +144,8 @@ class _Budgets:
             if (name := half.participant) in self._since:
                 budget = self._find(name, asset)
                 budget.amount -= cost
+                if is_close_out(half):
+                    continue
                 is_excused = budget.is_requested and self._entered[half.order_position] < budget.exposed_before
                 is_covered = budget.amount >= 0 or cost <= 0
                 assert is_covered or is_excused, f"{name} spent {asset} beyond its budget, {budget}: {trade}"

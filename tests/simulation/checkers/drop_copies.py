@@ -9,6 +9,7 @@ No order is defined between different streams.
 
 from collections.abc import Iterator
 
+from ordinal.exchange.records.trading.entities import find_recipient
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.reference_data import SessionSet, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import ContractSettled, MassCanceled
@@ -75,7 +76,7 @@ def _expected_drop_copies(evidence: Evidence, since: int, scope: Scope) -> Itera
                 tags = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
                 is_owner = session == event.session
                 if (
-                    (session, participant) in scope.sessions
+                    (find_recipient(session), participant) in scope.sessions
                     or (is_owner and participant in scope.participants)
                     or (is_owner and (tags.get(b"1", b"").decode(), participant) in scope.accounts)
                 ):

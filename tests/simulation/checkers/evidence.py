@@ -14,6 +14,7 @@ from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.credit import CREDIT
+from ordinal.exchange.records.trading.entities import find_recipient
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.reference_data import InstrumentSet
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
@@ -120,7 +121,7 @@ class Evidence:
                 for session, _ in recipients(report):
                     _, body = render(report, source, session)
                     tags = dict(field.split(b"=", 1) for field in body.split(b"\x01")[:-1])
-                    reports.setdefault(session, set()).add(body_of(tags))
+                    reports.setdefault(find_recipient(session), set()).add(body_of(tags))
         return reports
 
 

@@ -16,6 +16,7 @@ from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, AlertReason
 from ordinal.exchange.records.trading.credit import BlockOrders, BudgetsClosed, GrantBudget
 from ordinal.exchange.records.trading.reference_data import ParticipantSet
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade
+from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.takings import list_before_intervention
 
@@ -138,6 +139,8 @@ def _check_orders(evidence: Evidence, partition: str, were_overdrawn: Iterator[b
                 elif is_current and isinstance(event, BlockOrders):
                     blocked_at[event.account] = position
                     ended |= dict.fromkeys(accepted.pop(event.account, ()), position)
+            case OrderAccepted() if is_close_out(event):
+                pass
             case OrderAccepted() if event.participant in blocked_at:
                 ended[event.order_position] = blocked_at[event.participant]
             case OrderAccepted():

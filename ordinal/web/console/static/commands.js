@@ -127,6 +127,21 @@ export const bust = (id, description = "a trade") => ({
   run: (values, call) => post(`trades/${escape(values.id)}/bust`, allowOverdraft)(values, call),
 });
 
+export const closeOut = (name) => ({
+  title: `Close out ${name}`,
+  effect:
+    "An IOC order sells its long position, or buys its short position back. The member gets the reports. " +
+    "Only an administrator can do this.",
+  verb: "Close out",
+  isDangerous: true,
+  fields: [
+    field("Symbol", textInput({ name: "symbol", required: "" }), "wide"),
+    required("price", "Limit price", { inputmode: "decimal" }),
+    input("quantity", "Quantity", { inputmode: "decimal", placeholder: "The whole position" }),
+  ],
+  run: post(`participants/${escape(name)}/close-out`, omitEmpty),
+});
+
 const killPath = (scope, name) => (scope === "venue" ? "venue" : `${scope}s/${escape(name)}`);
 
 export const kill = (scope, name) => ({

@@ -925,7 +925,13 @@ async def test_operator_allows_an_overdraft_and_sees_the_member_blocked(
         await dialog.locator("button.primary").click()
         await dialog.get_by_role("button", name="Close").click()
         await page.get_by_role("link", name="Ledger").click()
-        await expect_rows(page, ".overdrawn tbody tr", "DUNE 1,998.00 USD *")
+        await expect_rows(page, ".overdrawn tbody tr", "DUNE 1,998.00 USD * Close out")
+        await page.get_by_role("button", name="Close out DUNE").click()
+        for label, value in (("Symbol", "ALFA"), ("Limit price", "9.50"), ("Reason", "drill")):
+            await dialog.get_by_label(label).fill(value)
+        await dialog.locator("button.primary").click()
+        await expect(dialog.get_by_role("alert")).to_contain_text("DUNE has no position of a whole lot in ALFA")
+        await dialog.get_by_role("button", name="Cancel").click()
 
         await page.goto(f"{url}/#/market")
         await page.locator("#user").click()

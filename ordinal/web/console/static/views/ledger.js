@@ -1,10 +1,13 @@
 // Ledger: a page of accounts with their first balances, or all balances of one account.
 
 import { attempt, get, poll } from "../api.js";
+import { closeOut } from "../commands.js";
+import { confirmCommand } from "../dialog.js";
 import { el, patch } from "../dom.js";
 import { grouped, listAmounts, toLabel } from "../format.js";
 import { pagedList, pager } from "../list.js";
 import {
+  actionButton,
   amount,
   errorNotice,
   notice,
@@ -39,6 +42,7 @@ const OVERDRAWN_COLUMNS = [
   ["Member", linkAccount, "title"],
   ["Beyond its credit line by", ({ overdrawn }) => listAmounts(overdrawn), "text"],
   ["Since transaction", ({ since }) => String(since), "number"],
+  ["Action", ({ account }) => actionButton("closeOut", "Close out", account), "aside.number"],
 ];
 
 export function showLedger(root, query, signal) {
@@ -60,10 +64,12 @@ function showOverdrawn(signal) {
   async function refresh() {
     const { items, next } = await get("operator/overdrawn", {}, signal);
     node.hidden = !items.length;
-    patch(result, items.length > 0 && table(OVERDRAWN_COLUMNS, items, "cards"));
+    patch(result, items.length > 0 && table(OVERDRAWN_COLUMNS, items, "cards", (row) => row.account));
     patch(footer, OVERDRAWN_EXPLANATION, next !== null && " There are more; `ordinal ledger overdrawn --all` lists all.");
   }
 
+  const onDone = () => attempt(refresh, () => {}, signal);
+  onAction(node, { closeOut: (name) => document.querySelector("dialog") ?? confirmCommand(closeOut(name), onDone) });
   poll(refresh, () => {}, REFRESH_MS, signal); // the list of balances reports the same error
   return node;
 }
