@@ -204,7 +204,7 @@ async def test_the_venue_recovers_a_chargeback_by_a_close_out(venue: RunningVenu
             tokens.append((await staff.set_token(Token(name=name, role="trader", participant=name))).secret)
         await staff.set_session(Session(comp_id="cy-1", participant="cy"), PASSWORD)
         await staff.set_session(Session(comp_id="cy-books", participant="cy", purpose="drop_copy"), PASSWORD)
-        deposit = venue.report("ledger", "deposit", "cy", "10", "USD")["id"]
+        deposit = venue.report("ledger", "deposit", "cy", "10", "USD")["transaction"]
         entry = await venue.logged_on("cy-1", PASSWORD)
         async with AsyncClient(url, tokens[0]) as cy, AsyncClient(url, tokens[1]) as di:
             await di.sell("RAIN", 100, "0.10")

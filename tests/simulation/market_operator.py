@@ -121,6 +121,12 @@ def draw_settlement(rng: random.Random, settles_at: UtcNs | None) -> Change:
     return change
 
 
+def drop_lines(name: str, state: VenueState) -> Wanted:
+    """Limit a participant to its own funds."""
+    participant = structs.replace(state.participants[name].participant, credit_check=True, credit_lines={})
+    return Wanted(Entities(participants=(participant,)))
+
+
 def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries) -> CloseOut | None:
     """Draw a close-out as the operator service builds it, from balances that may lag. None if it refuses."""
     presenter = Presenter(ledger.scales, {}, Token(name=_WHO, role="administrator"))
@@ -137,9 +143,9 @@ def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries)
     amounts, overdrafts = ledger.balances(name), presenter.present_amounts(ledger.overdrafts(name))
     last_cause, _ = ledger.last_trades().get(state.instruments[symbol].instrument.partition, (0, 0))
     reading = Reading(
-        Balances(name, presenter.present_balances(amounts), False, overdrafts), last_cause, time.time_ns()
+        Balances(name, presenter.present_balances(amounts), False, overdrafts), last_cause + 1, time.time_ns()
     )
-    price = rng.choice(("9.95", "9.95", "0.01") if amounts[symbol].total > 0 else ("10.05", "10.05", "20"))
+    price = rng.choice(("9.50", "9.50", "0.01") if amounts[symbol].total > 0 else ("10.10", "10.10", "20"))
     order = CloseOutOrder(symbol=symbol, price=price, quantity=rng.choice((None, "1", "2")), why=_WHY)
     try:
         return build_close_out(state, reading, order, _WHO)

@@ -57,8 +57,8 @@ TERM_CHANGES = (0, 4, 10)
 """The same for changes of fees and credit."""
 ANNOUNCEMENTS = (0, 0, 1, 2)
 """The same for announcements of a result before its settlement."""
-CLOSE_OUTS = (0, 20, 20)
-"""The same for attempts to close out a member, if one is overdrawn."""
+CLOSE_OUTS = (0, 20)
+"""The same for attempts to close out a member, after one has lost its credit lines."""
 TRADING_AFTER_NS = 100 * MILLISECOND
 LONGEST_FAULT_NS = 750 * MILLISECOND
 """All freezes and stalls end within this time after the faults are cleared."""
@@ -189,8 +189,11 @@ def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
         return
     for _ in range(rng.choice(TERM_CHANGES)):
         world.later(rng.randrange(CHAOS_NS // 3, CHAOS_NS + TRADING_AFTER_NS), venue.change_terms)
-    for _ in range(rng.choice(CLOSE_OUTS)):
-        world.later(rng.randrange(CHAOS_NS // 3, CHAOS_NS + TRADING_AFTER_NS), venue.close_out)
+    if attempts := rng.choice(CLOSE_OUTS):
+        overdrawn_at = rng.randrange(CHAOS_NS // 3, CHAOS_NS - 200 * MILLISECOND)
+        world.later(overdrawn_at, venue.drop_credit_lines)
+        for _ in range(attempts):
+            world.later(rng.randrange(overdrawn_at, CHAOS_NS + TRADING_AFTER_NS), venue.close_out)
     if rng.random() < 0.5:
         settles_at = rng.randrange(CHAOS_NS // 2, CHAOS_NS - 200 * MILLISECOND)
         for _ in range(rng.choice(ANNOUNCEMENTS)):

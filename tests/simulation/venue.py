@@ -21,6 +21,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.hosting.process_config import Role
+from ordinal.exchange.ledger.service.errors import UnavailableError
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
@@ -35,7 +36,15 @@ from tests.kit.configs import SEPARATE
 from tests.simulation.colluders import COLLUDERS, Cashier, Colluder, Plot, check_colluders
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
-from tests.simulation.hosting import CONTRACT, DATA, plan_simulation, read_sequencer_status, run_host, simulated_venue
+from tests.simulation.hosting import (
+    CONTRACT,
+    DATA,
+    TRADERS,
+    plan_simulation,
+    read_sequencer_status,
+    run_host,
+    simulated_venue,
+)
 from tests.simulation.ledger_clients import LedgerUser
 from tests.simulation.machines import Machine
 from tests.simulation.market_operator import (
@@ -46,6 +55,7 @@ from tests.simulation.market_operator import (
     draw_schedule,
     draw_settlement,
     draw_terms,
+    drop_lines,
 )
 from tests.simulation.members import Member
 from tests.simulation.network import Network
@@ -195,6 +205,15 @@ class SimulatedVenue:
             self._operator_tasks.append(partial(_send_commands, self._venue, partition, commands))
             self._start_operator()
 
+    def drop_credit_lines(self) -> None:
+        """Queue a change that overdraws a member, if one has a negative balance."""
+        accounts = {} if self.ledger is None else self.ledger._view.state.accounts
+        debtors = [
+            it for it in TRADERS if it in accounts and any(int(t) < 0 for t, _ in accounts[it].balances.values())
+        ]
+        if debtors:
+            self._queue_change(partial(drop_lines, self.world.rng.choice(debtors)))
+
     def close_out(self) -> None:
         """Queue a close-out of a member that the ledger service shows as overdrawn."""
         if self.ledger is not None and self.ledger._view.state.overdrawn:
@@ -203,10 +222,12 @@ class SimulatedVenue:
 
     async def _close_out(self) -> None:
         """Do not wait for the ledger, and sometimes send the command twice, so that the matcher gets stale ones."""
+        rng = self.world.rng
         async with operator_peer(self._venue, DATA) as peer:
             state = await VenueWriter(self._venue, DATA).log.update(peer)
-        if self.ledger is not None and (command := draw_close_out(self.world.rng, state, self.ledger.queries)):
-            await _send_commands(self._venue, self.symbols[command.symbol], [command] * self.world.rng.choice((1, 2)))
+        with suppress(UnavailableError):
+            if self.ledger is not None and (command := draw_close_out(rng, state, self.ledger.queries)):
+                await _send_commands(self._venue, self.symbols[command.symbol], [command] * rng.choice((1, 2)))
 
     def change_terms(self) -> None:
         """Queue a change of fee rates, of credit lines or of a credit check."""

@@ -220,7 +220,7 @@ async def test_close_outs_never_sell_more_than_the_member_has(
     await desk.ledger.submit(PlaceHold(name, name, buyer.name, "2", coin))
     deposit = await desk.ledger.submit(Deposit(name, "500", "USD"))
     await desk.withdraw(debtor, "500")
-    venue.output("ledger", "reverse", str(deposit.id), "--force")
+    venue.output("ledger", "reverse", str(deposit.transaction), "--force")
     assert await find_refusal(desk.admin.close_out(name, CloseOutOrder(symbol=coin, price="1", quantity="11"))) == (
         "conflict", f"quantity: 11 exceeds the position of {name}; allowed: at most 10, which is the default",
     )  # fmt: skip
