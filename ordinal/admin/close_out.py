@@ -3,6 +3,7 @@
 Docstrings of handlers appear in the OpenAPI document.
 """
 
+import re
 import time
 from contextlib import suppress
 from decimal import Decimal, localcontext
@@ -14,12 +15,12 @@ from ordinal.admin.overdrafts import read_booked_balances
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import CloseOutOrder, Result
 from ordinal.config.process_plan import OPERATOR
-from ordinal.errors import CommandError, RejectedError
+from ordinal.errors import CommandError, RejectedError, UsageError
 from ordinal.exchange.record_text import quantity_text
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.entities import Instrument, find_token_name, name_close_out_session
 from ordinal.exchange.records.trading.ids import format_order_id
-from ordinal.exchange.records.trading.operator_commands import CloseOut
+from ordinal.exchange.records.trading.operator_commands import DECIMAL_PATTERN, CloseOut
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import (
@@ -53,6 +54,9 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
     The member gets the reports. Its freeze and its kill switch do not prevent the order, but a halt does. The response
     says how much has traded, which may be nothing.
     """
+    for key, value in (("price", body.price), ("quantity", body.quantity)):
+        if value is not None and not (re.match(DECIMAL_PATTERN, value) and value.strip("0.")):
+            raise UsageError(f'{key}: {value!a} is not allowed; pass a positive decimal number, such as "10" or "0.85"')
     name = parameters.name
     async with context.connect() as peer:
         state = await context.writer.log.update(peer)

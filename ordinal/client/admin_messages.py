@@ -106,20 +106,15 @@ class CorrectTrade(MoveFunds, frozen=True, kw_only=True):
     confirm: bool = False
 
 
-_Positive = Annotated[
-    str, matching(r"(?=.*[1-9])[0-9]{1,19}(\.[0-9]{1,18})?", 'a decimal number above 0 in quotes, such as "0.85"')
-]
-
-
 class CloseOutOrder(Command, frozen=True, kw_only=True):
     """An IOC order for an overdrawn member. `price` is its limit, and the side follows from the position.
 
-    `quantity` is at most the position, which is also the default.
+    `quantity` is at most the position, which is also the default. Both are decimal text.
     """
 
     symbol: str
-    price: _Positive
-    quantity: _Positive | None = None
+    price: str
+    quantity: str | None = None
 
 
 class Settle(MoveFunds, frozen=True, kw_only=True):

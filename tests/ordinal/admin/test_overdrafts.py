@@ -217,6 +217,9 @@ async def test_close_outs_never_sell_more_than_the_member_has(
     assert await find_refusal(desk.admin.close_out(name, order)) == (
         "conflict", f"{name} is not overdrawn; a close-out is only for an overdrawn member",
     )  # fmt: skip
+    assert await find_refusal(desk.admin.close_out(name, CloseOutOrder(symbol=coin, price="0"))) == (
+        "invalid_request", """price: '0' is not allowed; pass a positive decimal number, such as "10" or "0.85\"""",
+    )  # fmt: skip
     await desk.ledger.submit(PlaceHold(name, name, buyer.name, "2", coin))
     deposit = await desk.ledger.submit(Deposit(name, "500", "USD"))
     await desk.withdraw(debtor, "500")

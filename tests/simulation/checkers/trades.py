@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from fractions import Fraction
 
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.records.trading.entities import find_recipient
 from ordinal.exchange.records.trading.order_entry import Side, TimeInForce
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
@@ -37,7 +38,7 @@ def check(evidence: Evidence) -> None:
         for (cause, number), trade in standing.items():
             for half in (trade.maker, trade.taker):
                 terms = Fraction(trade.price), read_quantity(trade), read_fee(half)
-                fills[half.session].append((f"{partition}-{cause}-T{number}", *terms))
+                fills[find_recipient(half.session)].append((f"{partition}-{cause}-T{number}", *terms))
     for member in evidence.members:
         found, expected = _find_standing_fills(member.stored_reports), sorted(fills[member.name])
         assert found == expected, f"{member.name} has the fills {found}, expected {expected}"
