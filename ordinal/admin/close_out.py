@@ -40,7 +40,7 @@ _DIGITS = 80
 """Enough for exact sums of the ledger's 128-bit amounts."""
 
 
-class Reading(NamedTuple):
+class BalanceReading(NamedTuple):
     """A member's balances at `time`. They include the trades below `end` of the instrument's partition."""
 
     balances: Balances
@@ -71,7 +71,7 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
             await peer.open(each, _STREAM)
         end = await peer.partition_end(partition)
         balances = await read_booked_balances(context, name, await_blocks=True) or Balances(name, {})
-        command = build_close_out(state, Reading(balances, end, time.time_ns()), body, context.who)
+        command = build_close_out(state, BalanceReading(balances, end, time.time_ns()), body, context.who)
         context.authorize()
         confirmation = await peer.publish(
             partition, _STREAM, [encode_checked(command)], await_matcher=True, is_response=_ends_order
@@ -82,7 +82,7 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
     return Result(f"{outcome}: {confirmation.location}\n{await _describe_debt(context, name)}")
 
 
-def build_close_out(state: VenueState, reading: Reading, order: CloseOutOrder, who: str) -> CloseOut:
+def build_close_out(state: VenueState, reading: BalanceReading, order: CloseOutOrder, who: str) -> CloseOut:
     """Return the command for the matcher. Raises ApiError if the balances do not allow the order."""
     balances, instrument = reading.balances, find_instrument(state, order.symbol)
     name = balances.account

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.admin.close_out import Reading, build_close_out
+from ordinal.admin.close_out import BalanceReading, build_close_out
 from ordinal.admin.plan import Wanted
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import CloseOutOrder
@@ -142,7 +142,7 @@ def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries)
     name, symbol = rng.choice(positions)
     amounts, overdrafts = ledger.balances(name), presenter.present_amounts(ledger.overdrafts(name))
     last_cause, _ = ledger.last_trades().get(state.instruments[symbol].instrument.partition, (0, 0))
-    reading = Reading(
+    reading = BalanceReading(
         Balances(name, presenter.present_balances(amounts), False, overdrafts), last_cause + 1, time.time_ns()
     )
     price = rng.choice(("9.50", "9.50", "0.01") if amounts[symbol].total > 0 else ("10.10", "10.10", "20"))

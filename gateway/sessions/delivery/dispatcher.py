@@ -385,8 +385,8 @@ def render_reports(
             recipient = sessions.get(name)
             if recipient is not None:
                 is_response = request_sequence_index is not None and not recipient.is_requeued(feed.name, position)
-            elif (recipient := sessions.get(name := find_recipient(name))) is not None:
-                is_response = False  # the session has not requested a close-out
+            elif (name := find_recipient(name)) in sessions:
+                recipient, is_response = sessions[name], False  # the session has not requested a close-out
             else:
                 continue
             if is_response:
