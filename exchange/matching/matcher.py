@@ -170,6 +170,11 @@ class Matcher:
         """The orders and trades since this matcher was created, for inspection."""
         return self._tape.activity
 
+    def is_in_use(self, symbol: str) -> bool:
+        """Return whether an instrument has an open order, or may have a position. An unknown one has neither."""
+        instrument, positions = self.instruments.get(symbol), self._market.positions
+        return instrument is not None and (any(instrument.orders()) or positions.count_open_interest(symbol) != "0")
+
     def count_resting_orders(self) -> int:
         """Return the number of live orders, without visiting them."""
         return sum(len(ids.live) for ids in self._market.participants.values())

@@ -83,6 +83,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.CONTRACT_CLOSED: "378=8\x0158=CONTRACT_CLOSED: the contract has closed\x01",
     CancelReason.THROTTLED: "378=8\x0158=THROTTLED: the participant has exceeded records_per_s\x01",
     CancelReason.INSTRUMENT_CHANGED: "378=8\x0158=INSTRUMENT_CHANGED: the tick size or lot size was changed\x01",
+    CancelReason.DESCRIPTION_CHANGED: "378=8\x0158=DESCRIPTION_CHANGED: the contract has a new description\x01",
     CancelReason.DELISTED: "378=8\x0158=DELISTED: the instrument was delisted\x01",
     CancelReason.INSTRUMENT_MOVED: "378=8\x0158=INSTRUMENT_MOVED: the instrument was moved to another partition\x01",
     CancelReason.OPERATOR: "378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",

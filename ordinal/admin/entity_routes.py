@@ -30,7 +30,7 @@ from ordinal.admin.overdrafts import (
     find_lines_in_use,
 )
 from ordinal.admin.plan import Plan, Wanted, list_absent
-from ordinal.admin.replays import CountOrders
+from ordinal.admin.replays import CountOrders, FindContractsInUse
 from ordinal.admin.taken_names import (
     find_alterations,
     find_doubtful_names,
@@ -40,6 +40,7 @@ from ordinal.admin.taken_names import (
 )
 from ordinal.admin.token_references import shares_by_default, warn_of_own_references
 from ordinal.admin.updates import NAME_KEYS, UpdateReader
+from ordinal.admin.wording import describe_effect, list_reworded
 from ordinal.admin.writer import WILL_COMPLETE
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
@@ -81,6 +82,7 @@ from ordinal.exchange.records.trading.entities import (
 )
 from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.tokens import DEMO, generate_token, hash_token
@@ -277,10 +279,39 @@ def _describe_upsert(context: Context, table: str, name: str, exists: bool, only
     return f"{name} changed" if exists else f"{name} added"
 
 
+async def _check_rewordings(context: Context, peer: OperatorPeer, given: Iterable[Instrument]) -> list[Problem]:
+    """Return a problem for each new wording of a contract that has positions or open orders, or may have.
+
+    The matcher's log has both, so a ledger that is behind does not matter. A first order can still follow the check.
+    That is why the cancels and the news depend only on the change, and not on this answer.
+    """
+    listed = context.writer.log.state.instruments
+    pairs = [(listed[new.symbol].instrument, new) for new in given if new.symbol in listed]
+    reworded = {old.symbol: keys for old, new in pairs if (keys := list_reworded(old, new))}
+    if not reworded:
+        return []
+    try:
+        ends = {it: await peer.partition_end(it) for it in {listed[symbol].instrument.partition for symbol in reworded}}
+        in_use, verb = await context.queries.run(FindContractsInUse(ends, [*reworded])), "has"
+    except (CommandError, LogError):
+        in_use, verb = [*reworded], "may have"
+    remedy = "keep the old text, or repeat the command with `confirm` (--confirm)"
+    return [
+        Problem(
+            f"instrument[{symbol}].{key}",
+            f"the contract {verb} positions or open orders, and a new {key} {describe_effect(key)}; {remedy}",
+            is_conflict=True,
+        )
+        for symbol in in_use
+        for key in reworded[symbol]
+    ]
+
+
 async def put_instrument(context: Context, parameters: _PutInstrument, body: Keys) -> Result:
     """List an instrument, or replace its settings.
 
     A new tick, lot or partition needs a halt, and cancels the orders. A delisted instrument is listed again, halted.
+    A contract's new description or name needs `confirm` if it has positions or open orders.
     """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with claim_venue(context) as peer:
@@ -292,16 +323,22 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
             outcome = f"{symbol} listed again, halted"
         instrument, unconfirmed = _read_entity(context, Instrument, request)
         wanted = Wanted(Entities(instruments=(instrument,)))
+        unconfirmed += [] if request.confirm else await _check_rewordings(context, peer, (instrument,))
         planning = _plan(context, peer, wanted, request.why)
         return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
 
 
 async def patch_instrument(context: Context, parameters: _PatchInstrument, body: Keys) -> Result:
-    """Change some keys of a listed instrument with a JSON merge patch. A new tick, lot or partition needs a halt."""
+    """Change some keys of a listed instrument with a JSON merge patch. A new tick, lot or partition needs a halt.
+
+    A contract's new description or name needs `confirm` if it has positions or open orders.
+    """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with claim_venue(context) as peer:
         new = _merge_entity(context, find_instrument(context.writer.log.state, symbol), request, parameters.replace)
-        return await _change(context, peer, Wanted(Entities(instruments=(new,))), request.why, f"{symbol} changed")
+        unconfirmed = [] if request.confirm else await _check_rewordings(context, peer, (new,))
+        planning = _plan(context, peer, Wanted(Entities(instruments=(new,))), request.why)
+        return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), f"{symbol} changed")
 
 
 async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -> Result:
@@ -563,7 +600,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
 
     A delisted instrument stays delisted. `prune` removes the sessions and delists the halted instruments that are not
     given. `dry_run` only validates and describes the changes. Loosening a risk control by omission needs `confirm`.
-    With `only_new`, a name that is taken is a conflict.
+    So does a new description or name of a contract in use. With `only_new`, a name that is taken is a conflict.
     """
     passwords = {str(table.get("comp_id")): table.pop("password") for table in body.session if "password" in table}
     hashes = body.password_hashes | (await _find_hashes(context, passwords) if passwords else {})
@@ -603,7 +640,9 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
 
 async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted: Wanted, reader: UpdateReader) -> Plan:
     """Return the plan of an apply, unless it has effects that the request has excluded or must confirm."""
-    unconfirmed = [] if body.confirm else [*reader.loosened]
+    unconfirmed: list[Problem] = []
+    if not body.confirm:
+        unconfirmed += reader.loosened + await _check_rewordings(context, peer, wanted.entities.instruments)
     unconfirmed += await _check_names(context, wanted.entities, body.only_new, body.confirm)
     if body.merge and not body.confirm:
         unconfirmed += find_replaced_passwords(context.writer.log.state, wanted)
@@ -704,6 +743,7 @@ def _route_patch(path: str, handler: Callable[..., Any], role: TokenRole, model:
             fields.append((name, (entries if key.default is msgspec.NODEFAULT else entries | None) | UnsetType, UNSET))
     fields += [("why", str, ""), *((name, str | UnsetType, UNSET) for name in more)]
     fields += [("allow_overdraft", bool, False)] if model is Participant else []
+    fields += [("confirm", bool, False)] if model is Instrument else []
     return Route("PATCH", path, handler, role, table=msgspec.defstruct(f"Patch{model.__name__}", fields, kw_only=True))
 
 

@@ -8,7 +8,6 @@ import asyncio
 import hashlib
 import secrets
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -159,19 +158,6 @@ class NewsPublisher:
                     if len(self._keys) > REMEMBERED_NEWS:
                         self._keys.popitem(last=False)
                 self._end = position + 1
-
-
-async def publish_notices(peer: OperatorPeer, state: VenueState, who: str, notices: Sequence[tuple[str, str]]) -> None:
-    """Publish the venue's own news for all, given as headlines and texts. Raises CommandError.
-
-    Do not wait for their delivery: in a start, no partitioner runs yet.
-    """
-    venue = peer.venue
-    if notices and venue.symbol_partitions and state.rules >= Rules.RELEASE_1_1:
-        partition, public = map(select_news_partition, (venue.symbol_partitions, venue.user_partitions))
-        items = [NewsPublished(secrets.token_hex(8), *notice, None, public, who, "") for notice in notices]
-        await peer.claim(partition, news.STREAM)
-        await peer.publish(partition, news.STREAM, [*map(encode, items)], repeatable=True)
 
 
 async def _deliver(peer: OperatorPeer, partition: str, state: VenueState, records: list[NewsPublished]) -> None:

@@ -13,7 +13,7 @@ from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.context import Context
 from ordinal.admin.entity_routes import claim_venue
 from ordinal.admin.halts import is_venue_killed
-from ordinal.admin.news import publish_notices
+from ordinal.admin.notices import publish_notices
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.result_rules import describe_payment, list_due, plan_due_results, restart_delay
 from ordinal.errors import CommandError

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import structs
 
 from ordinal.admin.display_names import check_display_names
+from ordinal.admin.wording import describe_effect, list_reworded
 from ordinal.config.entity_checks import Entities, References, VenueFacts, check_entities, check_one_of, resolve_scales
 from ordinal.config.time_zones import offsets_agree, resolve_future_offsets
 from ordinal.exchange.ledger.limits import LedgerLimits
@@ -282,6 +283,9 @@ class _Planner:
         if listing is None:
             self._add(structs.replace(record, halted=True), [Change(key, "listed again, halted"), *changes])
             return
+        for name in list_reworded(old, new):
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")  # an earlier matcher would keep the orders
+            self._plan.notes.append(f"{key}: the new {name} {describe_effect(name)}")
         # A partition may still lack the earlier record, so a later one must start the instrument halted too.
         self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
         if halting := [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]:

@@ -140,6 +140,19 @@ class CountOrders(_Query, frozen=True):
         }
 
 
+class FindContractsInUse(_Query, frozen=True):
+    """Finds which of `symbols` have an open order or may have a position, in the partitions in `ends`."""
+
+    ends: dict[str, End]
+    symbols: list[str]
+
+    def run(self, deployment: Deployment) -> list[str]:
+        """Return their symbols."""
+        log = _read_until(deployment, self.ends)
+        matchers = [_replay_matcher(log, partition, end) for partition, end in self.ends.items()]
+        return [symbol for symbol in self.symbols if any(matcher.is_in_use(symbol) for matcher in matchers)]
+
+
 class ListCommands(_Query, frozen=True):
     """Lists the commands and the changes of entities."""
 
@@ -462,6 +475,7 @@ class FindDamage(_Query, frozen=True):
 AnyQuery = (
     ListOrders
     | CountOrders
+    | FindContractsInUse
     | ListCommands
     | ListNews
     | FindTradePrice

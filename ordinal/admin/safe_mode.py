@@ -9,7 +9,7 @@ a token or the host's command line has sent one.
 from pathlib import Path
 
 from ordinal.admin.attribution import Attribution, encode_checked
-from ordinal.admin.news import publish_notices
+from ordinal.admin.notices import publish_notices
 from ordinal.admin.operator_peer import OperatorPeer, operator_peer
 from ordinal.admin.rules import list_outdated_processes
 from ordinal.admin.writer import VenueWriter

@@ -13,6 +13,7 @@ from ordinal.admin.halts import LossWatch, explain_halt, is_closed_by_loss, lock
 from ordinal.admin.instrument_move import carry_instruments
 from ordinal.admin.ledger_accounts import read_scales
 from ordinal.admin.log_queries import LogQueries
+from ordinal.admin.notices import publish_notices
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plan import (
     Change,
@@ -24,6 +25,7 @@ from ordinal.admin.plan import (
     plan_changes,
 )
 from ordinal.admin.stream_summary import StreamSummary
+from ordinal.admin.wording import describe_rewording, list_reworded
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import resolve_scales
 from ordinal.config.venue import Venue
@@ -34,9 +36,16 @@ from ordinal.exchange.records.partitions import CLEARING, COMMAND
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.records.tables import InvalidKeysError, Problem
 from ordinal.exchange.records.trading import operator_commands, plans, reference_data
+from ordinal.exchange.records.trading.entities import Instrument
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet, decode_operator_command
 from ordinal.exchange.records.trading.plans import PlanCommitted, PlanRecord, decode_plan_record
-from ordinal.exchange.records.trading.reference_data import CONFIG, InstrumentSet, RefdataRecord, decode_reference_data
+from ordinal.exchange.records.trading.reference_data import (
+    CONFIG,
+    InstrumentDelisted,
+    InstrumentSet,
+    RefdataRecord,
+    decode_reference_data,
+)
 from ordinal.exchange.reference.venue_state import PlanBuffer, VenueState
 
 WILL_COMPLETE = "The venue will complete it"
@@ -104,6 +113,8 @@ class VenueWriter:
         self._losses = [LossWatch(name) for name in venue.symbol_partitions]
         self._agreed: dict[str, tuple[int, int]] = {}
         """The lengths of `changed` in the log and in a partition's fold, when that last lacked nothing."""
+        self._old_wordings: dict[str, Instrument] = {}
+        """The earlier settings of each contract whose new wording has yet to be sent as news."""
 
     async def claim(self, peer: OperatorPeer) -> VenueState:
         """Fence every other writer, and return the venue's state. Raises UnreachableError."""
@@ -164,6 +175,8 @@ class VenueWriter:
     async def is_reconciled(self, peer: OperatorPeer) -> bool:
         """Return whether every partition has all that is committed. This needs no claim."""
         state = await self.log.update(peer)
+        if self._old_wordings:
+            return False
         if self._venue.has_ledger and find_missing_ledger_records(state, await self._ledger.update(peer)):
             return False
         for partition, fold in self.folds.items():
@@ -186,6 +199,7 @@ class VenueWriter:
             if arrivals := self._find_missing(partition, fold.state):
                 await self._carry_arrivals(peer, partition, arrivals)
                 await self._publish(peer, partition, fold, partial(self._find_missing, partition), published)
+        await self._announce_rewordings(peer)
         return published
 
     async def carry_positions(self, peer: OperatorPeer, source: str) -> None:
@@ -236,10 +250,27 @@ class VenueWriter:
         # A successor that has committed a plan needs this stream next, so a writer that was fenced must stop here.
         peer.check_claim(COMMAND, plans.STREAM)
         records = find_missing(await fold.update(peer))
+        if partition != CLEARING:
+            self._note_rewordings(fold.state, records)
         confirmation = await peer.publish(partition, reference_data.STREAM, [*map(encode, records)], repeatable=True)
         published.records.setdefault(partition, []).extend(records)
         published.positions.setdefault(partition, []).extend(confirmation.positions)
         await fold.update(peer)
+
+    def _note_rewordings(self, held: VenueState, records: Iterable[Payload]) -> None:
+        """Remember the wording that members have seen in a partition, before `records` replace it."""
+        for symbol in (name_entity(it) for it in records if isinstance(it, InstrumentSet | InstrumentDelisted)):
+            old = held.instruments.get(symbol)
+            if old is not None and list_reworded(old.instrument, self.log.state.last_settings[symbol]):
+                self._old_wordings.setdefault(symbol, old.instrument)
+
+    async def _announce_rewordings(self, peer: OperatorPeer) -> None:
+        """Send new wordings as news. They must be in effect first, or a reader could trade with the old orders."""
+        state = self.log.state
+        for symbol, old in list(self._old_wordings.items()):
+            record = state.instruments.get(symbol) or state.delisted[symbol]
+            await publish_notices(peer, state, record.who, [*describe_rewording(old, state.last_settings[symbol])])
+            self._old_wordings.pop(symbol, None)
 
     async def _carry_arrivals(self, peer: OperatorPeer, target: str, arrivals: Iterable[RefdataRecord]) -> None:
         for symbol in (record.instrument.symbol for record in arrivals if isinstance(record, InstrumentSet)):

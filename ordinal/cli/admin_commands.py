@@ -154,11 +154,18 @@ async def add_instrument(
 
 @api_command(_instrument, "change", "ALFA --set largest_order=5000 --unset price_band")
 async def change_instrument(
-    admin: AdminClient, symbol: Symbol, options: _Assignments = None, unset: _Removals = None, why: Why = ""
+    admin: AdminClient,
+    symbol: Symbol,
+    options: _Assignments = None,
+    unset: _Removals = None,
+    confirm: Annotated[
+        bool, typer.Option("--confirm", help="Reword a contract although it has positions or open orders.")
+    ] = False,
+    why: Why = "",
 ) -> Result:
     """Change some of an instrument's keys, and keep the others. A new tick, lot or partition needs a halt."""
     patch, replaced = _build_patch(Instrument, options or (), unset or ())
-    return await admin.change_instrument(symbol, patch, why, replaced)
+    return await admin.change_instrument(symbol, patch, why, replaced, confirm)
 
 
 @api_command(_instrument, "halt", 'ALFA --why "news pending"', is_direct=True)

@@ -58,7 +58,8 @@ Url = Annotated[
     str | None, typer.Option("--url", metavar="URL", help=f"The venue's HTTP port. Needs a token in {TOKEN_VARIABLE}.")
 ]
 Confirm = Annotated[
-    bool, typer.Option("--confirm", help="Proceed although this omits a risk control, or reuses a name.")
+    bool,
+    typer.Option("--confirm", help="Proceed although this omits a risk control, reuses a name or rewords a contract."),
 ]
 AllowOverdraft = Annotated[
     bool, typer.Option("--allow-overdraft", help="Proceed even if this may overdraw a credit-checked member.")

@@ -154,8 +154,11 @@ class AdminClient:
         call = AdminCall("PUT", f"{PREFIX}/participants/{{name}}", parameters, body, self._key)
         return msgspec.json.decode(await self.send(call), type=Result)
 
-    async def change_instrument(self, symbol: str, patch: Keys, why: str = "", replace: Iterable[str] = ()) -> Result:
-        """Change some keys of a listed instrument."""
+    async def change_instrument(
+        self, symbol: str, patch: Keys, why: str = "", replace: Iterable[str] = (), confirm: bool = False
+    ) -> Result:
+        """Change some keys of a listed instrument. A new description or name of a contract in use needs `confirm`."""
+        patch = patch | ({"confirm": True} if confirm else {})
         return await self._patch("/instruments/{symbol}", patch, why, replace, symbol=symbol)
 
     async def change_participant(self, name: str, patch: Keys, why: str = "", replace: Iterable[str] = ()) -> Result:

@@ -38,6 +38,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-safe-mode": ("safe-mode", partial(Matcher, "sym-1")),
     "matcher-close-outs": ("close-outs", partial(Matcher, "sym-1")),
     "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
+    "matcher-rewording": ("rewording", partial(Matcher, "sym-1")),
     "matcher-listings": ("listings", partial(Matcher, "sym-1")),
     "matcher-script": ("script", partial(Matcher, "sym-1")),
     "partitioner-news": ("news", partial(UserPartitioner, "sym-1")),

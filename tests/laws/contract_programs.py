@@ -4,6 +4,7 @@ import random
 from functools import cache
 
 from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.names import EXTERNAL
 from ordinal.exchange.records.ledger.operations import (
     Deposit,
@@ -16,8 +17,9 @@ from ordinal.exchange.records.ledger.operations import (
 )
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.operator_commands import CloseOut, ResetBudgets
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.reference_data import ResultAnnounced
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
+from ordinal.exchange.records.trading.reference_data import LimitSet, ResultAnnounced
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from tests.exchange.ledger.risk.contract_venue import (
     CONTRACTS,
     MEMBERS,
@@ -25,7 +27,9 @@ from tests.exchange.ledger.risk.contract_venue import (
     put_random_input,
     put_random_order,
 )
-from tests.kit.symbol_partition import BUY, SELL
+from tests.kit.records import UNITS, instrument_set, participant_set
+from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.laws.partitions import SequencedPartition
 
 
 def contract_program(partition: str, seed: int, length: int) -> list[Record]:
@@ -58,6 +62,19 @@ def _close_out(venue: ContractVenue, member: str, side: Side, price: int) -> Non
         command = CloseOut(member, "close-out:", "RAIN", side, f"0.{price}", "5", "0", end, venue.now, "jane", "")
         venue.put("sym-1", "operator", command)
     venue.run()
+
+
+def rewording_program() -> list[Record]:
+    """Return the inputs of a contract whose description changes above a bid, before and after the rules of 1.2."""
+    partition = SequencedPartition()
+    partition.put("refdata", encode(participant_set("ACME")))
+    for number, rules in enumerate((Rules.RELEASE_1_1, Rules.RELEASE_1_2), 1):
+        bid = NewOrder(1, number, b"", f"C{number}", OrderAttributes(None, "RAIN", BUY, LIMIT, DAY, 1, 40), UNITS)
+        partition.put("refdata", encode(LimitSet(RULES, rules)))
+        partition.put("refdata", encode(instrument_set("RAIN", cash_settled=True, description="Rain")))
+        partition.put("orders/ACME/ACME-1", encode(bid))
+        partition.put("refdata", encode(instrument_set("RAIN", cash_settled=True)))
+    return [record for record in partition.records if record.stream != "tape"]
 
 
 @cache

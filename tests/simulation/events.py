@@ -81,6 +81,8 @@ def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 yield "order accepted after parking"
             case tape.OrderCanceled(reason=tape.CancelReason.INSUFFICIENT_CREDIT):
                 yield "cancel for INSUFFICIENT_CREDIT"
+            case tape.OrderCanceled(reason=tape.CancelReason.DESCRIPTION_CHANGED):
+                yield "cancel for a new description"
             case tape.OrderReplaced() if record.attributes.symbol in evidence.max_prices:
                 yield "collateralized replace"
             case tape.TermsSet() if record.terms.announced_price is not None:

@@ -92,7 +92,7 @@ def _draw_instrument(rng: random.Random, instrument: Instrument, is_collateraliz
 
 
 def draw_change(rng: random.Random, symbols: Sequence[str], collateralized: Sequence[str]) -> Change:
-    """Draw new rates for one of `symbols`, or new rates, credit lines or a switch of the check for a participant."""
+    """Draw an instrument's rates and description, or a participant's rates, credit lines or credit check."""
     symbol, name = rng.choice(symbols), rng.choice(TRADERS)
     rates, switch = _draw_rates(rng), {"credit_check": rng.random() < 0.6}
     lines = rng.choice((_draw_lines(rng, [it for it in symbols if it not in collateralized]), {"credit_lines": {}}))
@@ -105,7 +105,8 @@ def draw_change(rng: random.Random, symbols: Sequence[str], collateralized: Sequ
             return Wanted(Entities(participants=(structs.replace(state.participants[name].participant, **settings),)))
         if symbol not in state.instruments:
             return Wanted()
-        return Wanted(Entities(instruments=(structs.replace(state.instruments[symbol].instrument, **rates),)))
+        wording = {"description": "Reworded"} if rates["maker_fee"] in _MAKER_FEES[:2] else {}
+        return Wanted(Entities(instruments=(structs.replace(state.instruments[symbol].instrument, **rates | wording),)))
 
     return change
 

@@ -67,6 +67,7 @@ RARE_EVENTS = (
     "close-out fill in a contract",
     "close-out fill in an asset",
     "stale close-out",
+    "cancel for a new description",
 )
 """CI, and one part of the soak, could miss these by chance."""
 ROOT = Path(__file__).parents[2]

@@ -167,6 +167,9 @@ class ListingHandler:
                 self._tape.write_phase(instrument)
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_CHANGED)
             instrument.clear_prices(self._tape.cause)
+        is_reworded = listing.cash_settled and listing.description != instrument.terms.description
+        if is_reworded and self._market.rules >= Rules.RELEASE_1_2:  # the orders were priced for the old text
+            self._cancel_orders(instrument, CancelReason.DESCRIPTION_CHANGED)
         is_affected = self._market.credit and instrument.fee_rates != listing.fee_rates
         instrument.apply_listing(listing, self._tape.cause)
         if is_affected:

@@ -62,6 +62,7 @@ ValidUnits = tuple[_Positive, _Decimals, _Positive, _Decimals]
 class InstrumentSet(Payload, frozen=True, tag=Kind.INSTRUMENT_SET.value):
     """Lists an instrument, or replaces its settings. New units or assets halt it and cancel its orders.
 
+    Under the rules of release 1.2, a contract's new description cancels its orders too.
     A new listing starts in the scheduled phase, or halted if `halted` is set or the symbol was delisted here.
     `quote_scale` is the number of decimal places of the quote asset, to which fees are rounded.
     """

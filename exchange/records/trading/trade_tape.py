@@ -84,6 +84,8 @@ class CancelReason(IntEnum):
     """The operator delisted the instrument."""
     INSTRUMENT_MOVED = 62
     """The operator moved the instrument to another symbol partition."""
+    DESCRIPTION_CHANGED = 63
+    """The operator changed the contract's description."""
     KILL_SWITCH = 65
     """The operator activated the kill switch of the order's session, of its participant or of the venue."""
     DATA_LOST = 70

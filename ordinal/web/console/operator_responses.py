@@ -56,6 +56,7 @@ class InstrumentRow(Struct, frozen=True):
 
     symbol: str
     name: str | None
+    description: str | None
     partition: str
     cash_settled: bool
     status: str

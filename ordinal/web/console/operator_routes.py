@@ -147,7 +147,8 @@ async def list_phases(context: ConsoleContext, parameters: Search) -> Instrument
         settles_at = None if found is None or isinstance(found, PaymentHeld) else time_text(found.settles_at)
         result = None if found is None else found.price, settles_at
         terms = it.quote_asset, it.max_price, closes_at, it.min_settlement_delay_s or 0
-        rows.append(InstrumentRow(it.symbol, it.name, it.partition, it.cash_settled, phase.lower(), *terms, *result))
+        listing = it.symbol, it.name, it.description, it.partition, it.cash_settled, phase.lower()
+        rows.append(InstrumentRow(*(*listing, *terms, *result)))
     return InstrumentRows(rows, total)
 
 

@@ -316,6 +316,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if is_listed and (old.units, old.options.base_asset, old.options.quote_asset) == (new.units, *assets):
             new = replace(old, max_order_qty=listing.max_order_qty, options=listing)
             new.band_trades = old.band_trades if old.band else []
+            if listing.cash_settled and listing.description != old.options.description:
+                tape = self.cancel_all(symbol, CancelReason.DESCRIPTION_CHANGED)
         elif is_listed:
             tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
             tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)

@@ -682,6 +682,8 @@ class RandomProgram:
         options = self.draw_instrument_options(symbol)
         if self.has_closings and self.one_in(2):
             options["closes_at"] = time_text(self.now + self.choice.choice((-1, 1, 3, 10, 86_400)) * SECOND)
+        if self.position % 4 == 0:
+            options["description"] = "Reworded"
         return instrument_set(symbol, units, self.choice.choice((12, LARGEST_ORDER)), halted=self.one_in(3), **options)
 
     def change_listing(self) -> Step:

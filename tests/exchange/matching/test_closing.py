@@ -165,6 +165,25 @@ def test_clock_that_is_set_back_leaves_a_closed_contract_halted() -> None:
     assert contract.tick_at(CLOSE) == ["CLOSED"]
 
 
+@pytest.mark.parametrize("description", ["It does not rain", None])
+def test_new_description_cancels_the_orders_and_trading_goes_on(description: str | None) -> None:
+    contract = Contract(description="It rains")
+    contract.send(BUY, 30)
+    contract.restart()
+    assert "canceled DESCRIPTION_CHANGED" not in contract.change(description="It rains", max_position="50")
+    assert contract.change(description=description) == ["canceled DESCRIPTION_CHANGED", "ListingChanged", "TermsSet"]
+    assert contract.send(SELL, 30) == ["OrderAccepted"]
+
+
+@pytest.mark.parametrize(("rules", "cash_settled"), [(Rules.RELEASE_1_1, True), (LATEST_RULES, False)])
+def test_new_description_keeps_orders_under_earlier_rules_and_for_delivery(rules: Rules, cash_settled: bool) -> None:
+    contract = Contract(rules)
+    contract.put("refdata", instrument_set("ALFA", cash_settled=cash_settled))
+    contract.send(BUY, 30)
+    changed = contract.apply("refdata", instrument_set("ALFA", cash_settled=cash_settled, description="New"))
+    assert changed == ["ListingChanged", "TermsSet"]
+
+
 def test_announcement_ends_trading_and_is_public_until_the_payment() -> None:
     contract = Contract(description="Rain at noon")
     contract.trade(3)

@@ -95,6 +95,10 @@ def test_short_grant_does_not_reject_an_order_that_is_younger_than_its_request(m
         (lambda market: market.put("refdata", ResultAnnounced("ALFA", "1", 2**62)), "CONTRACT_CLOSED"),
         (lambda market: market.put("refdata", InstrumentDelisted("ALFA", moved_to="sym-2")), "INSTRUMENT_MOVED"),
         (lambda market: market.put("refdata", instrument_set("ALFA", (5, 2, 1, 0))), "INSTRUMENT_CHANGED"),
+        (
+            lambda market: market.put("refdata", instrument_set("ALFA", cash_settled=True, description="New")),
+            "DESCRIPTION_CHANGED",
+        ),
     ],
 )
 def test_order_is_acknowledged_and_canceled_at_once(

@@ -128,6 +128,9 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.INSTRUMENT_MOVED), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=INSTRUMENT_MOVED: the instrument was moved to another partition|"),
+    (amend(UNSOLICITED, reason=CancelReason.DESCRIPTION_CHANGED), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=DESCRIPTION_CHANGED: the contract has a new description|"),
     (amend(UNSOLICITED, reason=CancelReason.DELISTED), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=DELISTED: the instrument was delisted|"),

@@ -481,6 +481,53 @@ async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor
     assert (code, message.partition(";")[0]) == ("conflict", f"instrument[{rain}]: was settled at 1, which is final")
 
 
+async def test_contract_in_use_is_reworded_only_if_confirmed_and_members_are_told(
+    desk: Desk, venue: RunningVenue
+) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1", description="It rians")
+    seller, buyer = await desk.add_member({"USD": "60"}), await desk.add_member({"USD": "60"})
+    direct = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
+    await direct.change_instrument(rain, {"description": "It rains"})
+    await buyer.buy(rain, 10, "0.40")
+    dry = {"description": "It does not rain"}
+    assert await find_refusal(desk.operator.change_instrument(rain, dry)) == (
+        "confirmation_required",
+        f"instrument[{rain}].description: the contract has positions or open orders, and a new description cancels its "
+        "open orders, and is sent to all members as news; keep the old text, or repeat the command with `confirm` "
+        "(--confirm)",
+    )
+
+    with venue.paused(*venue.find_all("transactor:clearing:a", "transactor:clearing:b")):
+        assert (await find_refusal(direct.change_instrument(rain, {"name": "Dry"})))[0] == "confirmation_required"
+    await seller.sell(rain, 10, "0.40")
+    table = {
+        "symbol": rain,
+        "tick": "0.01",
+        "lot": "1",
+        "largest_order": "1000",
+        "cash_settled": True,
+        "max_price": "1",
+    }
+    for command in (
+        direct.change_instrument(rain, {"description": None}),
+        direct.set_instrument(Instrument(**table | dry)),
+        direct.apply(Apply(instrument=[table])),
+        direct.apply(Apply(instrument=[{"symbol": rain} | dry], merge=True)),
+    ):
+        assert (await find_refusal(command))[0] == "confirmation_required"
+    await buyer.buy(rain, 10, "0.30")
+    await direct.change_instrument(rain, {"largest_order": 500})
+    assert len(await buyer.list_orders()) == 1
+
+    assignment = "description=It does not rain"
+    assert run_command(venue, "instrument", "change", rain, "--set", assignment, "--confirm")[0] == 0
+    await wait_for_terms(desk, rain, status="continuous", open_interest="10", **dry)
+    assert await buyer.list_orders() == []
+    latest = (await direct.list_news()).news[0]
+    assert (latest.headline, latest.participants) == (f"{rain}: the description has changed", None)
+    assert latest.text.startswith("Old: It rains\n\nNew: It does not rain\n")
+
+
 async def test_result_is_not_announced_to_a_short_seller_without_collateral(desk: Desk) -> None:
     rain = await desk.add_instrument(cash_settled=True)
     seller = await desk.add_member({"USD": "60"}, credit_lines={rain: "100"})

@@ -347,6 +347,13 @@ def test_onboarding_token_waits_for_its_rules_and_never_shares_references(log: L
         Token(name="page", role="onboarding", shared_references=True)
 
 
+def test_new_wording_of_a_contract_waits_for_matchers_that_cancel_its_orders(log: Log) -> None:
+    log.apply(Wanted(rules=Rules.RELEASE_1_1))
+    log.change(instruments=(log.instrument("ALFA", description="New"), instrument("RAIN", cash_settled=True)))
+    (problem,) = log.problems(instruments=(log.instrument("RAIN", description="New"),))
+    assert problem.startswith("instrument[RAIN].description: needs the rules of release 1.2")
+
+
 def test_occasional_reader_waits_until_no_process_of_release_1_1_remains(log: Log) -> None:
     sessions = (log.session("ACME-DC", occasional_reader=True),)
     log.apply(Wanted(rules=Rules.RELEASE_1_1))

@@ -252,6 +252,43 @@ async def test_new_token_that_moves_funds_shares_references_and_an_old_one_keeps
         assert await list_sharing() == ["bank", "reader"]
 
 
+async def test_new_wording_is_sent_as_news_by_whoever_completes_its_plan(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def reword(**keys: Any) -> Wanted:
+        terms = {"symbol": "RAIN", "tick": "1", "lot": "1", "largest_order": "1", "cash_settled": True}
+        return Wanted(Entities(instruments=(Instrument(**terms | keys),)))
+
+    async def list_news() -> list[tuple[str, str]]:
+        async with operator_peer(VENUE, tmp_path) as peer:
+            return [(it.headline, it.text) for it in map(news.decode_published, await peer.read("sym-1", news.STREAM))]
+
+    monkeypatch.setitem(globals(), "VENUE", demo_venue(clearing=True))  # a contract needs a ledger
+    monkeypatch.setattr("ordinal.admin.writer.read_scales", AsyncMock(return_value={}))
+    old, new, writer = "a" * 1_000, "b" * 1_000, VenueWriter(VENUE, tmp_path)
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        await change(tmp_path, reword(description=old))
+        async with operator_peer(VENUE, tmp_path) as peer:  # this writer dies after its commit
+            await writer.claim(peer)
+            await writer.commit(peer, (await writer.plan(reword(description=new, name="Rain"))).records)
+        successor = VenueWriter(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            await successor.claim(peer)
+            with monkeypatch.context() as patch, pytest.raises(UnreachableError):
+                patch.setattr("ordinal.admin.writer.publish_notices", AsyncMock(side_effect=UnreachableError("down")))
+                await successor.reconcile(peer)
+            assert not await successor.is_reconciled(peer)
+            for _ in range(2):
+                await successor.reconcile(peer)
+        effect = "The open orders were canceled. Positions stay, and the new text applies to them."
+        assert await list_news() == [
+            ("RAIN: the description has changed (1 of 2)", f"Old: {old}"),
+            ("RAIN: the description has changed (2 of 2)", f"New: {new}\n\n{effect}"),
+            ("RAIN: the name has changed", "Old: (none)\n\nNew: Rain"),
+        ]
+
+
 async def test_start_refuses_the_rules_of_a_later_release(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running("local", tmp_path, monkeypatch):
         await publish_reference_data(VENUE, tmp_path)

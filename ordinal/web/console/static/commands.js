@@ -114,6 +114,21 @@ export const withdrawResult = ({ symbol, announced_price, settles_at }) => ({
   run: post(`instruments/${escape(symbol)}/withdraw-result`),
 });
 
+/** The dialog states the effect, so submitting it is the `confirm` that a contract in use needs. */
+export const reword = ({ symbol, description }) => ({
+  title: `Change the description of ${symbol}`,
+  effect: "Its open orders are canceled, and all members get both texts as news. The new text applies to open positions.",
+  verb: "Change description",
+  isDangerous: true,
+  fields: field(
+    "Description",
+    el("textarea", { name: "description", rows: 4, maxlength: MAX_DESCRIPTION_LENGTH }, description),
+    "wide",
+  ),
+  run: async (values, call) =>
+    summarize(await call("PATCH", `instruments/${escape(symbol)}`, { description: values.description || null, confirm: true })),
+});
+
 /** `description` names the trade. Without `id`, the dialog asks for one. */
 export const bust = (id, description = "a trade") => ({
   title: `Bust ${description}`,

@@ -20,6 +20,7 @@ const CANCEL_REASONS = {
   MIN_QTY_NOT_MET: "Less than the minimum was available",
   SELF_TRADE: "It would have traded with your own order",
   CONTRACT_CLOSED: "Trading in the contract has ended",
+  DESCRIPTION_CHANGED: "The contract has a new description",
 };
 const DEFAULT_LOTS = 10;
 const UNANSWERED_KEY = storageKey("ordinal-unanswered-order"); // in sessionStorage, so that it survives a reload

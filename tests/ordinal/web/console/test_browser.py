@@ -766,6 +766,12 @@ async def test_contract_is_listed_sold_short_and_settled(
     await expect(phone.locator(".report")).to_have_text("Filled: Sell 100 RAIN at 0.40. 100 filled at 0.40.")
     await phone.get_by_role("button", name="Buy 100 RAIN at 0.40").click()
     await expect(phone.locator(".report")).to_have_text("Accepted: Buy 100 RAIN at 0.40.")
+    await page.get_by_role("link", name="Operator").click()
+    assert "sent to all members as news" in await confirm(page, "Reword RAIN", Description="It rains")
+    reworded = "Canceled: Buy 100 RAIN at 0.40. The contract has a new description."
+    await expect(phone.locator(".report")).to_have_text(reworded)
+    await phone.get_by_role("button", name="Buy 100 RAIN at 0.40").click()
+    await expect(phone.locator(".report")).to_have_text("Accepted: Buy 100 RAIN at 0.40.")
     async with connect_admin(traded.url, "demo") as staff:
         await staff.change_instrument("RAIN", {"closes_at": "2020-01-01T00:00:00Z"})
     canceled = "Canceled: Buy 100 RAIN at 0.40. Trading in the contract has ended."

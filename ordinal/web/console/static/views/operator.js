@@ -87,6 +87,7 @@ function showInstruments(signal) {
       announced_price != null && actionButton("withdraw", "Withdraw result", symbol),
       phase === "halted" ? actionButton("resume", "Resume", symbol) : actionButton("halt", "Halt", symbol),
       actionButton("phase", "Set phase", symbol),
+      cash_settled && actionButton("reword", "Reword", symbol),
     );
   const columns = [
     ["Symbol", ({ symbol }) => viewLink("market", { symbol }, el("b", symbol)), "title"],
@@ -112,8 +113,10 @@ function showInstruments(signal) {
   const halt = (symbol) => commands.halt(symbol, find(symbol).announced_price != null);
   const settle = (symbol) => commands.settle(find(symbol));
   const withdraw = (symbol) => commands.withdrawResult(find(symbol));
+  const reword = (symbol) => commands.reword(find(symbol));
   const add = () => commands.addInstrument(shown, (asset) => get("operator/unready", { asset }, signal));
-  return { ...pagedList({ ...options, extras, load }, signal), actions: { halt, resume, settle, withdraw, phase, add } };
+  const actions = { halt, resume, settle, withdraw, phase, reword, add };
+  return { ...pagedList({ ...options, extras, load }, signal), actions };
 }
 
 function describeNext({ announced_price, settles_at, closes_at }) {
