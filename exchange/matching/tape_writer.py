@@ -37,6 +37,7 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.exchange.records.trading.scripts import SendMessage
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
     BudgetReported,
@@ -69,6 +70,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     PositionSettled,
     ReplaceRejected,
     Requester,
+    ScriptedMessage,
     StatusUnknown,
     TapeRecord,
     TermsSet,
@@ -386,6 +388,11 @@ class TapeWriter:
     def write_kill_switch(self, command: KillSwitchSet, orders: int) -> None:
         """Write the KillSwitchChanged that follows the cancels of `orders` orders."""
         self._append(KillSwitchChanged(*self._header(), command.scope, command.name, command.active, orders))
+
+    def write_scripted_message(self, step: SendMessage) -> None:
+        """Write a ScriptedMessage."""
+        head = *self._header(), step.participant, step.session, step.route
+        self._append(ScriptedMessage(*head, step.message, step.overrides, step.is_verbatim, step.is_copied))
 
     def write_command_rejected(self, reason: RejectReason, detail: str) -> None:
         """Write a CommandRejected."""

@@ -8,6 +8,7 @@ from ordinal.exchange.records.trading.entities import find_recipient
 from ordinal.exchange.records.trading.reference_data import SessionSet
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
     CancelRejected,
     ContractSettled,
     OrderAccepted,
@@ -20,6 +21,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderRestated,
     OrderTriggered,
     ReplaceRejected,
+    ScriptedMessage,
 )
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload
 from ordinal.times import UtcNs
@@ -37,11 +39,15 @@ OrderEvent = (
     | OrderRejected
     | CancelRejected
     | ReplaceRejected
+    | ScriptedMessage
 )
 """The records that have drop copies. Status responses go only to the requester."""
 
-_ALWAYS_COPIED = frozenset(schema for schema in get_args(OrderEvent) if issubclass(schema, OrderReport))
-"""The order events other than rejects, whose drop copy depends on the reject reason."""
+_ALWAYS_COPIED = frozenset(schema for schema in get_args(OrderEvent) if issubclass(schema, OrderReport)) - {
+    OrderCanceled
+}
+"""The order events whose drop copy does not depend on a reason."""
+_TAKEN_OVER = CancelReason.TAKEN_OVER
 
 
 class OwnedName(NamedTuple):
@@ -86,8 +92,14 @@ class Scope:
         This is the session that entered the order or sent the rejected request. If only the requester of a cancel or
         replace is in scope, it is the requester.
         """
-        if type(event) is Fill or type(event) is OrderAccepted or isinstance(event, OrderReport):
+        if type(event) is Fill or type(event) is OrderAccepted:
             account = event.attributes.account
+        elif isinstance(event, OrderReport):
+            if type(event) is OrderCanceled and event.reason is _TAKEN_OVER:
+                return None
+            account = event.attributes.account
+        elif isinstance(event, ScriptedMessage):
+            return event.session if event.is_copied and self.has_session(event.session, event.participant) else None
         elif event.reject_reason in ADMISSION_REJECTS:
             return None  # a request that failed admission never became an order
         else:
@@ -134,7 +146,9 @@ class ScopeHistory:
             # Any record can be the oldest, because venue time can be set back. Only reports have a time.
             if getattr(record, "transact_time", -1) < self._since:
                 return False
-            if type(record) not in _ALWAYS_COPIED and not self.in_scope(record):
+            if type(record) in _ALWAYS_COPIED or (type(record) is OrderCanceled and record.reason is not _TAKEN_OVER):
+                continue
+            if not self.in_scope(record):
                 return False
         return True
 

@@ -37,7 +37,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.fix.session.writer import encode_business_reject, encode_text
 from ordinal.gateway.messages.dictionary.echo import restrict_to_fix_4_4
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.execution_report import TRANSLATED_MESSAGE, VERBATIM_MESSAGE, render
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
@@ -58,8 +58,12 @@ _SUFFIXES: Mapping[bytes, bytes] = {
     # FIX 4.4 has no CopyMsgIndicator in these (vol. 4 and 5): the drop-copy session implies it.
     ORDER_CANCEL_REJECT: b"",
     ORDER_MASS_CANCEL_REPORT: b"",
+    VERBATIM_MESSAGE: b"",
+    TRANSLATED_MESSAGE: b"",
 }
 """The bytes appended to the body, by MsgType."""
+_SCRIPTED_TYPES = (VERBATIM_MESSAGE, TRANSLATED_MESSAGE)
+"""A sandbox's proxy makes the drop copies of these, whose length is stated."""
 
 
 _STANDARD_SEQUENCE_FIELDS: Final = b"\x01627=1\x01628=%b\x01630="
@@ -94,9 +98,9 @@ class DropCopyEncoder:
         return msg_type, b"%b%d\x01%b" % (self._sequence_fields[1:], position + 1, body)
 
     def wrap(self, position: int, session: str, report: Message) -> Message:
-        """Wrap a report to `session` as a drop copy. Its MsgType must be 8, 9, r or AE."""
+        """Wrap a report to `session` as a drop copy. Its MsgType must be a key of _SUFFIXES."""
         msg_type, body = report
-        if self._is_strict and (b"\x01453=" in body or b"\x012362=" in body):
+        if self._is_strict and (b"\x01453=" in body or b"\x012362=" in body) and msg_type not in _SCRIPTED_TYPES:
             body = restrict_to_fix_4_4(body)
         head = self._heads.get(session)
         if head is None:

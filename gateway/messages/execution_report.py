@@ -30,6 +30,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     ReplaceRejected,
     Report,
     RequestRejected,
+    ScriptedMessage,
     StatusReport,
     StatusUnknown,
 )
@@ -120,6 +121,9 @@ _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
 _REPORTS_OF_LIVE_ORDERS: Final = (OrderAccepted, Fill, OrderReplaced, OrderRestated, OrderTriggered, OrderReduced)
 _ORDER_REPORTS: Final = frozenset((*_REPORTS_OF_LIVE_ORDERS, OrderCanceled, OrderExpired, OrderStatus))
 """The reports that a sandbox's step can change. A lookup of the exact type is faster than `isinstance`."""
+VERBATIM_MESSAGE: Final = b"UV"
+TRANSLATED_MESSAGE: Final = b"UT"
+"""The private MsgTypes of a ScriptedMessage. A sandbox's proxy replaces them with the message in their XmlData(213)."""
 _MASS_CANCEL: Final = CancelReason.MASS_CANCEL
 _DIGITS: Final = "0123456789ABCDEF"
 """The FIX character of an OrdStatus, by value. Indexing is faster than formatting an enum."""
@@ -178,6 +182,8 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
         text = _format_amended(report, partition, dates)
     elif type(report) is OrderStatus or type(report) is OrderListed:
         text = _format_status(report, partition)
+    elif type(report) is ScriptedMessage:
+        msg_type, text = _format_scripted(report, partition)
     else:
         msg_type, text = _format_reject(report, partition)
     if type(report) in _ORDER_REPORTS and (options := report.attributes.options) is not None:  # type: ignore[attr-defined]
@@ -286,6 +292,12 @@ def _format_status(report: StatusReport, partition: str) -> str:
     return _format_order(report, partition, event)
 
 
+def _format_scripted(report: ScriptedMessage, partition: str) -> tuple[bytes, str]:
+    data = (b"212=%d\x01213=%b\x01%b" % (len(report.message), report.message, report.overrides)).decode("latin-1")
+    text = f"17={format_exec_id(partition, report.cause, report.ordinal)}\x01{data}"
+    return VERBATIM_MESSAGE if report.is_verbatim else TRANSLATED_MESSAGE, text
+
+
 def _format_reject(report: Report, partition: str) -> tuple[bytes, str]:
     if type(report) is StatusUnknown:
         return EXECUTION_REPORT, _format_status_unknown(report) + _format_reason(report.reject_reason, "")
@@ -304,7 +316,8 @@ def _format_reject(report: Report, partition: str) -> tuple[bytes, str]:
 
 def _format_status_unknown(report: StatusUnknown) -> str:
     return (
-        f"37=NONE\x0117=0\x01150=I\x0139=8\x01103={UNKNOWN_ORDER}\x0111={report.cl_ord_id}\x01"
+        f"37=NONE\x0117=0\x01150=I\x0139=8\x01103={UNKNOWN_ORDER}\x01"
+        f"{format_optional(Tag.CL_ORD_ID, report.cl_ord_id or None)}"
         f"{format_optional(Tag.ORD_STATUS_REQ_ID, report.request_id)}{_format_symbol_and_side(report)}"
         f"151=0\x0114=0\x016=0\x0160={TIME_TEXTS[report.transact_time]}\x01"
     )

@@ -17,19 +17,19 @@ from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
 from ordinal.exchange.records.trading.entities import Instrument, Name, Session, Symbol
 from ordinal.exchange.records.trading.order_entry import (
-    OrdStatus,
     Side,
 )
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.sandbox import house
-from ordinal.sandbox.envelope import Address
-from ordinal.sandbox.orders.kept import KeptOrder, format_number
-from ordinal.sandbox.orders.orders import Order, as_kept, is_busted
+from ordinal.sandbox.orders.amounts import format_amount
+from ordinal.sandbox.orders.order import Order
+from ordinal.sandbox.orders.state_machine import Stage
 from ordinal.sandbox.proxy.faults import Fault
 from ordinal.sandbox.proxy.numbers import Numbers
 from ordinal.sandbox.proxy.wire_log import LoggedMessage, present_entry, selects
+from ordinal.sandbox.rules.requests import Address
 from ordinal.sandbox.rules.rules import (
     MAX_RULES_BYTES,
     Action,
@@ -43,7 +43,7 @@ from ordinal.sandbox.rules.steps import FIX_ONLY, StepError, explain_fix_only
 from ordinal.sandbox.rules.templates import parse_template
 from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.venue import SandboxVenue
-from ordinal.sandbox.wire import decode_text, from_wire_text, index_fields
+from ordinal.sandbox.wire import decode_text, from_wire_text
 
 _Table = TypeVar("_Table", bound=Table)
 _SIDE_NAMES = {f"{side:d}": side.name.lower() for side in Side}
@@ -244,7 +244,7 @@ async def put_rules(context: Context, parameters: Request, body: bytes) -> Done:
 async def list_open_orders(context: Context, parameters: _OrderQuery) -> SandboxOrders:
     """List the clients' open orders, including those that have had no answer."""
     await context.venue.wait_until_idle()
-    orders = context.venue.driver.orders.list_all()
+    orders = context.venue.driver.orders.orders.values()
     selected = [order for order in orders if order.is_open and selects(parameters.session, order.entry.session)]
     return SandboxOrders(
         [_present_order(context.venue.proxy.ids, it) for it in selected[: parameters.limit]], len(selected)
@@ -254,13 +254,13 @@ async def list_open_orders(context: Context, parameters: _OrderQuery) -> Sandbox
 async def list_fills(context: Context, parameters: _OrderQuery) -> SandboxFills:
     """List the fills of the clients' orders that can be busted or corrected."""
     await context.venue.wait_until_idle()
-    orders = reversed(context.venue.driver.orders.list_all())
+    orders = reversed(context.venue.driver.orders.orders.values())
     fills = [
         (order, number)
         for order in orders
         if selects(parameters.session, order.entry.session)
-        for number in range(len(order.fills), 0, -1)
-        if not is_busted(order.fills[number - 1])
+        for number in range(len(order.state.fills), 0, -1)
+        if order.state.fills[number - 1].quantity
     ]
     return SandboxFills(
         [_present_fill(context.venue.proxy.ids, *fill) for fill in fills[: parameters.limit]], len(fills)
@@ -278,7 +278,7 @@ async def run_step(context: Context, parameters: _StepOfOrder, body: bytes) -> S
     await context.venue.wait_until_idle()
     order = _find_order(context.venue, parameters.id)
     try:
-        order = await asyncio.shield(context.venue.driver.run_manual_step(order, step))
+        await asyncio.shield(context.venue.driver.run_manual_step(order, step))
     except StepError as error:
         raise ApiError("conflict", f"{step.do} {order.cl_ord_id}: {error}") from error
     return _present_order(context.venue.proxy.ids, order)
@@ -424,7 +424,7 @@ def _read_table(model: type[_Table], values: Keys, prefix: str) -> _Table:
 
 def _find_order(venue: SandboxVenue, identifier: str) -> Order:
     """Return the order with an identifier. Among those with one ClOrdID, the open ones take precedence."""
-    orders, ids = venue.driver.orders.list_all(), venue.proxy.ids
+    orders, ids = venue.driver.orders.orders.values(), venue.proxy.ids
     found = [
         it
         for it in orders
@@ -444,30 +444,29 @@ def _format_order_id(ids: RunIds, order: Order) -> str | None:
 
 
 def _present_order(ids: RunIds, order: Order) -> SandboxOrder:
-    state = as_kept(order)
-    status = "filled" if 0 < state.quantity == state.cum_qty else "ended"
-    if order.is_open:
-        implied = OrdStatus.PARTLY_FILLED if order.cum_qty else OrdStatus.NEW
-        status = (order.find_status() or implied).name.lower() if order.order_id else "received"
-    terms = {tag: decode_text(value) for tag, value in index_fields(state.terms).items()}
+    state = order.state
+    if state.is_open:
+        status = "received" if state.stage is Stage.RECEIVED else state.status.name.lower()
+    else:
+        status = "filled" if 0 < state.quantity == state.cum_qty else "ended"
     return SandboxOrder(
         id=order.key + ids.suffix,
         order_id=_format_order_id(ids, order),
-        cl_ord_id=from_wire_text(order.cl_ord_id),
+        cl_ord_id=from_wire_text(state.cl_ord_id),
         session=order.entry.session,
-        symbol=terms.get(Tag.SYMBOL, ""),
-        side=_SIDE_NAMES.get(terms.get(Tag.SIDE, ""), "other"),
-        quantity=format_number(state.quantity).decode(),
-        price=terms.get(Tag.PRICE) if isinstance(order, KeptOrder) or order.attributes.price else None,
-        filled_quantity=format_number(state.cum_qty).decode(),
+        symbol=decode_text(state.find(Tag.SYMBOL)),
+        side=_SIDE_NAMES.get(state.find(Tag.SIDE).decode("latin-1"), "other"),
+        quantity=format_amount(state.quantity).decode(),
+        price=None if state.price is None else format_amount(state.price).decode(),
+        filled_quantity=format_amount(state.cum_qty).decode(),
         status=status,
         requests=[from_wire_text(change.cl_ord_id) for change in order.changes],
     )
 
 
 def _present_fill(ids: RunIds, order: Order, number: int) -> SandboxFill:
-    shown, fill = _present_order(ids, order), as_kept(order).fills[number - 1]
-    quantity, price = format_number(fill.quantity).decode(), format_number(fill.price).decode()
+    shown, fill = _present_order(ids, order), order.state.fills[number - 1]
+    quantity, price = format_amount(fill.quantity).decode(), format_amount(fill.price).decode()
     return SandboxFill(shown.id, number, shown.cl_ord_id, shown.session, shown.symbol, shown.side, quantity, price)
 
 

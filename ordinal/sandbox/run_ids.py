@@ -3,7 +3,7 @@
 The venue derives its IDs from log positions, and every run of a sandbox starts a new log. Clients therefore see the
 partition's name with a suffix: the order `sym-1-812` of the log is `sym-1.mjr2x0k7a9f-812` on the wire.
 
-What has no position of its own, such as a kept order or the `{id}` of a template, gets its ID from `new_id`.
+What has no position of its own, such as a FIX-only order or the `{id}` of a template, gets its ID from `new_id`.
 """
 
 import itertools

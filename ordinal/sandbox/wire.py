@@ -29,11 +29,9 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.fix.session.settings import Limits
 from ordinal.gateway.http.tokens import DEMO
-from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG, NOT_IN_REPORTS, REPORT_TAGS
+from ordinal.gateway.messages.dictionary.echo import NOT_IN_REPORTS, PATCH_TAG, REPORT_TAGS
 from ordinal.gateway.messages.dictionary.field_table import FIELDS, expand_ranges
 from ordinal.gateway.messages.dictionary.inbound import is_user_defined
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES
 from ordinal.history.messages import split_message
 from ordinal.sandbox.groups import Field, add_members
@@ -86,16 +84,16 @@ _READABLE_VALUES = {
     Tag.SIDE: frozenset(SIDE_CODES.values()),
     **{tag: frozenset(map(str.encode, FIELDS[tag].values)) for tag in (Tag.ORD_TYPE, Tag.TIME_IN_FORCE)},
 }
-_DATA_FIELD_TAGS = frozenset((*DATA_TAGS, *DATA_TAGS.values()))
+DATA_FIELD_TAGS = frozenset((*DATA_TAGS, *DATA_TAGS.values()))
 _NEVER_ECHOED = REPORT_TAGS.union(
-    HEADER_TAGS, CREDENTIAL_TAGS, _DATA_FIELD_TAGS, (Tag.SELF_MATCH_PREVENTION_INSTRUCTION, ENVELOPE_TAG)
+    HEADER_TAGS, CREDENTIAL_TAGS, DATA_FIELD_TAGS, (Tag.SELF_MATCH_PREVENTION_INSTRUCTION, PATCH_TAG)
 )
 _AFTER_LEG_ORDER_QTY = frozenset(expand_ranges(["564-565", "587-588", "654", "683", "690", "1366"]))
 """The tags of a leg that precede LegOrderQty(685) in an order of QuickFIX/J, and must follow it in a report."""
 _EXEC_TYPES_OF_FIX_4_2 = {b"1": b"H", b"2": b"G", b"3": b"I"}
 """By ExecTransType(20), the ExecType(150) of later versions."""
 _FILLS_OF_FIX_4_2 = (b"1", b"2")
-_IGNORED_IN_LOGON = CREDENTIAL_TAGS.union(_DATA_FIELD_TAGS, [Tag.TEST_MESSAGE_INDICATOR])
+_IGNORED_IN_LOGON = CREDENTIAL_TAGS.union(DATA_FIELD_TAGS, [Tag.TEST_MESSAGE_INDICATOR])
 _ONLY_IN_FIX_4_2 = "47 76 109 205 439 440"
 _FOREIGN_TAGS = {
     begin_string: frozenset(expand_ranges(tags.split())) - REPORT_TAGS
@@ -228,7 +226,7 @@ def is_well_formed(frame: Frame) -> bool:
 
 def keep_header(frame: Frame, msg_type: bytes, body: Sequence[Field] = ()) -> Frame:
     """Return another message with the header of a frame, and so with its place in the sequence."""
-    header = (field for field in frame.fields[1:] if field[0] in HEADER_TAGS and field[0] not in _DATA_FIELD_TAGS)
+    header = (field for field in frame.fields[1:] if field[0] in HEADER_TAGS and field[0] not in DATA_FIELD_TAGS)
     return Frame(frame.begin_string, [(Tag.MSG_TYPE, msg_type), *header, *body])
 
 
@@ -244,9 +242,9 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bo
     `is_for_rules` reaches them even if the gateway cannot read it, because a status request then takes its place.
     """
     fields, original = list(frame.fields), encode_original(frame)
-    carried = (Tag.XML_DATA_LEN, b"%d" % len(original)), (Tag.XML_DATA, original)
+    xml_data = (Tag.XML_DATA_LEN, b"%d" % len(original)), (Tag.XML_DATA, original)
     if is_for_rules and frame.msg_type not in ADMIN_MSG_TYPES and find_unreadable_tag(frame) and is_well_formed(frame):
-        body = *carried, (Tag.CL_ORD_ID, WRAPPER_ID), (Tag.SYMBOL, NO_SYMBOL), (Tag.SIDE, b"%d" % Side.BUY)
+        body = *xml_data, (Tag.CL_ORD_ID, WRAPPER_ID), (Tag.SYMBOL, NO_SYMBOL), (Tag.SIDE, b"%d" % Side.BUY)
         return rename(keep_header(frame, ORDER_STATUS_REQUEST, body), renamed)
     if frame.msg_type in _VENUE_TAGS:
         fields = [field for field in fields if not _is_extra(frame, field)]
@@ -256,9 +254,9 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bo
         fields = [field for field in fields if field[0] == Tag.CANCEL_ON_DISCONNECT or not is_user_defined(field[0])]
     if frame.msg_type in _MASS_REQUESTS:  # the client's own XmlData would be taken for the original
         fields = [field for field in fields if field[0] not in (Tag.XML_DATA_LEN, Tag.XML_DATA)]
-    is_held = frame.msg_type in _VENUE_TAGS or frame.msg_type in _MASS_REQUESTS
-    if is_held and len(original) <= MAX_REQUEST_BYTES and all(tag != Tag.XML_DATA for tag, _ in fields):
-        fields[1:1] = carried
+    reaches_rules = frame.msg_type in _VENUE_TAGS or frame.msg_type in _MASS_REQUESTS
+    if reaches_rules and len(original) <= MAX_REQUEST_BYTES and all(tag != Tag.XML_DATA for tag, _ in fields):
+        fields[1:1] = xml_data
     if frame.msg_type == LOGON:
         fields = [*(field for field in fields if field[0] not in _IGNORED_IN_LOGON), (Tag.PASSWORD, DEMO.encode())]
     return rename(Frame(frame.begin_string, fields), renamed)
@@ -289,7 +287,7 @@ def _is_extra(frame: Frame, field: Field) -> bool:
         return value != b"6"  # post-only
     if tag == Tag.PRICE and frame.find(Tag.ORD_TYPE) in UNPRICED_TYPES:
         return True  # many clients send a reference price with a market or stop order
-    return tag in _DATA_FIELD_TAGS or not (tag in HEADER_TAGS or tag in _VENUE_TAGS.get(frame.msg_type, _ORDER_TAGS))
+    return tag in DATA_FIELD_TAGS or not (tag in HEADER_TAGS or tag in _VENUE_TAGS.get(frame.msg_type, _ORDER_TAGS))
 
 
 def index_fields(fields: Sequence[Field]) -> Fields:
@@ -308,19 +306,6 @@ def to_fix_4_4(message: Sequence[Field]) -> Sequence[Field]:
     exec_type = b"F" if values[Tag.EXEC_TYPE] in _FILLS_OF_FIX_4_2 else values[Tag.EXEC_TYPE]
     exec_type = _EXEC_TYPES_OF_FIX_4_2.get(values.get(Tag.EXEC_TRANS_TYPE, b""), exec_type)
     return [(tag, exec_type if tag == Tag.EXEC_TYPE else value) for tag, value in message if tag != Tag.EXEC_TRANS_TYPE]
-
-
-def translate_report(begin_string: bytes, dialect: str, message: Sequence[Field]) -> list[Field]:
-    """Return a report of FIX 4.4 in another version and dialect, as the venue would translate its own.
-
-    It gets no tags of the extended dialect, because its drop copies are made from the result.
-    """
-    if dialect == Dialect.EXTENDED:
-        dialect = Dialect.STRICT.value
-    wire_format = select_wire_format(begin_string.decode(), dialect, None)
-    fields = (field for field in message[1:] if field[0] not in _DATA_FIELD_TAGS)
-    _, body = translate_message(wire_format, message[0][1], encode_all(fields))
-    return [message[0], *split_fields(body)]
 
 
 def list_echoed(terms: Sequence[Field], omitted: tuple[int, ...], added: tuple[int, ...]) -> list[Field]:

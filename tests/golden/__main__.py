@@ -55,6 +55,7 @@ def generate_inputs() -> Inputs:
         "close-outs": close_out_program(SEED, 0),
         "news": news_program(SEED, 24),
         "script": script_program(SEED, 80),
+        "messages": script_program(SEED, 80),
         "amendments": [record for record in amendment_program(RULEBOOK_SEED, 56) if record.stream != "transactions"],
         "credit-sym-1": credit_program("sym-1", SEED, 160),
         "credit-clearing": credit_program("clearing", SEED, 160),

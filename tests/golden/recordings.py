@@ -41,6 +41,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-rewording": ("rewording", partial(Matcher, "sym-1")),
     "matcher-listings": ("listings", partial(Matcher, "sym-1")),
     "matcher-script": ("script", partial(Matcher, "sym-1")),
+    "matcher-messages": ("messages", partial(Matcher, "sym-1")),
     "partitioner-news": ("news", partial(UserPartitioner, "sym-1")),
     "marketdata-news": ("news", partial(MarketDataDecoder, "sym-1")),
     "clearer-listings": ("listings", partial(ClearingPartitioner, "sym-1")),

@@ -73,4 +73,8 @@ def _choose_step(choice: random.Random, sequence: SequencedPartition, cl_ord_id:
         terms = choice.choice(((None, "0"), ("0.9", None), (None, "1")))
         amendment = AmendTrade(trade.cause, trade.number, *terms, "sandbox", "")
         steps.append(scripts.AmendFill("ACME", trade.maker.order_position, b"", head[3], amendment))
-    return choice.choice(steps)
+    step = choice.choice(steps)
+    if isinstance(step, scripts.EndOrder) and position % 2:
+        taken_over = named if position % 3 else None
+        return scripts.SendMessage("ACME", taken_over, b"", None, "ACME-1", b"", b"35=8\x01", False, True, None, None)
+    return step

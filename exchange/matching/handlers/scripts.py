@@ -40,6 +40,7 @@ from ordinal.exchange.records.trading.scripts import (
     OrderStep,
     ReleaseRequest,
     RestateOrder,
+    SendMessage,
 )
 from ordinal.exchange.records.trading.trade_tape import CancelReason, pack_notional
 
@@ -78,6 +79,8 @@ class ScriptHandler:
             self._release(OrderSource(step.participant, step.session, ids), step)
         elif isinstance(step, AmendFill):
             self._amendments.on_command(step.amendment, step.status)
+        elif isinstance(step, SendMessage) and step.order_position is None:
+            self._tape.write_scripted_message(step)
         elif reject := self._try_change(step, target):
             self._tape.write_command_rejected(reject.reason, reject.detail)
         order = None if ids is None else ids.live_positions.get(position)
@@ -125,7 +128,11 @@ class ScriptHandler:
             return self._try_fill(step, target)
         if isinstance(step, RestateOrder):
             return self._try_restate(step, target.order)
-        self._end(target.order, step.status or OrdStatus.CANCELED)
+        if isinstance(step, SendMessage):
+            self._live.cancel(target.order, CancelReason.TAKEN_OVER, ends_event=True)
+            self._tape.write_scripted_message(step)
+        else:
+            self._end(target.order, step.status or OrdStatus.CANCELED)
         return None
 
     def _try_fill(self, step: FillOrder, target: ResolvedOrder) -> Reject | None:

@@ -12,7 +12,7 @@ import msgspec
 from ordinal.exchange.records.codec import MAX_INT, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.order_entry import MemberRequest, OrdStatus
+from ordinal.exchange.records.trading.order_entry import MemberRequest, OrdStatus, Route
 
 STREAM = "script"
 COUNTERPARTY = "HOUSE"
@@ -75,7 +75,24 @@ class AmendFill(OrderStep, frozen=True, tag=Kind.AMEND_FILL.value):
     amendment: AmendTrade
 
 
-ScriptStep = ReleaseRequest | FillOrder | EndOrder | RestateOrder | AmendFill
+class SendMessage(OrderStep, frozen=True, tag=Kind.SEND_MESSAGE.value):
+    """Sends a FIX message to `session`, in its place among the reports. See ScriptedMessage for the fields.
+
+    With an `order_position`, the sandbox takes over that live order: the matcher first cancels it, without a report.
+    The last two fields are for the sandbox alone. `held` is the position of the HeldRequest that the message answers,
+    and `order_key` names the order that it reports.
+    """
+
+    session: str
+    route: Route
+    message: bytes
+    is_verbatim: bool
+    is_copied: bool
+    held: int | None
+    order_key: str | None
+
+
+ScriptStep = ReleaseRequest | FillOrder | EndOrder | RestateOrder | AmendFill | SendMessage
 
 decode_script_step: Callable[[bytes], ScriptStep] = msgspec.msgpack.Decoder(ScriptStep).decode
 """Decode and validate a record of the stream. Raises one of DECODE_ERRORS if it is malformed."""

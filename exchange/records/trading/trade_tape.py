@@ -92,6 +92,8 @@ class CancelReason(IntEnum):
     """The venue lost its latest records, which may have filled or canceled the order."""
     SCRIPTED = 200
     """A rule or a command of the sandbox ended the order."""
+    TAKEN_OVER = 201
+    """A sandbox continues the order outside the matcher. No FIX session gets a report of this cancel."""
 
 
 def pack_notional(notional: int) -> Notional:
@@ -409,6 +411,19 @@ class ConnectionStateReported(Report, frozen=True, tag=Kind.CONNECTION_STATE_REP
     good_till_cancel: bool
 
 
+class ScriptedMessage(Report, frozen=True, tag=Kind.SCRIPTED_MESSAGE.value):
+    """A FIX message that a sandbox has written. `message` has its fields from MsgType(35) on.
+
+    Unless it `is_verbatim`, it is in FIX 4.4, and each session gets it in its own version. `overrides` applies after
+    that. Drop copies get the message if it `is_copied`.
+    """
+
+    message: bytes
+    overrides: bytes
+    is_verbatim: bool
+    is_copied: bool
+
+
 class InstrumentStateChanged(TapeRecord, frozen=True, tag=Kind.INSTRUMENT_STATE_CHANGED.value):
     """An instrument entered a new trading phase."""
 
@@ -525,6 +540,7 @@ ReportPayload = (
     | MassCanceled
     | MassStatusReported
     | ConnectionStateReported
+    | ScriptedMessage
 )
 """The records that appear both on the tape and in user streams."""
 

@@ -44,8 +44,8 @@ _NOT_IN_FIX_4_4: Final = re.compile(
 )
 _LAST_FIX_4_2_TAG, _FIRST_CUSTOM_TAG, _LAST_CUSTOM_TAG = 446, 5_000, 39_999
 
-ENVELOPE_TAG: Final = b"%d" % _LAST_CUSTOM_TAG
-"""The private tag with which a sandbox's report carries another message; see ordinal.sandbox.envelope."""
+PATCH_TAG: Final = b"%d" % _LAST_CUSTOM_TAG
+"""The private tag with the fields that a sandbox's proxy must change in a report; see ordinal.sandbox.patches."""
 
 _LAST_QUICKFIXN_TAGS: Final = {
     Version.FIX_4_2: _LAST_FIX_4_2_TAG,
@@ -99,7 +99,7 @@ def is_accepted_by_quickfixn(version: Version, tag: bytes, value: bytes, is_copy
     """
     number = int(tag)
     if _FIRST_CUSTOM_TAG <= number <= _LAST_CUSTOM_TAG:
-        return not is_copy or tag == ENVELOPE_TAG
+        return not is_copy or tag == PATCH_TAG
     if number > _LAST_QUICKFIXN_TAGS[version]:
         return False
     values = _QUICKFIXN_PARTY_VALUES.get(version, {}).get(tag)

@@ -34,6 +34,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     ReplaceRejected,
     Report,
     Response,
+    ScriptedMessage,
     StatusUnknown,
 )
 from ordinal.exchange.records.trading.user_feed import (
@@ -73,7 +74,9 @@ connection state (ordinal.gateway.order_entry.connection_state).
 RejectReport = OrderRejected | CancelRejected | ReplaceRejected | StatusUnknown
 """The records that reject a request about a single order."""
 
+_OTHER_REPORTS = RejectReport | ScriptedMessage
 _MASS_CANCEL = CancelReason.MASS_CANCEL
+_TAKEN_OVER = CancelReason.TAKEN_OVER
 
 
 @dataclass(slots=True, eq=False)
@@ -356,7 +359,9 @@ def recipients(record: UserFeedPayload) -> tuple[tuple[str, int | None], ...]:
         return ((record.session, None),)
     if type(record) is OrderAccepted or type(record) is OrderStatus:
         return ((record.session, record.sequence_index),)
-    if (type(record) is OrderCanceled or type(record) is OrderReplaced) and record.requester is not None:
+    if type(record) is OrderCanceled or type(record) is OrderReplaced:
+        if record.requester is None:
+            return () if record.reason is _TAKEN_OVER else ((record.session, None),)
         # The response to a mass cancel is a separate record, after those of its orders.
         is_mass_cancel = type(record) is OrderCanceled and record.reason is _MASS_CANCEL
         requester = (record.requester.session, None if is_mass_cancel else record.requester.sequence_index)
@@ -398,8 +403,8 @@ def render_reports(
                         completed.append((name, batches.pop(name)))
                     completed.append((name, ControlRecord(position, record)))
                     continue
-                assert isinstance(record, RejectReport)
-                if is_response:
+                assert isinstance(record, _OTHER_REPORTS)
+                if is_response and isinstance(record, RejectReport):
                     recipient.session.on_reject(record.reject_reason)
             batch = batches.get(name)
             if batch is None:

@@ -20,19 +20,17 @@ from ordinal.api.errors import ApiError
 from ordinal.client.member_messages import START
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
-from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.tables import read_table
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name, name_token_session
 from ordinal.exchange.records.trading.ids import find_run_suffix
-from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, decode_user_feed
+from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.exchange.streams.api import StreamClient, StreamClientError
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.http.sites import check_fetch_site
 from ordinal.gateway.http.tokens import DEMO_MEMBERS, hash_token, read_secret
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.monitor import Monitor
-from ordinal.sandbox.envelope import is_carrier_reject
 from ordinal.sandbox.members.token_relay import TokenRelay, open_symbols
 from ordinal.sandbox.proxy.faults import Fault
 from ordinal.sandbox.proxy.proxy import Proxy
@@ -49,7 +47,6 @@ _WAIT_S = 2.0
 """How long a request waits for the steps, the events or the instrument that it should see."""
 _POLL_S = 0.002
 _NOT_FOR_MEMBERS = re.compile(r"(?!/api/v1/)|/api/v1/(admin|operator|sandbox|sign-in)\b")
-_NO_EVENT = encode(FeedHeartbeat(0, 0))
 
 
 class _Request(NamedTuple):
@@ -214,11 +211,6 @@ class _FaultyReports(MemberReports):
 
     async def wait_until_current(self) -> None:
         """Do nothing. SandboxMembers has waited for every report that no fault delays."""
-
-    async def read(self, stream: ReportStream, first: int, end: int) -> list[bytes]:
-        """See MemberReports. What only carries a message to one of the participant's FIX clients is no event."""
-        payloads = await super().read(stream, first, end)
-        return [_NO_EVENT if is_carrier_reject(decode_user_feed(it)) else it for it in payloads]
 
     def extend(self, stream: ReportStream, first: int, payloads: list[bytes]) -> None:
         """See MemberReports."""

@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Iterator
-from fractions import Fraction
 
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
 from ordinal.exchange.records.trading.order_entry import (
@@ -19,6 +18,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY, ReleaseRequest
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderRejected, OrderReport, Report
 from ordinal.exchange.records.trading.user_feed import FillAmended
+from ordinal.sandbox.orders.amounts import measure_units
 from ordinal.sandbox.run_ids import new_id
 from ordinal.times import UtcNs
 
@@ -71,11 +71,11 @@ class HouseBook:
             orders.append(traded)
         return (max if side == Side.BUY else min)(orders, key=lambda it: it.attributes.price or 0, default=None)
 
-    def find_price(self, symbol: str, is_buy: bool) -> Fraction | None:
+    def find_price(self, symbol: str, is_buy: bool) -> int | None:
         """Return the price for a client's market order: the ask for a buy and the bid for a sell, or else the other."""
         bid, ask = self.find_best(symbol, Side.BUY), self.find_best(symbol, Side.SELL)
         best = (ask or bid) if is_buy else (bid or ask)
-        return None if best is None else Fraction((best.attributes.price or 0) * best.units[0], 10 ** best.units[1])
+        return None if best is None else (best.attributes.price or 0) * measure_units(best.units)[0]
 
     def plan_renewals(self) -> Iterator[ReleaseRequest]:
         """Yield the records that restore the full size of each quote that has traded."""

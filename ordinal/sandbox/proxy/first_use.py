@@ -25,7 +25,6 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.files import write_private_file
 from ordinal.gateway.http.tokens import DEMO, hash_token
 from ordinal.sandbox.orders.instruments import Description, Instruments, Listing, Use, build_alias
-from ordinal.sandbox.orders.script import AUTHOR
 from ordinal.sandbox.wire import from_wire_text
 
 MAX_SESSIONS = 500
@@ -120,7 +119,7 @@ class FirstUse:
                 drop_copies = self._widen_drop_copies(state, {}, name)
                 await self._apply(participant=[Participant(name=name)], session=drop_copies)
             token = Token(name=name, role="trader", participant=name)
-            await self._operator.add_known_token(AUTHOR, token, secret, "first use")
+            await self._operator.add_known_token(Origin.SANDBOX.value, token, secret, "first use")
 
     def _find_name(self, identity: Identity) -> str | None:
         return self.names.get(identity) or self.names.pop(identity._replace(sub_ids=None), None)
@@ -173,7 +172,9 @@ class FirstUse:
     async def _apply(self, **tables: object) -> None:
         body = msgspec.convert(msgspec.json.decode(msgspec.json.encode(tables)) | {"why": "first use"}, Apply)
         body = replace(body, password_hashes={table["comp_id"]: PASSWORD_HASH for table in body.session}, confirm=True)
-        await self._operator.call(AUTHOR, AdminCall("POST", f"{PREFIX}/apply", {}, msgspec.json.encode(body)))
+        await self._operator.call(
+            Origin.SANDBOX.value, AdminCall("POST", f"{PREFIX}/apply", {}, msgspec.json.encode(body))
+        )
 
 
 def _describe_session(state: VenueState, identity: Identity, name: str, dialect: Any) -> Session:

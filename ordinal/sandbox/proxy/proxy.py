@@ -3,8 +3,8 @@
 Each client has a relay, with its own connection to the gateway. The gateway numbers the messages and serves resends.
 
 - A message from the client is logged as it came. It then gets the venue's IDs, symbols and CompIDs.
-- A message from the venue has its envelope opened, and gets the client's names back. It then meets the session's
-  faults, and waits in the outbox.
+- A message from the venue gets what a step has set (`scripted`), and the client's names. It then meets the
+  session's faults, and waits in the outbox.
 
 A reset that keeps the sessions replaces only the connections to the gateway (decision 197). `Proxy.detach` stops each
 relay's input and then its output. `Proxy.resume` of the next venue logs on in the client's name, with its numbers.
@@ -25,7 +25,8 @@ from ordinal.api.tasks import log_failure, spawn
 from ordinal.errors import CommandError
 from ordinal.exchange.records.tables import read_table
 from ordinal.exchange.records.trading.entities import Purpose, find_token_name
-from ordinal.exchange.records.trading.scripts import ReleaseRequest, ScriptStep
+from ordinal.exchange.records.trading.scripts import SendMessage
+from ordinal.exchange.records.trading.trade_tape import ScriptedMessage
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import timestamp_text
@@ -38,7 +39,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     INCREMENTAL_REFRESH,
     LOGON,
     LOGOUT,
-    ORDER_CANCEL_REJECT,
     SECURITY_LIST,
     SECURITY_STATUS,
     SNAPSHOT_FULL_REFRESH,
@@ -50,14 +50,14 @@ from ordinal.gateway.fix.reject_reasons import Reason, RejectCode, SessionReject
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind
-from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
+from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.sandbox.envelope import Address, apply_patch, encode_carried_fields, open_envelope
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.driver import RuleDriver
+from ordinal.sandbox.patches import apply_patch
 from ordinal.sandbox.proxy.client_session import SUB_ID_TAGS, ClientSession, is_reset_logon
 from ordinal.sandbox.proxy.engines import find_remedy, refuse_version
 from ordinal.sandbox.proxy.faults import Fault, FaultScript
@@ -80,8 +80,10 @@ from ordinal.sandbox.proxy.numbers import (
     read_number,
 )
 from ordinal.sandbox.proxy.outbox import Outbox
+from ordinal.sandbox.proxy.scripted import complete_message
 from ordinal.sandbox.proxy.wire_log import WireLog
 from ordinal.sandbox.rules.logons import LogonAnswer, plan_logon
+from ordinal.sandbox.rules.requests import Address
 from ordinal.sandbox.rules.rules import SERVED_TYPES, Step
 from ordinal.sandbox.rules.steps import NotLoggedOnError, StepError
 from ordinal.sandbox.run_ids import RunIds
@@ -272,19 +274,20 @@ class Proxy:
         return next(filter(None, (port.registry.sessions.get(name) for port in self.gateway.ports.values())), None)
 
     def find_dialect(self, session: str) -> str:
-        """See Sessions."""
+        """Return the dialect of a session's messages."""
         context = self.find_session(session)
         return self.first_use.dialect if context is None else context.entry.dialect
 
-    def send_directly(self, session: str, record: ScriptStep) -> bool:
+    def send_directly(self, record: SendMessage) -> bool:
         """See Sessions. Such a session gets no reports from the matcher, so the gateway stores the message for it."""
-        context = self.find_session(session)
+        context = self.find_session(session := record.session)
         if context is None or context.entry.purpose == "order_entry":
             return False
         if context.owned is None or not context.is_logged_on:
             raise StepError(f"session {session} is not logged on")
-        assert isinstance(record, ReleaseRequest)
-        context.owned.fix.send_stored(ORDER_CANCEL_REJECT, encode_carried_fields(record), instant())
+        now, content = instant(), (record.message, record.overrides, record.is_verbatim, False)
+        message = ScriptedMessage(0, 0, now.wall, record.participant, session, record.route, *content)
+        context.owned.fix.send_stored(*render(message, "", session), now)
         context.owned.flush()
         return True
 
@@ -712,7 +715,7 @@ class Relay:
             frame = add_qualifiers(frame, lambda symbol: self._watched.get(symbol, ()))
         elif frame.msg_type in (SECURITY_LIST, TRADE_CAPTURE_REPORT):
             frame = add_qualifiers(frame, instruments.list_distinctions)
-        frame = open_envelope(frame, self._proxy.find_dialect(self.session), is_copy=bool(source))
+        frame = complete_message(frame, self._proxy.find_dialect(self.session), is_copy=bool(source))
         if source and frame.msg_type == EXECUTION_REPORT:
             version = self._proxy.first_use.versions.get(source)
             frame = frame if version == frame.begin_string else omit_foreign_tags(frame)
@@ -721,8 +724,7 @@ class Relay:
     def _note_report(self, frame: Frame) -> None:
         if frame.msg_type not in ADMIN_MSG_TYPES:
             exec_id, recent = frame.find(Tag.EXEC_ID), self._proxy.recent_reports[self.session]
-            is_named = exec_id and not (exec_id == b"0" and frame.find(ENVELOPE_TAG))  # a carrier has its own ClOrdID
-            recent[(Tag.EXEC_ID, exec_id) if is_named else (Tag.CL_ORD_ID, frame.find(Tag.CL_ORD_ID))] = None
+            recent[(Tag.EXEC_ID, exec_id) if exec_id else (Tag.CL_ORD_ID, frame.find(Tag.CL_ORD_ID))] = None
             if len(recent) > _RECENT_REPORTS:
                 recent.popitem(last=False)
             self._has_report.set()

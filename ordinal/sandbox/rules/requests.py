@@ -1,14 +1,15 @@
 """A message from a client, as the rules see it. Sans-I/O.
 
-The gateway publishes each request as a HeldRequest, which the matcher ignores until a step releases it. A message that
-the gateway cannot read is wrapped in a status request by the proxy. If it is also no order, cancel, replace or status
-request, it is called free: the venue expects no answer to it.
+The gateway publishes each request as a HeldRequest, which the matcher ignores until a step releases it. If the gateway
+cannot read a message, the proxy sends it inside a status request.
 """
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, Literal
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from ordinal.exchange.records.trading.entities import find_token_name
 from ordinal.exchange.records.trading.order_entry import (
@@ -19,7 +20,7 @@ from ordinal.exchange.records.trading.order_entry import (
     InvalidReplace,
     MemberRequest,
     NewOrder,
-    OrdStatus,
+    PossDupRequest,
     ReplaceOrder,
     SessionRecord,
     Side,
@@ -30,19 +31,12 @@ from ordinal.exchange.records.trading.order_entry import Request as RoutedRecord
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.dictionary.tags import (
-    MULTILEG_ORDER_CANCEL_REPLACE,
-    NEW_ORDER_CROSS,
     NEW_ORDER_LIST,
-    NEW_ORDER_MULTILEG,
-    NEW_ORDER_SINGLE,
-    ORDER_CANCEL_REPLACE_REQUEST,
-    ORDER_CANCEL_REQUEST,
-    ORDER_STATUS_REQUEST,
     Tag,
     Version,
 )
-from ordinal.sandbox.envelope import Address
 from ordinal.sandbox.groups import Field, split_group
+from ordinal.sandbox.rules.rules import KINDS, Kind, Step
 from ordinal.sandbox.wire import (
     MAX_REQUEST_BYTES,
     NO_SYMBOL,
@@ -55,31 +49,26 @@ from ordinal.sandbox.wire import (
     split_fields,
 )
 
-if TYPE_CHECKING:
-    from ordinal.sandbox.orders.kept import KeptOrder
-    from ordinal.sandbox.orders.orders import ClientOrder
-    from ordinal.sandbox.rules.rules import Step
-
 MAX_LIST_BYTES = 1024 * 1024
 """Maximum size of a list's orders together. Each of them has the fields that they share."""
 _TOO_LONG = f"the message is longer than {MAX_REQUEST_BYTES} bytes"
 _SMALL_MESSAGE_BYTES = 2_048
 _VERSIONS = frozenset(version.begin_string.encode() for version in Version)
 
-Kind = Literal["order", "cancel", "replace", "status", "other"]
-KINDS: dict[bytes, Kind] = {
-    **dict.fromkeys((NEW_ORDER_SINGLE, NEW_ORDER_MULTILEG, NEW_ORDER_LIST, NEW_ORDER_CROSS), "order"),
-    **dict.fromkeys((ORDER_CANCEL_REPLACE_REQUEST, MULTILEG_ORDER_CANCEL_REPLACE), "replace"),
-    ORDER_CANCEL_REQUEST: "cancel",
-    ORDER_STATUS_REQUEST: "status",
-}
-"""The messages about orders, by MsgType."""
 _KINDS_OF_RECORDS: dict[type, Kind] = {
     **dict.fromkeys((NewOrder, InvalidOrder), "order"),
     **dict.fromkeys((CancelOrder, InvalidCancel), "cancel"),
     **dict.fromkeys((ReplaceOrder, InvalidReplace), "replace"),
 }
-"""The same for a request without its message."""
+"""The kind of a request without its message."""
+
+
+class Address(NamedTuple):
+    """Where a message goes. `route` has the header fields that return it to the sender of a request."""
+
+    participant: str
+    session: str
+    route: bytes = b""
 
 
 @dataclass(slots=True, eq=False)
@@ -95,38 +84,29 @@ class Request:
     record: MemberRequest
     message: bytes
     kind: Kind = "other"
-    is_wrapped: bool = False
+    is_unreadable: bool = False
     """Whether the gateway could not read the message itself."""
-    order: "ClientOrder | None" = None
-    """The order that it is about, if the matcher can represent that."""
-    kept: "list[KeptOrder]" = field(default_factory=list)
-    """Otherwise, the orders that it is about. Only a list or a cross has several."""
+    order_keys: tuple[str, ...] = ()
+    """The orders that it is about."""
     is_duplicate: bool = False
-    """Whether its ClOrdID has been used, in a case that the matcher would not notice, or by another mass cancel."""
+    """Whether its ClOrdID has been used."""
     exceeds_limits: bool = False
     """Whether its quantity is too large for the matcher."""
     problem: str = ""
     """Why it is too large for the rules, if it is."""
-    steps: "tuple[Step, ...]" = ()
+    steps: tuple[Step, ...] = ()
     """The steps of its rule, if that was selected before the request reached the driver's queue."""
     is_answered: bool = False
-    is_pending: bool = False
-    """Whether it has been reported as pending."""
 
     @property
     def terms(self) -> Sequence[Field]:
         """The fields of the original."""
-        return _parse(self.message)[0]
+        return parse_message(self.message)[0]
 
     @property
     def fields(self) -> Fields:
         """The first value of each tag."""
-        return _parse(self.message)[1]
-
-    @property
-    def first_order(self) -> "ClientOrder | KeptOrder | None":
-        """The order that it is about, of either kind, or the first of several."""
-        return self.kept[0] if self.kept else self.order
+        return parse_message(self.message)[1]
 
     @property
     def subject(self) -> SessionRecord:
@@ -175,9 +155,9 @@ class Request:
         return Address(self.participant, self.session, self.route)
 
     @property
-    def is_free(self) -> bool:
-        """Whether only the rules know the message, so that it may have any number of answers, or none."""
-        return self.is_wrapped and self.kind == "other"
+    def needs_answer(self) -> bool:
+        """Whether it still awaits its one answer. A message that only the rules know may have any number, or none."""
+        return not (self.is_answered or (self.is_unreadable and self.kind == "other"))
 
     @property
     def is_from_token(self) -> bool:
@@ -189,9 +169,21 @@ class Request:
         """Whether the gateway has refused it, for example because of a throttle that the session was declared with."""
         return getattr(self.subject, "reject_reason", None) in ADMISSION_REJECTS
 
+    def change(self, **fields: object) -> None:
+        """Change fields of the subject."""
+        subject = replace(self.subject, **fields)
+        assert isinstance(subject, MemberRequest)
+        self.record = replace(self.record, request=subject) if isinstance(self.record, PossDupRequest) else subject
 
-def _parse(message: bytes) -> tuple[Sequence[Field], Fields]:
-    """Parse a recent message only once. Each order would need ten times the memory if it kept the result."""
+    def ask_for_status(self) -> None:
+        """Turn an order into a request for the status of the earlier one with its ClOrdID."""
+        subject, self.kind = self.subject, "status"
+        head = subject.sequence_index, subject.msg_seq_num, self.route
+        self.record = StatusRequest(*head, None, self.cl_ord_id, None, self.symbol, Side.BUY)
+
+
+def parse_message(message: bytes) -> tuple[Sequence[Field], Fields]:
+    """Return a message's fields, and the first value of each tag. To store them would take ten times the memory."""
     return _split_small(message) if len(message) <= _SMALL_MESSAGE_BYTES else _split_large(message)
 
 
@@ -203,19 +195,19 @@ def _split(message: bytes) -> tuple[Sequence[Field], Fields]:
 _split_small, _split_large = lru_cache(maxsize=4_096)(_split), lru_cache(maxsize=64)(_split)
 
 
-def read_request(position: int, stream: str, held: HeldRequest) -> Request:
+def read_request(position: int, stream: str, record: HeldRequest) -> Request:
     """Return the request of a record in an order stream."""
     _, participant, session = stream.split("/")
     # What the proxy takes for garbled reaches the gateway as it is, so the message may be a client's own XmlData(213).
-    is_original = held.message.startswith(b"35=") and held.message.endswith(b"\x01")
-    request = Request(position, participant, session, held.request, held.message if is_original else b"")
+    is_original = record.message.startswith(b"35=") and record.message.endswith(b"\x01")
+    request = Request(position, participant, session, record.request, record.message if is_original else b"")
     request.kind = KINDS.get(request.msg_type) or _KINDS_OF_RECORDS.get(type(request.subject), "other")
     if request.message and request.kind != "status" and Tag.CL_ORD_ID not in request.fields:
         request.kind = "other"
-    if isinstance(wrapper := held.request, StatusRequest) and wrapper.cl_ord_id == WRAPPER_ID.decode():
+    if isinstance(wrapper := record.request, StatusRequest) and wrapper.cl_ord_id == WRAPPER_ID.decode():
         request.problem = "" if request.kind == "other" else _check_size(request)
         request.kind = "other" if request.problem else request.kind
-        request.is_wrapped, request.record = True, _build_record(request, wrapper)
+        request.is_unreadable, request.record = True, _build_record(request, wrapper)
     if not request.message:
         request.problem = _TOO_LONG
     return request
@@ -234,10 +226,10 @@ def _check_size(request: Request) -> str:
     return ""
 
 
-def build_free_request(sender: Address, frame: Frame) -> Request:
+def build_unlogged_request(sender: Address, frame: Frame) -> Request:
     """Return the request of a message that does not pass through the log."""
     record = StatusRequest(0, 0, sender.route, None, "", None, "", Side.BUY)
-    return Request(-1, sender.participant, sender.session, record, encode_original(frame), is_wrapped=True)
+    return Request(-1, sender.participant, sender.session, record, encode_original(frame), is_unreadable=True)
 
 
 def _build_record(request: Request, wrapper: StatusRequest) -> MemberRequest:
@@ -261,11 +253,3 @@ def _build_record(request: Request, wrapper: StatusRequest) -> MemberRequest:
     if request.kind == "replace":
         return InvalidReplace(*head, cl_ord_id, original, None, symbol, side, RejectReason.UNSUPPORTED_TERM, detail)
     return InvalidOrder(*head, cl_ord_id, None, symbol, side, RejectReason.UNSUPPORTED_TERM, detail)
-
-
-def find_pending_status(changes: Iterable[Request], without: Request | None) -> OrdStatus | None:
-    """Return the status that an order's pending cancels and replaces give it, once `without` is answered."""
-    pending = {change.kind for change in changes if change.is_pending and change is not without}
-    if not pending:
-        return None
-    return OrdStatus.PENDING_CANCEL if "cancel" in pending else OrdStatus.PENDING_REPLACE

@@ -31,6 +31,10 @@ from ordinal.gateway.fix.dictionary.tags import (
     DATA_TAGS,
     HEADER_TAGS,
     LOGON,
+    MULTILEG_ORDER_CANCEL_REPLACE,
+    NEW_ORDER_CROSS,
+    NEW_ORDER_LIST,
+    NEW_ORDER_MULTILEG,
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
@@ -40,9 +44,8 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
-from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
-from ordinal.sandbox.rules.requests import KINDS
-from ordinal.sandbox.rules.templates import TemplateError, parse_template
+from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
+from ordinal.sandbox.rules.templates import TemplateError, check_placeholders, parse_template
 from ordinal.sandbox.wire import decode_text, to_wire_text
 
 MAX_RULES_BYTES = 256 * 1024
@@ -75,6 +78,14 @@ _MSG_TYPES = {
     "replace": ORDER_CANCEL_REPLACE_REQUEST,
     "status": ORDER_STATUS_REQUEST,
 }
+Kind = Literal["order", "cancel", "replace", "status", "other"]
+KINDS: dict[bytes, Kind] = {
+    **dict.fromkeys((NEW_ORDER_SINGLE, NEW_ORDER_MULTILEG, NEW_ORDER_LIST, NEW_ORDER_CROSS), "order"),
+    **dict.fromkeys((ORDER_CANCEL_REPLACE_REQUEST, MULTILEG_ORDER_CANCEL_REPLACE), "replace"),
+    ORDER_CANCEL_REQUEST: "cancel",
+    ORDER_STATUS_REQUEST: "status",
+}
+"""The messages about orders, by MsgType."""
 _ANY_TYPE = b"*"
 SERVED_TYPES = frozenset((*REQUEST_ID_TAGS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
 """The requests that the venue answers by itself, unless a rule names their MsgType."""
@@ -82,7 +93,7 @@ _SIDES = {"buy": (b"1",), "sell": (b"2", b"5", b"6")}
 _COMPARISONS: Mapping[str, Callable[[Decimal, Decimal], bool]] = {
     "": operator.eq, "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge,
 }  # fmt: skip
-_NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM, ENVELOPE_TAG])
+_NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM, PATCH_TAG])
 
 _NUMBER = r"[0-9]{1,12}(\.[0-9]{1,9})?"
 PRINTABLE = r"[^\x00-\x1f\x7f]{0,512}"
@@ -134,7 +145,11 @@ class Step(Table, frozen=True, kw_only=True):
                 yield not_allowed(key, value, f"0 to {MAX_DELAY_S} seconds")
         if self.quantity is not None and not self.quantity.strip("0.%"):
             yield not_allowed("quantity", self.quantity, "a number above 0")
-        for tag in self.tags or ():
+        for tag, text in (self.tags or {}).items():
+            try:
+                check_placeholders(str(text).encode())
+            except TemplateError as error:
+                yield Problem("tags", str(error))
             if tag.encode() in _NOT_IN_BODY:
                 yield not_allowed("tags", int(tag), "the tags of a message's body, except data fields")
         if self.do == "delay" and self.seconds is None:

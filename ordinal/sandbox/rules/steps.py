@@ -1,22 +1,17 @@
-"""What a step means for any order, whether the matcher has it or the sandbox keeps it. Sans-I/O."""
+"""The errors of steps, and the fields that a step sets in its report. Sans-I/O."""
 
 import re
-from collections.abc import Sequence
-from fractions import Fraction
 
-from ordinal.exchange.records.trading.order_entry import OrdStatus
+from msgspec.structs import replace
+
+from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.dictionary.field_table import expand_ranges
 from ordinal.sandbox.groups import MEMBERS, Field, add_members, take_entry
-from ordinal.sandbox.rules.rules import Step
+from ordinal.sandbox.rules.rules import PRINTABLE, Step
+from ordinal.sandbox.rules.templates import LookUp, substitute
 from ordinal.sandbox.wire import split_fields
 
-ENDINGS = {
-    "cancel": OrdStatus.CANCELED,
-    "expire": OrdStatus.EXPIRED,
-    "reject": OrdStatus.REJECTED,
-    "done_for_day": OrdStatus.DONE_FOR_DAY,
-}
 FIX_ONLY = ("send", "skip", "duplicate", "garble")
 """The steps and faults for which the member API has no equivalent."""
 _DEFAULT_REASONS = {
@@ -54,7 +49,7 @@ def choose_reason(step: Step, tag: bytes) -> int:
 
 
 def list_changes(step: Step) -> list[list[Field]]:
-    """Return a step's `tags` as the patch of an Envelope, in which each group is one item."""
+    """Return a step's `tags` as a patch, in which each group is one item."""
     values = {tag.encode(): str(value).encode("latin-1") for tag, value in (step.tags or {}).items()}
     whole = [tag for tag, value in values.items() if _WHOLE_GROUP.fullmatch(value)]
     groups = [split_fields(b"%b=%b\x01" % (tag, values.pop(tag).replace(b"|", b"\x01"))) for tag in whole]
@@ -67,13 +62,16 @@ def list_changes(step: Step) -> list[list[Field]]:
     return [*([field] for field in values.items()), *groups]
 
 
-def count_share(total: Fraction | int, text: str, unit: Fraction | int) -> Fraction:
-    """Return a share such as `50%` of a total, rounded down to a multiple of `unit`, but not to 0."""
-    return Fraction(max(1, total * Fraction(text[:-1]) // (100 * unit)) * unit)
+def has_placeholders(step: Step) -> bool:
+    """Return whether the values of a step's `tags` depend on its request or order."""
+    return step.tags is not None and any("{" in str(value) for value in step.tags.values())
 
 
-def select_fill(is_standing: Sequence[bool], step: Step) -> int:
-    """Return the index of the fill to bust or correct, given which ones are not busted. Raises StepError."""
-    if not any(is_standing) or (step.fill or 0) > len(is_standing):
-        raise StepError(f"the order has {len(is_standing)} fills, of which {sum(is_standing)} stand; fill it first")
-    return max(index for index, stands in enumerate(is_standing) if stands) if step.fill is None else step.fill - 1
+def fill_in_tags(step: Step, fields: Fields, look_up: LookUp) -> Step:
+    """Return a step with the placeholders of its `tags` replaced. Raises StepError."""
+    tags: dict[str, str | int] = {}
+    for tag, text in (step.tags or {}).items():
+        tags[tag] = value = (substitute(str(text).encode("latin-1"), fields, look_up) or b"").decode("latin-1")
+        if not re.fullmatch(PRINTABLE, value):
+            raise StepError(f"tags: the value of {tag} is too long or not printable; use a send step")
+    return replace(step, tags=tags)

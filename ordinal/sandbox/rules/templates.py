@@ -1,11 +1,13 @@
 """The text of a message to send: a template with placeholders, or a line of a FIX log. Sans-I/O."""
 
 import re
+import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from string import whitespace
 from typing import NamedTuple
 
+from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
 from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     LOGON,
@@ -17,20 +19,30 @@ from ordinal.gateway.fix.dictionary.tags import (
     REJECT,
     Tag,
 )
-from ordinal.gateway.messages.dictionary.echo import ENVELOPE_TAG
+from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
 from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
+from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.wire import Frame, split_fields
+from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
-NAMES = ("id", "order_id", "now", "today", "bid", "ask")
-"""The placeholders that are not tags of the request."""
-LookUp = Callable[[str, dict[bytes, bytes]], bytes]
-"""Gives the value of one of NAMES each time that it occurs, from the fields of the request or of an entry."""
+LookUp = Callable[[bytes, Fields], bytes | None]
+"""Gives `order_id`, `bid`, `ask`, or a tag of the order's state, from the fields of the request or of an entry."""
+_MILLISECONDS = len("YYYYMMDD-HH:MM:SS.sss")
 _MAX_DEPTH = 4
 _CLIENT_TYPES = (NEW_ORDER_SINGLE, NEW_ORDER_MULTILEG, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST)
 
 _LOGGED = re.compile(r"8=FIXT?\.\d\.\d(.{1,8}?)9=\d+\1(.*?)(?:\1(?:10=\d{3}\b.*)?)?$")
 """A message in a line of a log. The groups are its separator, and its fields from MsgType(35) on."""
-_PLACEHOLDER = re.compile(rb"\{(\w+)(?::([^{}]*))?\}")
+_PLACEHOLDER = re.compile(
+    rb"""\{(?: (?P<tag>[1-9]\d*) (?::(?P<default>[^{}]*))?
+             | (?P<name>id|order_id|bid|ask)
+             | (?P<now>now) (?P<seconds>[ ]*[+-][ ]*\d{1,8}(?:\.\d{1,3})?)?
+             | today (?P<days>[ ]*[+-][ ]*\d{1,4})?
+          )\}""",
+    re.VERBOSE,
+)
+_BRACES = re.compile(rb"\{ *\w[^{}]*\}")
+"""What is meant as a placeholder. Other braces, such as those of JSON, are text."""
 _DIRECTIVE = re.compile(rb"\{(each|group) ([1-9]\d{0,8})\}")
 _TAG = re.compile(rb"[1-9]\d{0,8}")
 _WRITTEN_BY_SANDBOX = frozenset((
@@ -87,8 +99,11 @@ class Template:
                 return parts
             if directive := _DIRECTIVE.fullmatch(tag):
                 parts.append(self._parse_group(directive[1], directive[2], fields, depth))
-            elif _TAG.fullmatch(tag) and tag != ENVELOPE_TAG:
-                self._check_placeholders(value)
+            elif _TAG.fullmatch(tag) and tag != PATCH_TAG:
+                if self._is_logged:
+                    self.refers_to_request |= any(match["tag"] for match in _PLACEHOLDER.finditer(value))
+                else:
+                    self.refers_to_request |= check_placeholders(value)
                 parts.append((tag, value))
             else:
                 shown = tag[:40].decode("latin-1")
@@ -106,13 +121,6 @@ class Template:
         if count not in MEMBERS:
             raise TemplateError(f"{{group {count.decode()}}}: the sandbox does not know that group; use {{each}}")
         return _Group(count, None)
-
-    def _check_placeholders(self, value: bytes) -> None:
-        for name, _ in _PLACEHOLDER.findall(value):
-            if name.isdigit():
-                self.refers_to_request = True
-            elif name.decode() not in NAMES and not self._is_logged:
-                raise TemplateError(f"{{{name.decode()}}} is not a placeholder; allowed: a tag, {', '.join(NAMES)}")
 
     def render(self, request: Sequence[Field], look_up: LookUp) -> list[list[Field]]:
         """Return the messages that answer a request."""
@@ -167,18 +175,36 @@ def _render(parts: Sequence[Field | _Group], request: Sequence[Field], look_up: 
                 yield from _render(part.entry, [*entry, *others], look_up)
 
 
-def substitute(text: bytes, values: dict[bytes, bytes], look_up: LookUp) -> bytes | None:
-    """Return a value with its placeholders replaced, or None if it needs a tag that the request lacks."""
+def check_placeholders(value: bytes) -> bool:
+    """Return whether a value has the placeholder of a tag. Raises TemplateError for an unknown one."""
+    for braces in _BRACES.findall(value):
+        if not _PLACEHOLDER.fullmatch(braces):
+            allowed = "a tag, id, order_id, bid, ask, now, today, now+SECONDS, today+DAYS, or these with a minus"
+            raise TemplateError(f"{braces.decode(errors='replace')} is not a placeholder; allowed: {allowed}")
+    return any(match["tag"] for match in _PLACEHOLDER.finditer(value))
+
+
+def substitute(text: bytes, values: Fields, look_up: LookUp) -> bytes | None:
+    """Return a value with its placeholders replaced, or None if it needs a tag that the request and its order lack."""
     pieces: list[bytes] = []
     at = 0
     for match in _PLACEHOLDER.finditer(text):
-        name, default = match.groups()
-        if name.isdigit():
-            value = values.get(name, default)
-        else:
-            value = look_up(name.decode(), values) if name.decode() in NAMES else match[0]
-        if value is None:
+        if (value := _evaluate(match, values, look_up)) is None:
             return None
         pieces += text[at : match.start()], value
         at = match.end()
     return b"".join(pieces) + text[at:]
+
+
+def _evaluate(placeholder: re.Match[bytes], values: Fields, look_up: LookUp) -> bytes | None:
+    if tag := placeholder["tag"]:
+        return values.get(tag) or look_up(tag, values) or placeholder["default"] or None
+    if name := placeholder["name"]:
+        return new_id() if name == b"id" else look_up(name, values)
+    offset = float((placeholder["seconds"] or placeholder["days"] or b"0").replace(b" ", b""))
+    return format_now(offset) if placeholder["now"] else format_now(offset * DAY_NS / SECOND_NS).partition(b"-")[0]
+
+
+def format_now(offset_s: float = 0) -> bytes:
+    """Return the time with milliseconds, which every FIX version allows."""
+    return timestamp_text(UtcNs(time.time_ns() + round(offset_s * SECOND_NS)))[:_MILLISECONDS]

@@ -58,7 +58,9 @@ REJECTS = (
     RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED, RejectReason.PRICE_ABOVE_MAXIMUM,
     RejectReason.POSITION_LIMIT, RejectReason.CREDIT_CHECK_REQUIRED, RejectReason.CONTRACT_CLOSED,
 )  # fmt: skip
-CANCELS = sorted(set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED})
+CANCELS = sorted(
+    set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED, CancelReason.TAKEN_OVER}
+)
 """test_poss_dup.py covers a loss, test_quotas.py the quota, and the sandbox's tests a scripted cancel."""
 EXPECTED_OUTCOMES = (
     *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),

@@ -243,7 +243,10 @@ def test_documented_report_tables_match_output() -> None:
             codes.add((re.split("[: ]", fields["58"])[0], fields["378"]))
     assert sent == {kind: set(tags) for kind, tags in documented.items()}
     assert set(re.findall(r"^\| `([A-Z_]+)` \| (\d+) \|", page, re.M)) == codes
-    assert {code for code, _ in codes} == {reason.name for reason in CancelReason} - {"SCRIPTED"}  # a sandbox's
+    assert {code for code, _ in codes} == {reason.name for reason in CancelReason} - {
+        "SCRIPTED",
+        "TAKEN_OVER",
+    }  # a sandbox's
 
 
 def test_client_text_is_echoed_byte_for_byte() -> None:

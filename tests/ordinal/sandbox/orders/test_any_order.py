@@ -77,7 +77,7 @@ async def test_kept_order_is_controlled_by_hand_and_stays_off_the_book_and_the_t
     assert await client.read(3, 150, 14, 6) == ["0 0 0", "F 30 -2", "4 30 -2"]
     tape = sandbox.venue.run_command("tail", "sym-1", "--stream", "tape", "--json")
     kinds = {json.loads(line)["kind"] for line in tape.splitlines()}
-    assert kinds & {"order_accepted", "trade", "cancel_rejected"} == {"cancel_rejected"}  # which carries its reports
+    assert kinds & {"order_accepted", "trade", "cancel_rejected", "scripted_message"} == {"scripted_message"}
     sandbox.audit()
 
 
@@ -233,13 +233,13 @@ async def test_overridden_group_replaces_the_echoed_one(sandbox: RunningSandbox,
 @pytest.mark.parametrize("terms", ["38=100|40=2|44=5", NEGATIVE])
 async def test_tags_have_placeholders(sandbox: RunningSandbox, terms: str) -> None:
     accept = '{ do = "accept", tags = { 37 = "B-{11}", 453 = "2|448={49}|452=3|448=BRK|452=1" } }'
-    fill = '{ do = "fill", tags = { 17 = "E-{id}", 198 = "{order_id}", 30 = "{100}", 9001 = "{9002:none} {other}" } }'
+    fill = '{ do = "fill", tags = { 17 = "E-{id}", 198 = "{order_id}", 30 = "{100}", 9001 = "{9002:none}" } }'
     client = await sandbox.start(rule(f"{accept}, {fill}"))
     await client.order("X", f"{terms}|100=XLON")
     await client.order("Y", terms)
     frames = await client.fix.frames(4)
     assert rows(frames, 37, 198, 448, 30, 9001) == [
-        "B-X - OMS - -", "B-X B-X - XLON none {other}", "B-Y - OMS - -", "B-Y B-Y - - none {other}",
+        "B-X - OMS - -", "B-X B-X - XLON none", "B-Y - OMS - -", "B-Y B-Y - - none",
     ]  # fmt: skip
     assert len({it for it in values(frames, 17) if it.startswith("E-")}) == 2
     await client.order("Z", f"{terms}|100={'L' * 513}")

@@ -16,9 +16,11 @@ async def test_large_message_is_sent_or_refused(sandbox: RunningSandbox) -> None
     client = await sandbox.start()
     sandbox.venue.send("OMS", "35=B|148=Long|33=9000|" + "58=ab|" * 9_000)
     assert (await client.fix.frames(1))[0].count("|58=ab") == 9_000
-    letters = [chr(code) for code in range(0xA1, 0x100)] + [*"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"]
-    with pytest.raises(ValueError, match="bytes in the log; allowed: 65536"):
-        sandbox.venue.send("OMS", "35=B|148=" + "".join(random.Random(1).choices(letters, k=59_000)))
+    text = "".join(random.Random(1).choices("abcdefghijklmnopqrstuvwxyz", k=59_000))
+    sandbox.venue.send("OMS", f"35=B|148={text}")
+    assert values(await client.fix.frames(1), 148) == [text]
+    with pytest.raises(ValueError, match="bytes; allowed: 60000"):
+        sandbox.venue.send("OMS", f"35=B|148={text}{text}")
 
 
 async def test_any_order_that_is_too_long_is_rejected(sandbox: RunningSandbox) -> None:
