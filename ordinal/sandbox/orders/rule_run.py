@@ -7,7 +7,7 @@ A burst is fast only if its records reach the matcher in batches, so a step wait
 (decision 196). A record for the matcher need not wait to see whether the order is still open, because the matcher
 ignores it if not. A step waits in these cases:
 
-- The matcher decides what becomes of the order: it is in the real book, or a cancel or replace of it is under way.
+- The matcher decides what becomes of the order: it is in the real book, it is being replaced, or a cancel is under way.
 - The step needs something that only the log has, such as the ID of a trade.
 - The step sends a message about the matcher's order, which nothing could take back.
 """
@@ -190,7 +190,10 @@ class RuleRun:
         request = self._unanswered
         if step == ACCEPT and request is not None and request.kind == "cancel" and order.state.interim_status is None:
             return False  # the matcher needs nothing but the request
-        if matched.is_in_book or order.awaits_decision or step.do in ("bust", "correct") or has_placeholders(step):
+        is_replace = request is not None and request.kind == "replace"
+        if matched.is_in_book or order.awaits_decision or is_replace:
+            return True
+        if step.do in ("bust", "correct") or has_placeholders(step):
             return True
         return order.steps_under_way > 0 and matched.position is None and self._known.latest_entered is not order
 

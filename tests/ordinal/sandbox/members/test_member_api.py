@@ -104,7 +104,7 @@ def test_a_reject_has_the_text_of_its_step(shared_sandbox: RunningSandbox, step:
     assert f"{raised.value.code}: {raised.value.message}".startswith(error)
 
 
-def test_the_sandbox_keeps_no_order_of_a_token(shared_sandbox: RunningSandbox, bot: Client) -> None:
+def test_no_order_of_a_token_is_fix_only(shared_sandbox: RunningSandbox, bot: Client) -> None:
     venue = shared_sandbox.venue
     venue.set_rules([{"steps": ["accept", {"do": "fill", "price": "1.001"}]}])
     with pytest.raises(RejectError, match="PRICE_OFF_TICK"):

@@ -34,7 +34,7 @@ async def test_default_rules_fill_any_terms(sandbox: RunningSandbox) -> None:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-async def test_kept_order_gets_the_same_reports_as_any_other(sandbox: RunningSandbox, version: str) -> None:
+async def test_fix_only_order_gets_the_same_reports_as_any_other(sandbox: RunningSandbox, version: str) -> None:
     steps = (
         '"pending", "accept", { do = "fill", quantity = "10%" }, { do = "correct", quantity = 5 }, "bust", "restate"'
     )
@@ -63,7 +63,9 @@ async def test_kept_order_gets_the_same_reports_as_any_other(sandbox: RunningSan
     validate_reports(copies, version)
 
 
-async def test_kept_order_is_controlled_by_hand_and_stays_off_the_book_and_the_tape(sandbox: RunningSandbox) -> None:
+async def test_fix_only_order_is_controlled_by_hand_and_stays_off_the_book_and_the_tape(
+    sandbox: RunningSandbox,
+) -> None:
     client = await sandbox.start(rule('"silent"') + rule('"silent"', "cancel"))
     await client.order(terms=NEGATIVE)
     await client.fix.heartbeat("sent")
@@ -126,7 +128,7 @@ async def test_multileg_order_is_replaced_and_a_list_canceled(sandbox: RunningSa
     assert rows(frames[2:], 11, 39, 55, 66) == ["L1 0 A L", "L2 0 B L", "C 4 A L", "L2 4 B L"]
 
 
-async def test_mass_requests_and_cancel_on_disconnect_include_kept_orders(sandbox: RunningSandbox) -> None:
+async def test_mass_requests_and_cancel_on_disconnect_include_fix_only_orders(sandbox: RunningSandbox) -> None:
     sandbox.set_rules(rule('"accept"'))
     client = Trader(await sandbox.log_on(more="8013=Y|"))
     await client.order("A")
@@ -141,7 +143,7 @@ async def test_mass_requests_and_cancel_on_disconnect_include_kept_orders(sandbo
     await until(lambda: not sandbox.call("GET", "/orders")["orders"])
 
 
-async def test_kept_order_expires_and_is_not_filled_during_a_halt(sandbox: RunningSandbox) -> None:
+async def test_fix_only_order_expires_and_is_not_filled_during_a_halt(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"accept"'))
     await client.order(terms=f"{NEGATIVE}|59=6|126=22000101-00:00:00")
     await client.read(1)
@@ -173,7 +175,7 @@ async def test_report_that_is_sent_by_hand_answers_its_request(sandbox: RunningS
     assert (await client.read(2, 39), await client.status()) == (["0", "4"], "X - I 4 10000 0 0 -")
 
 
-async def test_kept_orders_and_overrides_outlast_a_restart(tmp_path: Path) -> None:
+async def test_fix_only_orders_and_overrides_outlast_a_restart(tmp_path: Path) -> None:
     with run_sandbox("--data", str(tmp_path)) as (sandbox, _):
         client = await sandbox.start(rule('{ do = "accept", tags = { 37 = "BRK" } }, { do = "fill", quantity = 1 }'))
         await client.order("A")
@@ -339,7 +341,7 @@ async def test_rule_for_a_dk_finds_its_fill_again_after_a_correction(sandbox: Ru
 
 
 @pytest.mark.parametrize("cl_ord_id", ["M", "A"])
-async def test_rejected_mass_cancel_leaves_kept_orders_open(sandbox: RunningSandbox, cl_ord_id: str) -> None:
+async def test_rejected_mass_cancel_leaves_fix_only_orders_open(sandbox: RunningSandbox, cl_ord_id: str) -> None:
     client = await sandbox.start(rule('"accept"'))
     await client.order("A")
     await client.say("35=q|11=M|530=7|60=NOW")

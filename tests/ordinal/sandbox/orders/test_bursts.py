@@ -33,7 +33,7 @@ async def test_burst_gets_the_answers_of_single_requests_in_few_batches(sandbox:
     sandbox.audit()
 
 
-async def test_burst_of_orders_that_the_sandbox_keeps_is_batched_too(sandbox: RunningSandbox) -> None:
+async def test_burst_of_fix_only_orders_is_batched_too(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"accept", { do = "fill", quantity = 3 }, "fill"'))
     await client.fix.send(b"".join(client.fix.order_frame(f"K{n}", "buy 10 XYZ -5") for n in range(200)))
     assert await client.read(600, 11, 14) == [f"K{n} {filled}" for n in range(200) for filled in (0, 3, 10)]

@@ -148,7 +148,7 @@ async def test_market_data_can_be_requested_by_security_id(sandbox: RunningSandb
 
 
 @pytest.mark.long
-async def test_mass_cancel_tells_the_orders_that_the_sandbox_keeps_apart(sandbox: RunningSandbox) -> None:
+async def test_mass_cancel_tells_the_fix_only_orders_apart(sandbox: RunningSandbox) -> None:
     client = (await sandbox.start(rule('"accept"'))).fix
     await send(client, "D", f"11=F|{FUTURE}|38=1|40=2|44=-1")
     await send(client, "D", f"11=C|{CALL}|38=1|40=2|44=0")

@@ -92,7 +92,7 @@ async def test_scripted_market_order_takes_the_best_price_of_the_book_or_of_one_
     assert await client.read(2, 31) == ["-", "81"]
 
 
-async def test_quote_prices_the_orders_that_the_sandbox_keeps_and_a_quote_request(sandbox: RunningSandbox) -> None:
+async def test_quote_prices_the_fix_only_orders_and_a_quote_request(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(symbol=PAIR)
     sandbox.venue.set_quote(PAIR, "1.2", "1.25")
     await client.order("CASH", "152=1000|40=1")

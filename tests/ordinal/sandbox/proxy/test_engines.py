@@ -102,7 +102,7 @@ async def test_dialect_applies_to_all_sessions_and_a_signal_logs_them_out(tmp_pa
         assert await has_last_update_time(await sandbox.log_on(version="FIXT.1.1", more="141=Y|"))
 
 
-async def test_quickfixn_accepts_the_reports_of_the_matcher_and_of_kept_orders() -> None:
+async def test_quickfixn_accepts_the_reports_of_the_matcher_and_of_fix_only_orders() -> None:
     with run_sandbox("--dialect", "quickfixn") as (sandbox, _):
         sandbox.set_rules(rule('"accept", { do = "cancel", reason = 99 }'))
         for version in Version:
