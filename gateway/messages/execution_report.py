@@ -92,6 +92,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.CANCEL_ON_DISCONNECT: "378=99\x0158=CANCEL_ON_DISCONNECT: "
     "the session that entered the order was disconnected\x01",
     CancelReason.SCRIPTED: "58=SCRIPTED: a rule or a command of the sandbox ended the order\x01",
+    CancelReason.TAKEN_OVER: "58=TAKEN_OVER: the sandbox continues the order outside the matcher\x01",
     CancelReason.DATA_LOST: "378=8\x0158=DATA_LOST: the venue lost its latest records; see the News(B) at Logon\x01",
 }
 """Tags 378 and 58 for each kind of unsolicited cancel."""

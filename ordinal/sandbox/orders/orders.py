@@ -243,12 +243,16 @@ class ClientOrders:
         elif isinstance(step, ReleaseRequest) and (request := self._take_answered(step.held)) is not None:
             if request.kind == "replace":
                 self._undecided[position] = request
-            for order in self.list_orders(request) if request.kind == "order" else ():
-                if order.in_matcher is not None and isinstance(unwrap(step.request), NewOrder):
-                    order.on_entered(position, _enters_book(step))
-                    self._by_position[position] = order
-                else:
-                    self._discard(order)
+            elif request.kind == "order":
+                for order in self.list_orders(request):
+                    self._on_entry(position, step, order)
+
+    def _on_entry(self, position: int, step: ReleaseRequest, order: Order) -> None:
+        if order.in_matcher is not None and isinstance(unwrap(step.request), NewOrder):
+            order.on_entered(position, _enters_book(step))
+            self._by_position[position] = order
+        else:
+            self._discard(order)
 
     def _upgrade(self, step: ScriptStep) -> ScriptStep:
         """Return a step with which release 1.1 has sent an order's report as a SendMessage, and any other as it is."""
@@ -269,7 +273,7 @@ class ClientOrders:
     def _mark_answered(self, request: Request | None) -> None:
         if request is not None and not request.is_answered:
             request.is_answered = True
-            for order in self.list_orders(request) if request.kind != "order" else ():
+            for order in self.list_orders(request):
                 order.on_answered(request)
 
     def _take_answered(self, position: int | None) -> Request | None:

@@ -218,8 +218,9 @@ class RuleRun:
         """Return whether the order is FIX-only, or becomes so. Raises StepError if it would have to, but may not."""
         if (matched := order.in_matcher) is None:
             return True
-        if not events or not (obstacle := find_obstacle(matched, last := events[-1])):
+        if not events or not (obstacle := find_obstacle(matched, events[-1])):
             return False
+        last = events[-1]
         must_stay = matched.is_in_book or self._is_for_token
         if last.type is ExecType.REPLACED:
             return not must_stay  # the matcher then gives its own reason
