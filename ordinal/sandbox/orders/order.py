@@ -238,7 +238,8 @@ class Order:
         """Apply an ExecutionReport in FIX 4.4 that the sandbox has written. The order is FIX-only from then on."""
         self.take_over()
         cl_ord_id = report.get(Tag.CL_ORD_ID, b"").decode("latin-1")
-        request = answered or next((change for change in self.changes if change.cl_ord_id == cl_ord_id), None)
+        named = next((change for change in self.changes if change.cl_ord_id == cl_ord_id), None)
+        request = named if answered in (None, self.entry) else answered
         self._state = apply_report(self._state, report, request)
         reported = {tag: report[tag] for tag in ORDER_ID_TAGS if report.get(tag)}
         self._identifiers = {Tag.ORDER_ID: b"NONE"} | self._identifiers | reported
