@@ -50,9 +50,8 @@ UNKNOWN = amend(
 REPLACE_REJECTED = ReplaceRejected(60, 0, *TO_CL1, 7, 9, "C1", "A1", 41, 1, None, RejectReason.PRICE_OFF_TICK, "9.901")
 REPLACED = OrderReplaced(60, 0, *TO_CL1, 41, "C1", ATTRIBUTES, CENT, 4, 6, 3_957, BY_CL1, "A1", True)
 MASS_CANCELED = amend(CANCELED, requester=Requester("CL1", 7, 9, "MC1"), reason=CancelReason.MASS_CANCEL)
-UNSOLICITED_REASONS = [
-    reason for reason in CancelReason if reason not in (CancelReason.REQUESTED, CancelReason.MASS_CANCEL)
-]
+_OTHER_REASONS = (CancelReason.REQUESTED, CancelReason.MASS_CANCEL, CancelReason.TAKEN_OVER)
+UNSOLICITED_REASONS = [reason for reason in CancelReason if reason not in _OTHER_REASONS]
 EXPIRED = OrderExpired(60, 3, *ORDER_41, 4, 0, 3_957)
 RESTATED = OrderRestated(60, 4, *ORDER_41, 4, 6, 3_957)
 TRIGGERED = OrderTriggered(*astuple(RESTATED))
