@@ -1,141 +1,193 @@
 """Finds the players whose gains may have been a gift. Sans-I/O.
 
-Once the result is known, each trade is a payment from one side to the other: the quantity times the difference between
-the price and the result. A friend can make that payment as large as it likes, by trading at a bad price. The venue
-cannot tell this from a mistake, so the results only flag it, and the teacher decides.
+A player who buys at the market's price and wins has been right or lucky, whoever the seller was. A friend adds nothing
+to such a trade. To give money, the friend must accept a worse price than the market's. So this module measures a
+player's **price advantage** over each counterparty: the quantity of their trades, times the distance between their
+prices and those at which the rest of the class traded at that time. The result of the contract plays no part, because
+the winner can sell a bargain on at once. It stands in for the market's price only if nobody else has traded.
 
-A gift can also pass through the house. The friend pushes a house bot's price up, and the player sells to the bot at
-that price. The house is therefore looked through: if it closes a position, the two players who opened and closed that
-position count as each other's counterparty. What the house has lost on its own account is nobody's gift.
+A detour does not hide a gift, because the last trade on its way must still have a good price. If that trade is with a
+house bot, a friend has pushed the bot's price there. The house is therefore looked through: if it closes a position,
+the two players who opened and closed that position count as each other's counterparty.
 
-Shares of a player's gains are not enough: friends can split their gifts between two winners, or give a little less than
-the winner earns honestly. A large gift still needs a price far from the market, so such trades are counted apart.
+Honest players have price advantages too, and more so in a class whose prices jump about. An advantage is therefore
+compared with those of the classmates. Every player whose advantage is many times the usual one is flagged. A smaller
+advantage matters only if it has decided one of the top ranks. Those ranks are often close, so that honest advantages
+decide them too, and only the largest such case is flagged. Any flag may come from a typing error: the teacher decides.
 """
 
 import statistics
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
+from itertools import islice
+from typing import NamedTuple
 
 from ordinal.client.admin_messages import ClearedTrade
 from ordinal.game.house import is_house
 
-_HOUSE = "@house"
-"""Stands for all house bots. No participant can have this name."""
 _MARKET_SECONDS = 9
-"""The market's price before a trade, or after it, is the median over this many seconds that have trades."""
-_FAR = Decimal("0.1")
-"""The distance from the market's price, as a share of the contract's highest price, beyond which a trade stands out."""
-_NOTABLE = Decimal("0.1")
-"""The share of a winner's PnL above which its gains from such trades are flagged."""
+"""The market's price before a trade, or after it, is the median over this many seconds in which others have traded."""
+_SEARCHED_SECONDS = 60
+"""Those are looked for among this many seconds that have trades, which bounds the work."""
+_JUMP = Decimal("0.05")
+"""The market has jumped if its prices before and after a trade differ by this share of the highest price."""
+_FEWEST_CLASSMATES = 10
+_PART_FACTOR = Decimal("1.5")
+_TOP_RANKS = 3
 
 
-@dataclass(slots=True)
-class _Lot:
-    """A quantity that a player has bought from the house, or sold to it if `sign` is -1, and its gain for each unit."""
+class _Threshold(NamedTuple):
+    """The size from which an advantage stands out: a multiple of the usual one, and a share of the largest payout."""
 
-    player: str
-    sign: int
-    quantity: int
-    unit_gain: Decimal
+    factor: int
+    share: Decimal
+
+    def is_reached(self, amount: Decimal, usual: Decimal, largest_payout: Decimal) -> bool:
+        return amount >= max(self.factor * usual, self.share * largest_payout)
 
 
-class Gains:
-    """What each player has gained from each counterparty. A loss is negative."""
+# tests/ordinal/game/test_gifts.py checks these on simulated classes, both honest and not.
+_LARGE = _Threshold(6, Decimal("0.08"))
+_DECISIVE = _Threshold(2, Decimal("0.02"))
 
-    def __init__(self) -> None:
-        self._by_player: defaultdict[str, defaultdict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
-        self._off_market: defaultdict[str, defaultdict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
-        """The same for only the trades in which the player got a far better price than the market's."""
 
-    def add_contract(self, trades: Collection[ClearedTrade], result: Decimal, max_price: Decimal) -> None:
-        """Count the trades of one contract, oldest first."""
-        open_lots: list[_Lot] = []
-        markets, far = _find_market_prices(trades), _FAR * max_price
+class _MarketPrices:
+    """The prices of one contract over time. Each second counts once, so that a burst of trades is not the market."""
+
+    def __init__(self, trades: Iterable[ClearedTrade], result: Decimal, max_price: Decimal) -> None:
+        by_second: defaultdict[int, dict[tuple[str, str], Decimal]] = defaultdict(dict)
         for trade in trades:
-            quantity, buyer_gain = int(trade.quantity), result - trade.price
-            if not is_house(trade.buyer) and not is_house(trade.seller):
-                self._by_player[trade.buyer][trade.seller] += quantity * buyer_gain
-                self._by_player[trade.seller][trade.buyer] -= quantity * buyer_gain
-                market = markets[_find_second(trade)]
-                if market and trade.price < min(market) - far:
-                    self._off_market[trade.buyer][trade.seller] += quantity * buyer_gain
-                elif market and trade.price > max(market) + far:
-                    self._off_market[trade.seller][trade.buyer] -= quantity * buyer_gain
-            elif not is_house(trade.buyer):
-                self._match_lot(_Lot(trade.buyer, 1, quantity, buyer_gain), open_lots)
-            elif not is_house(trade.seller):
-                self._match_lot(_Lot(trade.seller, -1, quantity, -buyer_gain), open_lots)
-        for lot in open_lots:
-            self._by_player[lot.player][_HOUSE] += lot.quantity * lot.unit_gain
+            by_second[_find_second(trade)][trade.buyer, trade.seller] = trade.price
+        self._indexes = {second: index for index, second in enumerate(by_second)}
+        self._prices = list(by_second.values())
+        self._jump = _JUMP * max_price
+        self._result = result
+        self._markets: dict[tuple[int, frozenset[str]], list[Decimal]] = {}
 
-    def _match_lot(self, lot: _Lot, open_lots: list[_Lot]) -> None:
-        """Close the latest open lots of the other side, which have moved the house's price most recently."""
-        while lot.quantity and open_lots and open_lots[-1].sign != lot.sign:
-            other = open_lots[-1]
-            quantity = min(lot.quantity, other.quantity)
-            for side, counterparty in ((lot, other), (other, lot)):
-                name = _HOUSE if counterparty.player == side.player else counterparty.player
-                self._by_player[side.player][name] += quantity * side.unit_gain
-                side.quantity -= quantity
-            if not other.quantity:
-                open_lots.pop()
-        if lot.quantity:
-            open_lots.append(lot)
-
-    def add(self, other: "Gains") -> None:
-        """Count the gains of another round too."""
-        for own, added in ((self._by_player, other._by_player), (self._off_market, other._off_market)):
-            for player, gains in added.items():
-                for counterparty, amount in gains.items():
-                    own[player][counterparty] += amount
-
-    def find_givers(self, player: str) -> dict[str, Decimal]:
-        """Return the counterparties that may have given a winner its gains, with those gains. Usually there is none.
-
-        Those are the counterparties that have lost mostly to this player, if together they account for more than half
-        of its PnL. That also finds a gift that is split between friends, or hidden among gains and losses that cancel
-        out. Otherwise it is one counterparty from which the player has more than from all others together, or else
-        those that have traded with it far from the market.
-        """
-        gains = self._by_player[player]
-        pnl = sum(gains.values())
-        if pnl <= 0:
-            return {}
-        sources = {name: amount for name, amount in gains.items() if amount > 0 and name != _HOUSE}
-        feeders = {name: amount for name, amount in sources.items() if self._has_lost_mostly_to(name, player)}
-        half_of_all = _sum_positive(gains) / 2
-        main_source = {name: amount for name, amount in sources.items() if amount > half_of_all}
-        if 2 * sum(feeders.values()) > pnl and feeders.keys().isdisjoint(main_source):
-            return feeders
-        if main_source:
-            return main_source
-        bargains = {name: amount for name, amount in self._off_market[player].items() if amount > 0}
-        return bargains if sum(bargains.values()) > _NOTABLE * pnl else {}
-
-    def _has_lost_mostly_to(self, loser: str, winner: str) -> bool:
-        losses = {name: -amount for name, amount in self._by_player[loser].items()}
-        return sum(losses.values()) > 0 and 2 * losses[winner] > _sum_positive(losses)
+    def find_fair_price(self, trade: ClearedTrade, *players: str) -> Decimal:
+        """Return the price at which everyone but `players` traded at the time of a trade."""
+        index, excluded = key = self._indexes[_find_second(trade)], frozenset(players)
+        if key not in self._markets:
+            earlier = self._prices[max(index - _SEARCHED_SECONDS, 0) : index][::-1]
+            later = self._prices[index : index + _SEARCHED_SECONDS]
+            sides = (list(islice(_list_prices(side, excluded), _MARKET_SECONDS)) for side in (earlier, later))
+            self._markets[key] = [statistics.median(side) for side in sides if side] or [self._result]
+        low, high = min(self._markets[key]), max(self._markets[key])
+        if high - low < self._jump:
+            return (low + high) / 2
+        return min(max(trade.price, low), high)  # while news moves the market, any price on its way is fair
 
 
 def _find_second(trade: ClearedTrade) -> int:
     return int(trade.time.timestamp())
 
 
-def _find_market_prices(trades: Iterable[ClearedTrade]) -> dict[int, list[Decimal]]:
-    """Return the market's price before and after each second that has trades, as far as there is one.
+def _list_prices(seconds: Iterable[Mapping[tuple[str, str], Decimal]], excluded: frozenset[str]) -> Iterator[Decimal]:
+    """Yield one price for each second that has a trade without the excluded players."""
+    for prices in seconds:
+        for parties, price in reversed(list(prices.items())):
+            if excluded.isdisjoint(parties):
+                yield price
+                break
 
-    Each second counts once, so that a burst of trades between friends does not become the market. A price that news
-    has moved is near the market on one of the two sides.
+
+@dataclass(slots=True)
+class _Lot:
+    """What is left of a player's trade with the house."""
+
+    trade: ClearedTrade
+    player: str
+    quantity: int
+
+    @property
+    def is_purchase(self) -> bool:
+        return self.player == self.trade.buyer
+
+
+class PriceAdvantages:
+    """Each player's price advantage over each counterparty in one round, in money. A disadvantage is negative."""
+
+    def __init__(self) -> None:
+        self._by_player: defaultdict[str, defaultdict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
+
+    def add_contract(self, trades: Collection[ClearedTrade], result: Decimal, max_price: Decimal) -> None:
+        """Count the trades of one contract, oldest first."""
+        market = _MarketPrices(trades, result, max_price)
+        open_lots: list[_Lot] = []
+        for trade in trades:
+            lots = [_Lot(trade, it, int(trade.quantity)) for it in (trade.buyer, trade.seller) if not is_house(it)]
+            if len(lots) == 1:
+                self._close_house_position(lots[0], open_lots, market)
+            elif lots:
+                self._match(lots[0], lots[1], market)
+
+    def _close_house_position(self, lot: _Lot, open_lots: list[_Lot], market: _MarketPrices) -> None:
+        """Match a lot with the latest open lots of the other side, which have moved the house's price most recently."""
+        while lot.quantity and open_lots and open_lots[-1].is_purchase != lot.is_purchase:
+            self._match(lot, open_lots[-1], market)
+            if not open_lots[-1].quantity:
+                open_lots.pop()
+        if lot.quantity:
+            open_lots.append(lot)
+
+    def _match(self, first: _Lot, second: _Lot, market: _MarketPrices) -> None:
+        quantity = min(first.quantity, second.quantity)
+        for lot, other in ((first, second), (second, first)):
+            lot.quantity -= quantity
+            if lot.player != other.player:
+                discount = market.find_fair_price(lot.trade, lot.player, other.player) - lot.trade.price
+                self._by_player[lot.player][other.player] += quantity * (discount if lot.is_purchase else -discount)
+
+    def get_amounts(self, player: str) -> Mapping[str, Decimal]:
+        """Return a player's advantages by counterparty."""
+        return self._by_player.get(player, {})
+
+
+def find_gifts(
+    rounds: Sequence[PriceAdvantages], pnls: Mapping[str, Decimal], largest_payout: Decimal
+) -> dict[str, dict[str, Decimal]]:
+    """Return the players whose advantages in a game stand out, each with the amounts by counterparty.
+
+    `pnls` has all players. `largest_payout` is the most that one position can pay, which gives the game's scale.
     """
-    last_prices = {_find_second(trade): trade.price for trade in trades}
-    prices, markets = list(last_prices.values()), {}
-    for index, second in enumerate(last_prices):
-        sides = prices[max(index - _MARKET_SECONDS, 0) : index], prices[index + 1 : index + 1 + _MARKET_SECONDS]
-        markets[second] = [statistics.median(side) for side in sides if side]
-    return markets
+    advantages = {player: _sum_rounds(rounds, player) for player in pnls}
+    largest = {player: max(amounts.values()) for player, amounts in advantages.items() if amounts}
+    large, decisive = {}, {}
+    for player in largest:
+        usual = _find_usual_advantage([amount for name, amount in largest.items() if name != player])
+        # A gift may be split between friends, so every advantage that is above the usual counts.
+        givers = {name: amount for name, amount in advantages[player].items() if amount > _PART_FACTOR * usual}
+        total = sum(givers.values(), Decimal(0))
+        if _LARGE.is_reached(total, usual, largest_payout):
+            large[player] = givers
+        elif _DECISIVE.is_reached(total, usual, largest_payout) and _decides_top_rank(player, givers, pnls):
+            decisive[player] = givers
+    if not decisive:
+        return large
+    player = max(decisive, key=lambda name: sum(decisive[name].values()))
+    return large | {player: decisive[player]}
 
 
-def _sum_positive(amounts: Mapping[str, Decimal]) -> Decimal:
-    return sum((amount for amount in amounts.values() if amount > 0), Decimal(0))
+def _sum_rounds(rounds: Iterable[PriceAdvantages], player: str) -> dict[str, Decimal]:
+    amounts: defaultdict[str, Decimal] = defaultdict(Decimal)
+    for advantages in rounds:
+        for counterparty, amount in advantages.get_amounts(player).items():
+            amounts[counterparty] += amount
+    return amounts
+
+
+def _find_usual_advantage(largest: Collection[Decimal]) -> Decimal:
+    """Return what only a fifth of the classmates exceed, or 0 in a class so small that friends could set it."""
+    if len(largest) < _FEWEST_CLASSMATES:
+        return Decimal(0)
+    return max(sorted(largest, reverse=True)[len(largest) // 5], Decimal(0))
+
+
+def _decides_top_rank(player: str, givers: Mapping[str, Decimal], pnls: Mapping[str, Decimal]) -> bool:
+    """Return whether a player has one of the top ranks, and would lose or share it if it paid the givers back."""
+    others = {name: pnl for name, pnl in pnls.items() if name != player}
+    ahead = sum(pnl > pnls[player] for pnl in others.values())
+    own_pnl = pnls[player] - sum(givers.values())
+    return ahead < _TOP_RANKS and sum(pnl + givers.get(name, 0) >= own_pnl for name, pnl in others.items()) > ahead

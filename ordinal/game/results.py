@@ -7,12 +7,13 @@ import csv
 import io
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
+from itertools import product
 
 from ordinal.exchange.record_text import escape_formulas
 from ordinal.game.blotter import Blotter
 from ordinal.game.case import CENT, CURRENCY, SIGNAL, Case, Contract
 from ordinal.game.draws import Draws
-from ordinal.game.gifts import Gains
+from ordinal.game.gifts import PriceAdvantages, find_gifts
 from ordinal.game.messages import (
     ContractHistory,
     Flag,
@@ -62,7 +63,7 @@ def compute_results(observer: Observer, case: Case, record: GameRecord) -> Resul
     rounds = [it for it in record.rounds if it.was_played]
     scores = [_score_round(observer, case, it) for it in rounds]
     pnls = {player: sum_amounts(it[player].pnl for it in scores) for player in observer.players}
-    ranks, flags = assign_ranks(pnls), _list_flags(observer, case, record, rounds)
+    ranks, flags = assign_ranks(pnls), _list_flags(observer, case, record, rounds, pnls)
     names, players = record.former_players | observer.players, []
     addresses = {it: used for it, used in record.addresses.items() if it in names}
     groups = [it.participants for it in list_shared_addresses(addresses) if it.is_unusual]
@@ -86,25 +87,26 @@ def _score_round(observer: Observer, case: Case, played: Round) -> dict[str, Rou
     }
 
 
-def _list_flags(observer: Observer, case: Case, record: GameRecord, rounds: list[Round]) -> dict[str, list[Flag]]:
-    """Check each round, in which a gift decides a rank, and the whole game, over which one can be spread."""
-    periods: dict[int | None, Gains] = {}
-    whole_game = Gains()
-    for played in rounds:
-        gains = periods[played.number] = Gains()
-        for contract in case.contracts:
-            symbol = played.name_symbol(contract)
-            gains.add_contract(observer.blotters[symbol].trades.values(), observer.results[symbol], contract.max_price)
-        whole_game.add(gains)
-    if len(rounds) > 1:
-        periods[None] = whole_game
+def _list_flags(
+    observer: Observer, case: Case, record: GameRecord, rounds: list[Round], pnls: Mapping[str, Decimal]
+) -> dict[str, list[Flag]]:
+    """Return each player's flag, if it has one. It names a round if all of the advantage comes from that."""
+    by_round = {played.number: PriceAdvantages() for played in rounds}
+    for played, contract in product(rounds, case.contracts):
+        symbol = played.name_symbol(contract)
+        trades = observer.blotters[symbol].trades.values()
+        by_round[played.number].add_contract(trades, observer.results[symbol], contract.max_price)
+    largest_payout = max(contract.max_price * contract.max_position for contract in case.contracts)
     names = record.former_players | observer.players
-    flags: dict[str, list[Flag]] = {player: [] for player in observer.players}
-    for player in observer.players:
-        for number, gains in periods.items():
-            if givers := gains.find_givers(player):
-                counterparties = sorted(names.get(giver, giver) for giver in givers)
-                flags[player].append(Flag(number, counterparties, sum_amounts(givers.values())))
+    flags: dict[str, list[Flag]] = {player: [] for player in pnls}
+    for player, givers in find_gifts([*by_round.values()], pnls, largest_payout).items():
+        total = sum_amounts(givers.values())
+        parts = {
+            number: sum_amounts(advantages.get_amounts(player).get(giver, Decimal(0)) for giver in givers)
+            for number, advantages in by_round.items()
+        }
+        only_round = next((number for number, part in parts.items() if part >= total), None)
+        flags[player].append(Flag(only_round, sorted(names.get(giver, giver) for giver in givers), total))
     return flags
 
 

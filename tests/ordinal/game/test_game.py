@@ -140,10 +140,7 @@ def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
         assert describe(game.command("next-round", 2)) == (1, 2, "ended", "JAR-2", "31")
 
         by_round = [f"round_{number}_{column}" for number in (1, 2) for column in ("pnl", "volume", "rank")]
-        flags = [
-            f"round {it}: gained {gain}; whole game: gained {gain}"
-            for it, gain in ((2, "300.00 from Troll"), (1, "54.00 from 李雷"))
-        ]
+        flags = ["round 2: gained 300.00 from Troll", "round 1: gained 54.00 from 李雷"]
         first_game = [
             ["rank", "name", "pnl", "volume", *by_round, "flag"],
             ["1", "'=1+1", "300.00", "10", "0.00", "0", "2", "300.00", "10", "1", flags[0]],

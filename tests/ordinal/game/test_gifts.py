@@ -1,71 +1,138 @@
-"""Which winners are flagged. The contract pays 50."""
+"""Which players are flagged, in single examples and in simulated classes of 30."""
 
+from collections import Counter
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from typing import NamedTuple
+
+import pytest
 
 from ordinal.client.admin_messages import ClearedTrade
-from ordinal.game.gifts import Gains
+from ordinal.game.gifts import PriceAdvantages, find_gifts
+from tests.ordinal.game.simulated_class import BUY, HABITS, MAKER, PLAYERS, SELL, SimulatedRound
+
+LARGEST_PAYOUT = Decimal(5_000)
+MARKET = ["eve fay 1 48"] * 5
 
 
-def find_givers(*trades: str) -> dict[str, Decimal]:
+def find_givers(*trades: str, result: int = 50) -> dict[str, Decimal]:
     """Return the givers of ada. A trade is written as `BUYER SELLER QUANTITY PRICE`, one in each second."""
-    gains, time = Gains(), datetime.now(UTC)
+    advantages, time, pnls = PriceAdvantages(), datetime.now(UTC), Counter()
     rows = [trade.split() for trade in trades]
     cleared = [
         ClearedTrade("trade", "", time + timedelta(seconds=second), "JAR", Decimal(price), Decimal(size), buyer, seller)
         for second, (buyer, seller, size, price) in enumerate(rows)
     ]
-    gains.add_contract(cleared, Decimal(50), Decimal(100))
-    return gains.find_givers("ada")
+    for trade in cleared:
+        gain = trade.quantity * (result - trade.price)
+        pnls.update({trade.buyer: gain, trade.seller: -gain})
+    advantages.add_contract(cleared, Decimal(result), Decimal(100))
+    return find_gifts([advantages], pnls, LARGEST_PAYOUT).get("ada", {})
 
 
-def test_gains_from_one_counterparty_are_flagged() -> None:
-    assert find_givers("ada bob 10 1", "ada cy 5 48") == {"bob": 490}
+@pytest.mark.parametrize(
+    ("trades", "givers"),
+    [
+        (["ada bob 10 1"], {"bob": 490}),
+        ([*MARKET, "ada bob 10 1", *MARKET], {"bob": 470}),
+        ([*MARKET, "ada bob 5 1", "eve fay 1 48", "dee ada 5 99", *MARKET], {"bob": 235, "dee": 255}),
+        ([*MARKET, "cy bob 10 1", "ada cy 10 1", *MARKET], {"cy": 470}),
+        ([*MARKET, *["ada bob 50 47", "bob ada 50 49"] * 5, *MARKET], {"bob": 500}),
+        (
+            [*(f"bob house-1 5 {price}" for price in (52, 56, 60, 64)), "house-1 ada 5 64", "house-1 ada 5 60"],
+            {"bob": 120},
+        ),
+    ],
+    ids=["no market", "below the market", "split", "middleman", "inside the spread", "through the house"],
+)
+def test_gift_is_flagged(trades: list[str], givers: dict[str, int]) -> None:
+    assert find_givers(*trades) == givers
 
 
-def test_gains_from_many_who_also_lose_to_others_are_not() -> None:
-    trades = [f"{buyer} {seller} 5 45" for buyer in ("ada", "eve", "fay") for seller in ("bob", "cy", "dee")]
+def test_gift_is_flagged_even_if_the_contract_pays_nothing() -> None:
+    assert find_givers(*MARKET, "ada bob 10 1", "cy ada 10 48", *MARKET, result=0) == {"bob": 470}
+
+
+@pytest.mark.parametrize(
+    "trades",
+    [
+        ["ada bob 1 46.5"],
+        ["eve fay 1 20", "ada bob 50 20", "eve fay 1 20"],
+        [*["eve fay 1 20"] * 5, "ada bob 50 20", *MARKET],
+        ["ada house-1 5 30", "ada house-1 5 34", "house-2 ada 5 40"],
+        [*MARKET, "ada bob 10 1", "bob ada 10 1", *MARKET],
+    ],
+    ids=["small", "at the market's price", "before the market has read the news", "from the house", "given back"],
+)
+def test_gain_is_not_flagged(trades: list[str]) -> None:
     assert find_givers(*trades) == {}
 
 
-def test_loser_is_not_flagged() -> None:
-    assert find_givers("ada bob 1 40", "ada cy 5 60") == {}
+def test_small_advantage_is_flagged_only_if_it_decides_a_top_rank() -> None:
+    gift = [*MARKET, "ada bob 5 18", *MARKET]
+    assert find_givers("cy house-1 5 20", *gift) == {"bob": 150}
+    assert find_givers("ada house-1 50 20", *gift) == {}
 
 
-def test_gift_that_is_split_between_friends_is_flagged() -> None:
-    assert find_givers("ada bob 5 1", "ada cy 5 1", "dee ada 5 99") == {"bob": 245, "cy": 245, "dee": 245}
+class Game(NamedTuple):
+    flagged: set[str]
+    first_three: list[str]
 
 
-def test_gift_that_is_hidden_among_other_trades_is_flagged() -> None:
-    noise = ["ada cy 20 20", "cy eve 20 20", "dee ada 20 20", "eve dee 20 20"]
-    assert find_givers("ada bob 10 1", *noise) == {"bob": 490}
+def play(case: str, habits: str, seed: int, cheat: Callable[[SimulatedRound], None] | None = None) -> Game:
+    """Play a game of three rounds. `cheat` acts in the middle of the last."""
+    rounds, pnls = [], Counter()
+    for number in (1, 2, 3):
+        played, advantages = SimulatedRound(case, HABITS[habits], seed, number), PriceAdvantages()
+        players = PLAYERS[3:] if cheat and number == 3 else PLAYERS
+        played.play(90, players)
+        if cheat and number == 3:
+            cheat(played)
+        played.play(180 - played.second, players)
+        advantages.add_contract(played.trades, played.result, played.contract.max_price)
+        rounds.append(advantages)
+        pnls.update(played.compute_pnls())
+    return Game(set(find_gifts(rounds, pnls, LARGEST_PAYOUT)), [player for player, _ in pnls.most_common(3)])
 
 
-def test_gift_through_a_middleman_flags_the_middleman() -> None:
-    assert find_givers("cy bob 10 1", "ada cy 10 1") == {"cy": 490}
+@pytest.mark.parametrize("seeds", [range(100, 101), pytest.param(range(101, 150), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("habits", HABITS)
+@pytest.mark.parametrize("case", ["estimate", "yes-or-no"])
+def test_honest_class_has_at_most_one_flag(case: str, habits: str, seeds: range) -> None:
+    assert [seed for seed in seeds if len(play(case, habits, seed).flagged) > 1] == []
 
 
-MARKET = ["eve fay 1 48"] * 5
+def give(played: SimulatedRound, giver: str, taker: str) -> None:
+    """Trade 25 contracts at 40 from the market's price."""
+    market = round(played.price)
+    played.trade(*((taker, giver, market - 40) if market > 50 else (giver, taker, market + 40)), 25)
+    played.price = market
 
 
-def test_gifts_that_are_split_between_two_winners_are_flagged() -> None:
-    gifts = ["ada bob 5 1", "ada cy 5 1", "dee bob 5 1", "dee cy 5 1"]
-    assert find_givers(*MARKET, *gifts, *MARKET) == {"bob": 245, "cy": 245}
+def give_through_a_middleman(played: SimulatedRound) -> None:
+    give(played, "p2", "p1")
+    played.play(5, PLAYERS[3:])
+    give(played, "p1", "p0")
 
 
-def test_gift_that_is_less_than_the_honest_gains_is_flagged() -> None:
-    assert find_givers("ada house-1 50 44", *MARKET, "bob ada 5 99", *MARKET) == {"bob": 245}
+def give_through_the_house(played: SimulatedRound) -> None:
+    """Push the maker's price away while the class looks elsewhere, and trade back against it."""
+    side = BUY if played.price < 50 else SELL
+    for player, direction in (("p1", side), ("p0", -side)):
+        for step in range(10):
+            price = round(played.price) + 4 * direction * (step > 0 or player == "p1")
+            played.trade(*((player, MAKER) if direction == BUY else (MAKER, player)), price, 5)
+            played.second += 1
 
 
-def test_first_trade_after_news_is_not_flagged() -> None:
-    before, after = ["eve fay 1 20"] * 5, ["eve fay 1 48"] * 5
-    assert find_givers("ada house-1 10 20", *before, "ada bob 5 20", *after) == {}
-
-
-def test_gains_from_the_house_are_no_gift() -> None:
-    assert find_givers("ada house-1 5 30", "ada house-1 5 34", "house-2 ada 5 40") == {}
-
-
-def test_gift_through_the_house_is_flagged() -> None:
-    pushes = [f"bob house-1 5 {price}" for price in (52, 56, 60, 64)]
-    assert find_givers(*pushes, "house-1 ada 5 64", "house-1 ada 5 60") == {"bob": 120}
+@pytest.mark.parametrize("seeds", [range(100, 101), pytest.param(range(101, 120), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("cheat", [give_through_a_middleman, give_through_the_house])
+@pytest.mark.parametrize("case", ["estimate", "yes-or-no"])
+def test_gift_with_a_detour_stands_out_in_a_class(
+    case: str, cheat: Callable[[SimulatedRound], None], seeds: range
+) -> None:
+    games = [play(case, "stubborn", seed, cheat) for seed in seeds]
+    missed = [game for game in games if "p0" not in game.flagged]
+    assert len(missed) <= len(games) // 10
+    assert [game for game in missed if "p0" in game.first_three] == []
