@@ -23,6 +23,7 @@ PARTS = {
     "instructions": "bench.instructions:measure",
     "recovery": "bench.recovery:measure",
     "fairness": "bench.fairness:measure",
+    "consumers": "bench.consumers:measure",
     "market_data": "bench.market_data:measure",
     "quiet_market": "bench.quiet_market:measure",
     "member_api": "bench.member_api:measure",

@@ -118,10 +118,14 @@ def record_to_raw_json(record: Record) -> dict[str, object]:
 
 def record_to_line(record: Record) -> str:
     """Format a record as one line: position, time, stream, stream position, kind and fields."""
-    kind, payload = describe_payload(record.payload)
-    values = " ".join(f"{name}={value_text(name, value)}" for name, value in payload.items())
-    location = f"{record.stream}[{record.stream_position}]"
-    return f"{record.position:>10}  {time_text(record.sequencing_time)}  {location:<28} {kind:<16} {values}".rstrip()
+    return json_to_line(record_to_json(record))
+
+
+def json_to_line(record: RecordJson) -> str:
+    """Format a result of `record_to_json` as one line."""
+    values = " ".join(f"{name}={value_text(name, value)}" for name, value in record["payload"].items())
+    time, location = time_text(record["sequencing_time"]), f"{record['stream']}[{record['stream_position']}]"
+    return f"{record['position']:>10}  {time}  {location:<28} {record['kind']:<16} {values}".rstrip()
 
 
 def payload_text(payload: bytes) -> str:

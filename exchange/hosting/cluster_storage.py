@@ -10,7 +10,7 @@ from pathlib import Path
 from ordinal.exchange.hosting.engine import SAVED_LOGS
 from ordinal.exchange.hosting.local_storage import NotApplicableError, create_file
 from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind
+from ordinal.exchange.records.partitions import COMMAND, has_consumers
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.records.trading import plans
@@ -121,9 +121,8 @@ def _record_loss(
     # Not a request in a data directory, as on one host: any node may be the first to start.
     append(COMMAND, plans.STREAM, SafeModeSet(True, loss.who, loss.why), plans.PlanCommitted(1))
     for name, fold in folds.items():
-        if is_symbol := PartitionKind.of(name) is PartitionKind.SYMBOL:
+        if has_consumers(name):
             added[name].append(Skip(name, epochs.LOSS_STREAM, next_id))
-        if is_symbol or name == CLEARING:
             lost = epochs.RecordsLost(loss.who, loss.why, fold.end, fold.sequencing_time, next_id)
             append(name, epochs.LOSS_STREAM, lost)
     return added

@@ -2,6 +2,10 @@
 
 For consumers that want one instrument, one member's fills, one account or one kind of record, and would otherwise read
 everything to find them.
+
+A consumer cannot tell a projection that has stopped selecting its records from a quiet market. The stream therefore
+has a notice wherever that happens: when an instrument moves to another partition, and when the filter changes. A
+filter changes only with the version, and a new version starts from a checkpoint, which has the earlier filter.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -11,10 +15,12 @@ from hashlib import sha256
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.codec import DECODE_ERRORS, Payload, encode
+from ordinal.exchange.records.codec import Payload, encode, try_decode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.projection import (
     STREAMS,
+    FilterChanged,
+    InstrumentMoved,
     NotProjected,
     Projected,
     ProjectionEntry,
@@ -23,7 +29,7 @@ from ordinal.exchange.records.platform.projection import (
 )
 from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.registry import SCHEMAS, decode_record
-from ordinal.exchange.records.trading import clock, market_data, user_feed
+from ordinal.exchange.records.trading import clock, market_data, reference_data, user_feed
 from ordinal.exchange.records.trading.order_entry import (
     ChangeRequest,
     InvalidOrder,
@@ -33,6 +39,8 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     StatusRequest,
 )
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
     ContractSettled,
@@ -51,10 +59,20 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.times import UtcNs
 
-VERSION = 4
+VERSION = 5
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
 
 _STATE = "state"
+
+
+class _State(msgspec.Struct, array_like=True):
+    """A snapshot before release 1.2 has only the first field."""
+
+    projected: int
+    """The count of matched records, which is used to compare replicas."""
+    announces_moves: bool = False
+    entry: ProjectionEntry | None = None
+    """The config that the stream's latest records follow."""
 
 
 class Projection:
@@ -63,10 +81,10 @@ class Projection:
     def __init__(self, name: str, entry: ProjectionEntry) -> None:
         self.kind = kind_of_projection(name)
         self.version = f"{VERSION}+{sha256(encode(tuple(entry))).hexdigest()[:12]}"
-        self._partition = entry.partition
+        self._entry = entry
         self._destination = entry.into, projection_stream(entry.partition, name)
         self._matches = partial(_FILTERS[entry.key], entry.value)
-        self._projected = 0
+        self._state = _State(0, entry=entry)
 
     def reads(self, stream: str) -> bool:
         """Return True except for clock ticks, market data and the output of projections."""
@@ -82,15 +100,28 @@ class Projection:
         payload: bytes,
     ) -> Outputs:
         """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
-        try:
-            record = decode_record(payload)
-        except DECODE_ERRORS:
-            return ()
-        if not self._matches(record):
-            return ()
-        self._projected += 1
-        projected = Projected(self._partition, stream, stream_position, sequencing_time, payload)
-        return ((self._destination, encode(projected)),)
+        outputs = self._announce_filter()
+        record = try_decode(decode_record, payload)
+        if record is not None and self._matches(record):
+            self._state.projected += 1
+            outputs.append(Projected(self._entry.partition, stream, stream_position, sequencing_time, payload))
+        if record is not None and stream == reference_data.STREAM:
+            outputs += self._on_reference_data(record)
+        return [(self._destination, encode(output)) for output in outputs]
+
+    def _announce_filter(self) -> list[Payload]:
+        if self._state.entry == self._entry:
+            return []
+        self._state.entry = self._entry
+        return [FilterChanged(self._entry.key, self._entry.value)]
+
+    def _on_reference_data(self, record: Payload) -> list[Payload]:
+        if isinstance(record, LimitSet) and record.name == RULES:
+            self._state.announces_moves = record.value >= Rules.RELEASE_1_2
+        if not (isinstance(record, InstrumentDelisted) and record.moved_to and self._state.announces_moves):
+            return []
+        is_affected = self._entry.key != "instrument" or self._entry.value == record.symbol
+        return [InstrumentMoved(self._entry.partition, record.symbol, record.moved_to)] if is_affected else []
 
     def reject_quarantined(
         self,
@@ -102,15 +133,17 @@ class Projection:
         payload: bytes,
     ) -> Outputs:
         """Publish a NotProjected marker; see ordinal.exchange.decoding.decoder.Decoder."""
-        return ((self._destination, encode(NotProjected(self._partition, stream, stream_position))),)
+        outputs = [*self._announce_filter(), NotProjected(self._entry.partition, stream, stream_position)]
+        return [(self._destination, encode(output)) for output in outputs]
 
     def snapshot(self) -> Iterator[Part]:
-        """Yield the count of matched records, which is used to compare replicas."""
-        yield Part(_STATE, False, lambda: encode((self._projected,)))
+        """Yield the state."""
+        yield Part(_STATE, False, lambda: encode(msgspec.structs.astuple(self._state)))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore the state from a snapshot."""
-        (self._projected,) = msgspec.msgpack.decode(parts[_STATE], type=tuple[int])
+        self._state = msgspec.msgpack.decode(parts[_STATE], type=_State)
+        self._state.entry = self._state.entry or self._entry
 
 
 def _matches_instrument(symbol: str, record: Payload) -> bool:

@@ -59,6 +59,14 @@ class PartitionKind(Enum):
         return tuple(filter(self._pattern.fullmatch, partitions))
 
 
+def has_consumers(partition: str) -> bool:
+    """Return whether consumers may read a partition, and so remember its positions.
+
+    The built-in ones hold tokens, passwords, FIX messages and snapshots.
+    """
+    return PartitionKind.of(partition) not in (None, PartitionKind.BUILT_IN)
+
+
 def select_by_ticks(partitions: Iterable[str], ticks: Ticks) -> tuple[str, ...]:
     """Return the partitions that clock ticks reach in the given way, in the given order."""
     return tuple(name for name in partitions if (kind := PartitionKind.of(name)) is not None and kind.ticks is ticks)

@@ -17,7 +17,7 @@ from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPa
 from ordinal.exchange.records.platform.decoder_commands import Decision
 from ordinal.exchange.records.platform.epochs import DamageAccepted, EpochRecord
 from ordinal.exchange.records.platform.passwords import PasswordSet
-from ordinal.exchange.records.platform.projection import NotProjected, Projected
+from ordinal.exchange.records.platform.projection import ProjectionRecord
 from ordinal.exchange.records.platform.session_journal import JournalRecord
 from ordinal.exchange.records.trading.clock import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import MarketDataRecord
@@ -37,7 +37,7 @@ _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartb
 _OperatorRecord = PlanRecord | RequestRecord | OperatorCommand | MovedRecord | ScriptStep | NewsPublished
 _ClearingRecord = Submission | SubmissionWithOptions | AnyOperation | Transaction | Effect
 
-AnyRecord = _PlatformRecord | Projected | NotProjected | _TradingRecord | _OperatorRecord | _ClearingRecord
+AnyRecord = _PlatformRecord | ProjectionRecord | _TradingRecord | _OperatorRecord | _ClearingRecord
 
 SCHEMAS: Mapping[Kind, type[Payload]] = {Kind(schema.__struct_config__.tag): schema for schema in get_args(AnyRecord)}
 """The schema of each kind except TICK, whose payload is empty."""

@@ -116,7 +116,7 @@ def _describe_route(route: Route, references: Mapping[object, Json]) -> Json:
         operation["description"] = description
     operation["parameters"] = [
         {
-            "name": field.name,
+            "name": field.encode_name,
             "in": "path" if f"{{{field.name}}}" in route.path else "query",
             "required": field.required,
             "schema": msgspec.json.schema(field.type) | ({} if field.required else {"default": field.default}),

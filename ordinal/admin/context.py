@@ -11,6 +11,7 @@ from ordinal.admin.emergency import PartitionNames
 from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.news import NewsPublisher
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
+from ordinal.admin.stream_source import StreamSource
 from ordinal.admin.writer import VenueWriter
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
@@ -65,6 +66,7 @@ class Context:
     share_reader: Callable[[str], AbstractAsyncContextManager[OperatorPeer]]
     """Lends a connection to one partition, only for reading. Other requests may use it at the same time."""
     news: NewsPublisher
+    streams: StreamSource
     authorize: Callable[[], Token | None] = lambda: None
     """Returns the request's token, if it has one. Raises ApiError if that has been revoked or has lost its role.
 

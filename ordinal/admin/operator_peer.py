@@ -26,6 +26,7 @@ from ordinal.exchange.streams.api import (
     ClaimRejectedError,
     ClaimRejectReason,
     ForeignRecordsError,
+    PartitionState,
     Publication,
     ReadRun,
     StreamBatch,
@@ -278,13 +279,16 @@ class OperatorPeer:
 
     async def stream_ends(self, partition: str) -> Mapping[str, int]:
         """Return the end of each stream of a partition. Raise UnreachableError if the sequencer does not respond."""
-        async with self._limit_time(partition):
-            return (await retry_until_connected(partial(self._clients[partition].state, partition))).stream_ends
+        return (await self.fetch_state(partition, None)).stream_ends
 
     async def partition_end(self, partition: str) -> End:
         """Return a partition's sequenced end. Raise UnreachableError if the sequencer does not respond."""
+        return (await self.fetch_state(partition, ())).end
+
+    async def fetch_state(self, partition: str, streams: tuple[str, ...] | None) -> PartitionState:
+        """Return the ends of a partition and of these streams, or of all. Raises as `partition_end` does."""
         async with self._limit_time(partition):
-            return (await retry_until_connected(partial(self._clients[partition].state, partition, ()))).end
+            return await retry_until_connected(partial(self._clients[partition].state, partition, streams))
 
     def end(self, partition: str, stream: str) -> int:
         """Return the end of an open stream, including the records that this peer has published."""

@@ -23,6 +23,8 @@ from ordinal.admin.result_routes import RESULT_ROUTES
 from ordinal.admin.result_rules import plan_due_results
 from ordinal.admin.rules import adopt_latest_rules
 from ordinal.admin.safe_mode import enter_if_requested
+from ordinal.admin.stream_routes import STREAM_ROUTES
+from ordinal.admin.stream_source import StreamSource
 from ordinal.admin.writer import VenueWriter
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import AdminCall
@@ -38,12 +40,21 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import Check
 from ordinal.history.venue_log import name_venue
 from ordinal.monitor.monitor import Monitor
 
 log = logger()
 
-ADMIN_ROUTES = (*LIST_ROUTES, *ENTITY_ROUTES, *RESULT_ROUTES, *COMMAND_ROUTES, *JOINING_ROUTES, *NEWS_ROUTES)
+ADMIN_ROUTES = (
+    *LIST_ROUTES,
+    *ENTITY_ROUTES,
+    *RESULT_ROUTES,
+    *COMMAND_ROUTES,
+    *JOINING_ROUTES,
+    *NEWS_ROUTES,
+    *STREAM_ROUTES,
+)
 
 _ROUTES = {(route.method, route.path): route for route in ADMIN_ROUTES}
 _PATIENCE_S = 0.5
@@ -63,16 +74,31 @@ class OperatorService:
     """Serves one process's requests. Any number of processes may have one.
 
     A process that carries orders must give `config_path`, its own config, so that child processes read the log for it.
+    `list_checks` returns the health checks of a monitor.
     """
 
-    def __init__(self, deployment: Deployment, config_path: Path | None = None) -> None:
+    def __init__(
+        self,
+        deployment: Deployment,
+        config_path: Path | None = None,
+        list_checks: Callable[[], Sequence[Check]] = tuple,
+    ) -> None:
         self.data_dir = deployment.data_dir
         # A command may hold a lock while it reads the log, so it must not wait for the slots of lists.
         self._lists, self._checks = create_queries(deployment, config_path), create_queries(deployment, config_path)
         self._writer = VenueWriter(deployment.venue, self.data_dir, self._checks)
         news = NewsPublisher(deployment, self._writer)
         self._context = Context(
-            "", deployment, self._writer, self._checks, FairQueue(), FairQueue(), FairQueue(), self._share_reader, news
+            "",
+            deployment,
+            self._writer,
+            self._checks,
+            FairQueue(),
+            FairQueue(),
+            FairQueue(),
+            self._share_reader,
+            news,
+            StreamSource(deployment, config_path, list_checks),
         )
         self._keeps_reader = config_path is not None
         self._readers: dict[str, OperatorPeer] = {}
@@ -163,6 +189,7 @@ class OperatorService:
     async def close(self) -> None:
         """Stop publishing news, and close the connections that a service with a `config_path` keeps."""
         await self._context.news.close()
+        await self._context.streams.close()
         while self._readers:
             await self._readers.popitem()[1].close()
 

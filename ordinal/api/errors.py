@@ -33,6 +33,8 @@ HTTP_STATUSES = {
     "confirmation_required": 409,
     "overdraft_not_allowed": 409,
     "history_removed": 410,
+    "position_lost": 410,
+    "projection_ended": 410,
     "already_exists": 412,
     "too_large": 413,
     "rejected": 422,

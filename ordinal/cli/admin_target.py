@@ -75,6 +75,10 @@ _ERRORS: dict[str, type[CommandError]] = {
     "rejected": CheckFailedError,
     "outcome_unknown": CheckFailedError,
     "internal_error": CheckFailedError,
+    "history_removed": CheckFailedError,
+    "history_damaged": CheckFailedError,
+    "position_lost": CheckFailedError,
+    "projection_ended": CheckFailedError,
 }
 """Any other code is a UsageError."""
 _INPUT_ERRORS = ("invalid_request", "conflict", "confirmation_required")
@@ -101,7 +105,7 @@ class AdminTarget:
         """
         set_up_logging("admin", "critical")
         try:
-            return uvloop.run(request(AdminClient(partial(self._send, is_direct))))
+            return uvloop.run(self._run(request, is_direct))
         except ApiError as error:
             prefix = f"{source}: " if source and error.code in _INPUT_ERRORS else ""
             raise _ERRORS.get(error.code, UsageError)(prefix + it for it in error.message.split("\n")) from error
@@ -124,15 +128,20 @@ class AdminTarget:
 
         print(*map(printable, uvloop.run(leave())), sep="\n")
 
-    async def _send(self, is_direct: bool, call: AdminCall) -> bytes:
-        if self.url is not None:
-            if not self.url.lower().startswith(("http://", "https://")):
-                raise UsageError(f"--url {self.url}: not an HTTP URL; allowed: such as http://127.0.0.1:9080")
-            token = os.environ.get(TOKEN_VARIABLE, "").strip()
-            if not (token.isascii() and token.isprintable() and token):
-                raise UsageError(f"--url: needs a token; set {TOKEN_VARIABLE}")
-            async with connect_admin(self.url, token, _load_tls()) as admin:
-                return await admin.send(call)
+    async def _run(
+        self, request: Callable[[AdminClient], Coroutine[Any, Any, _Response]], is_direct: bool
+    ) -> _Response:
+        if self.url is None:
+            return await request(AdminClient(partial(self._send_locally, is_direct)))
+        if not self.url.lower().startswith(("http://", "https://")):
+            raise UsageError(f"--url {self.url}: not an HTTP URL; allowed: such as http://127.0.0.1:9080")
+        token = os.environ.get(TOKEN_VARIABLE, "").strip()
+        if not (token.isascii() and token.isprintable() and token):
+            raise UsageError(f"--url: needs a token; set {TOKEN_VARIABLE}")
+        async with connect_admin(self.url, token, _load_tls()) as admin:
+            return await request(admin)
+
+    async def _send_locally(self, is_direct: bool, call: AdminCall) -> bytes:
         deployment = find_deployment(self.config, self.data, self.port_base)
         venue, data_dir = deployment.venue, deployment.data_dir
         if not is_direct:

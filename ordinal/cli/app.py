@@ -7,6 +7,7 @@ import json
 import os
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from importlib.metadata import version
 from typing import Annotated
 
@@ -19,6 +20,7 @@ from ordinal.admin.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
 from ordinal.cli import completion
 from ordinal.cli.admin_commands import admin_app
+from ordinal.cli.admin_target import AdminTarget, Url
 from ordinal.cli.apply_commands import apply, config_app
 from ordinal.cli.audit_command import audit
 from ordinal.cli.backup_commands import backup, restore
@@ -45,6 +47,7 @@ from ordinal.cli.parameters import (
     progress_bars,
     read_password,
 )
+from ordinal.cli.remote_tail import RemoteTail
 from ordinal.cli.reporting_commands import export, messages, surveillance
 from ordinal.cli.sandbox_commands import sandbox_app
 from ordinal.cli.venue_command import attribute_safe_mode, describe_data, run
@@ -178,7 +181,9 @@ def tail(
     stream: Annotated[
         str | None, typer.Option(help="Show this stream only, such as tape.", autocompletion=completion.streams)
     ] = None,
-    level: Annotated[str, typer.Option(help="sequenced, or committed:K (synced by K committers).")] = "committed:1",
+    level: Annotated[
+        str | None, typer.Option(help="sequenced, or committed:K (synced by K committers). Default: committed:1.")
+    ] = None,
     follow: Annotated[bool, typer.Option(help="Keep printing new records.")] = False,
     raw: Annotated[
         bool, typer.Option("--raw", help="Print JSON with each payload's stored bytes, which may hold password hashes.")
@@ -186,15 +191,18 @@ def tail(
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
+    url: Url = None,
 ) -> None:
     """Show the records of a partition, decoded: all from position 0, or the latest with --last.
 
-    Works on a running venue and on a stopped one.
+    Works on a running venue and on a stopped one. With --url, it shows the settled records of a running one.
 
     Example: ordinal tail config/demo.toml sym-1 --stream tape --last 20 --follow
     """
-    venue = load_venue(config, port_base)
-    wanted = TailQuery(partition, first, end, stream, level, follow, last)
+    wanted = TailQuery(partition, first, end, stream, level or "committed:1", follow, last)
+    if url is not None and (raw or level):
+        problem = "not allowed with --url, which shows only settled records, without secrets"
+        raise UsageError(f"{'--raw' if raw else '--level'}: {problem}; run the command on a host of the venue")
 
     def show(record: Record) -> None:
         to_json = record_to_raw_json if raw else record_to_json
@@ -204,7 +212,12 @@ def tail(
         make_output_private()
     set_up_logging("tail", "error")
     try:
-        uvloop.run(tail_partition(venue, data or default_data_dir(config), wanted, show, print_notice))
+        if url is None:
+            venue = load_venue(config, port_base)
+            uvloop.run(tail_partition(venue, data or default_data_dir(config), wanted, show, print_notice))
+        else:
+            show_line = partial(print, flush=follow)
+            AdminTarget(config, url=url).run(lambda it: RemoteTail(it, wanted, as_json, print_notice).run(show_line))
     except KeyboardInterrupt:
         if not follow:  # Ctrl-C is the normal way to end --follow
             raise

@@ -4,20 +4,22 @@
         await admin.change_instrument("EPSI", {"largest_order": 5000})
         await admin.halt("EPSI", why="news pending")
 
-Every method raises ApiError if its request fails. None is retried.
+Every method raises ApiError if its request fails. Only `follow` retries.
 """
 
 import asyncio
 import io
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
+import time
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Any, Literal, TypeVar
 
 import msgspec
 
-from ordinal.api.errors import ApiError, Error
+from ordinal.api.errors import TEMPORARY_CODES, ApiError, Error
 from ordinal.client.admin_messages import (
     DEFAULT_MAX_JOINED,
     KEY_HEADER,
@@ -52,6 +54,7 @@ from ordinal.client.admin_messages import (
     PublishNews,
     Quarantine,
     Ranking,
+    RecordPage,
     Result,
     Sessions,
     SessionSettings,
@@ -59,12 +62,13 @@ from ordinal.client.admin_messages import (
     SetPassword,
     SetPhase,
     Settle,
+    Streams,
     TokenResult,
     Tokens,
     Valuation,
     VenueEntities,
 )
-from ordinal.client.http import NotSentError, convert_client_errors, format_target
+from ordinal.client.http import MisconfiguredError, NotSentError, convert_client_errors, format_target
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.records.tables import Table
 from ordinal.exchange.records.trading.entities import (
@@ -76,8 +80,14 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import UtcNs
 
 _ORDERS_PER_PAGE = 10_000
+_WAIT_S, _PAGE_TIMEOUT_S = 10, 30
+"""How long the venue may wait for a record, and the time after which it counts as hung."""
+_FIRST_RETRY_S, _LAST_RETRY_S = 0.05, 1.0
+_PATIENCE_S = 120
+"""Outlasts a restart of the venue, and a leader election."""
 _Response = TypeVar("_Response")
 
 
@@ -409,6 +419,67 @@ class AdminClient:
         call = AdminCall("GET", RANKING_PATH, {"search": search, "offset": str(offset), "limit": str(limit)})
         return msgspec.json.decode(await self.send(call), type=Ranking)
 
+    # --- streams
+
+    async def list_streams(self) -> Streams:
+        """Return the partitions, streams and projections that `follow` can read."""
+        return await self._get(Streams, "/streams")
+
+    async def follow(
+        self,
+        partition: str,
+        stream: str | None = None,
+        start: int = 0,
+        last_time: UtcNs | None = None,
+        patience_s: float = _PATIENCE_S,
+    ) -> AsyncGenerator[dict[str, Any], None]:
+        """Yield each settled record from position `start` on once, as `ordinal tail --json` prints it, without end.
+
+        To continue after a record, pass its `position` plus one as `start`, and its `sequencing_time` as `last_time`.
+        An error that can pass, as during a restart or a failover, is raised only once it has lasted for `patience_s`.
+        Any other is raised at once, such as `history_removed`, `position_lost` and `unauthorized`.
+        """
+        async with aclosing(self.follow_pages(partition, stream, start, last_time, patience_s)) as pages:
+            async for page in pages:
+                for record in page.records:
+                    yield record
+
+    async def follow_pages(
+        self,
+        partition: str,
+        stream: str | None = None,
+        start: int = 0,
+        last_time: UtcNs | None = None,
+        patience_s: float = _PATIENCE_S,
+        end: int | None = None,
+        as_text: bool = False,
+    ) -> AsyncGenerator[RecordPage, None]:
+        """Do what `follow` does, but yield whole pages, also empty ones, and stop at position `end`."""
+        fixed = {"partition": partition, "stream": stream, "to": end, "wait_s": _WAIT_S, "as_text": as_text or None}
+        while True:
+            values = fixed | {"from": start, "last_time": last_time}
+            page = await self._fetch_page({key: str(it) for key, it in values.items() if it is not None}, patience_s)
+            start, last_time = page.next, page.last_time
+            yield page
+            if end is not None and start >= end:
+                return
+
+    async def _fetch_page(self, parameters: dict[str, str], patience_s: float) -> RecordPage:
+        give_up_at, pause_s = time.monotonic() + patience_s, _FIRST_RETRY_S
+        while True:
+            try:
+                async with asyncio.timeout(_PAGE_TIMEOUT_S):
+                    return await self._get(RecordPage, "/streams/{partition}/records", **parameters)
+            except TimeoutError:
+                failure = ApiError("unreachable", f"the venue has not responded for {_PAGE_TIMEOUT_S} s")
+            except ApiError as error:
+                failure = error
+            can_pass = failure.code in TEMPORARY_CODES and not isinstance(failure.__cause__, MisconfiguredError)
+            if not can_pass or time.monotonic() >= give_up_at:
+                raise failure
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, _LAST_RETRY_S)
+
     async def _get(self, schema: type[_Response], path: str, **parameters: str) -> _Response:
         return msgspec.json.decode(await self.send(AdminCall("GET", PREFIX + path, parameters)), type=schema)
 
@@ -433,14 +504,28 @@ class AdminClient:
 
 @asynccontextmanager
 async def connect_admin(
-    address: str | Path, token: str = "", tls: ssl.SSLContext | None = None, timeout_s: float = 300
+    address: str | Path | Sequence[str], token: str = "", tls: ssl.SSLContext | None = None, timeout_s: float = 300
 ) -> AsyncIterator[AdminClient]:
     """Yield a client for a URL such as `https://host:9080`, or for the path of the service's Unix socket.
 
+    With the URLs of several nodes, the client turns to the next one after a request that a node could not serve.
     `tls` replaces the system's certificate authorities.
     """
+    addresses: deque[str | Path] = deque([address] if isinstance(address, str | Path) else address)
+    if not addresses:
+        raise ValueError("address: the list is empty; give at least one URL")
 
     async def send(call: AdminCall) -> bytes:
+        current = addresses[0]
+        try:
+            return await send_to(current, call)
+        except (ApiError, asyncio.CancelledError) as error:  # a caller's timeout cancels the request
+            if addresses[0] == current and (not isinstance(error, ApiError) or error.code in TEMPORARY_CODES):
+                addresses.rotate(-1)
+            raise
+
+    async def send_to(address: str | Path, call: AdminCall) -> bytes:
+        url = socket_url if isinstance(address, Path) else address.rstrip("/")
         target, data = url + format_target(call.path, call.parameters), io.BytesIO(call.body) if call.body else None
         headers = {KEY_HEADER: call.idempotency_key} if call.idempotency_key else {}
         try:
@@ -460,5 +545,5 @@ async def connect_admin(
             raise ApiError(code, f"{address}: no valid response: {reason_of(error)}") from error
         raise ApiError(failure.code, failure.message)
 
-    async with open_http(address, token, tls) as (http, url):
+    async with open_http(addresses[0], token, tls) as (http, socket_url):
         yield AdminClient(send)

@@ -19,12 +19,15 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
+from ordinal.times import UtcNs
 
 PREFIX = "/api/v1/admin"
 RANKING_PATH = "/api/v1/operator/ranking"
 VALUATION_PATH = "/api/v1/operator/valuation"
 KEY_HEADER = "Idempotency-Key"
 CREATE_HEADER = "If-None-Match"
+MAX_PAGE_RECORDS = 10_000
+MAX_WAIT_S = 60
 
 Keys = dict[str, Any]
 """The keys of a config table. The service validates them, and reports all that are wrong."""
@@ -353,6 +356,56 @@ class ClearedTrades(Struct, frozen=True):
     settled: dict[str, Decimal]
     next: int
     is_last: bool
+
+
+class LostRange(Struct, frozen=True):
+    """Positions that a partition has skipped after a loss. It is intact below `first`, and continues at `end`."""
+
+    first: int
+    end: int
+
+
+class PartitionEntry(Struct, frozen=True):
+    """A partition that can be read. A consumer that wants only new records starts at `end`."""
+
+    name: str
+    end: int
+    streams: list[str]
+    lost: list[LostRange]
+
+
+class ProjectionDescription(Struct, frozen=True):
+    """A projection of the partition `source`, which is read as `stream` of `partition`.
+
+    `problem` says why it has ended or is not being written, and is otherwise empty.
+    """
+
+    name: str
+    partition: str
+    stream: str
+    source: str
+    filter: dict[str, str]
+    problem: str
+
+
+class Streams(Struct, frozen=True):
+    """What a consumer can read."""
+
+    partitions: list[PartitionEntry]
+    projections: list[ProjectionDescription]
+
+
+class RecordPage(Struct, frozen=True, omit_defaults=True):
+    """Settled records in position order. For the following ones, pass `next` as `from`, and `last_time` unless null.
+
+    `end` is the partition's settled end. While `next` is below it, more records may exist, even if the page is empty.
+    """
+
+    records: list[dict[str, Any]]
+    next: int
+    end: int
+    last_time: UtcNs | None
+    lines: list[str] = []
 
 
 class PastCommand(Struct, frozen=True):

@@ -29,6 +29,10 @@ class NotSentError(Exception):
     """No connection could be made, so the server has not seen the request."""
 
 
+class MisconfiguredError(NotSentError):
+    """The URL or a certificate is wrong, so a retry would fail too."""
+
+
 @contextmanager
 def convert_client_errors() -> Iterator[None]:
     """Raise NotSentError if a request was not sent, and ConnectionError for any other error of aiohttp."""
@@ -37,13 +41,15 @@ def convert_client_errors() -> Iterator[None]:
     try:
         yield
     except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError) as error:
-        raise NotSentError("not a valid URL; give one such as http://127.0.0.1:9080") from error
+        raise MisconfiguredError("not a valid URL; give one such as http://127.0.0.1:9080") from error
+    except aiohttp.ClientConnectorCertificateError as error:
+        raise MisconfiguredError(reason_of(error)) from error
     except aiohttp.ClientConnectorError as error:
         raise NotSentError(reason_of(error)) from error
     except aiohttp.ClientError as error:
         if isinstance(cause := error.__cause__, ssl.SSLError) and cause.reason in _CERTIFICATE_ALERTS:
             problem = "this port needs a valid client certificate from a CA that it trusts"
-            raise NotSentError(f"{problem} ({cause.reason})") from error
+            raise MisconfiguredError(f"{problem} ({cause.reason})") from error
         raise ConnectionError(reason_of(error)) from error
 
 

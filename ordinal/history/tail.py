@@ -33,7 +33,7 @@ from ordinal.history.venue_log import (
     read_log,
 )
 
-_LOOKBACK_FACTOR = 8
+LOOKBACK_FACTOR = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +107,7 @@ async def _fetch_last(
         await _Follower(venue, data_dir, replace(query, first=first), level, end, found.append).run()
         if len(found) == last or first == query.first:
             return found
-        lookback *= _LOOKBACK_FACTOR
+        lookback *= LOOKBACK_FACTOR
 
 
 def _read_last(log: History, query: TailQuery, last: int, end: End, notify: Notify) -> Sequence[Record]:
@@ -123,11 +123,11 @@ def _read_last(log: History, query: TailQuery, last: int, end: End, notify: Noti
         except HistoryRemovedError:
             found = deque(_read_remaining(log, query, last, end), maxlen=last)
             if len(found) < last:
-                notify(f"only {len(found)} records are left after retention; pass a backup to --data for older ones")
+                notify(describe_shortfall(len(found)))
             return found
         if len(found) == last or window.first == query.first:
             return found
-        lookback *= _LOOKBACK_FACTOR
+        lookback *= LOOKBACK_FACTOR
 
 
 def _read_remaining(log: History, query: TailQuery, last: int, end: End) -> Iterator[Record]:
@@ -160,7 +160,17 @@ def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show,
         show(record)
     for first, resumed in log.partitions[query.partition].lost_ranges:
         if first < end and resumed > query.first:
-            notify(f"{query.partition}: the records from position {first} were lost in a restore or an accepted loss")
+            notify(describe_loss(query.partition, first))
+
+
+def describe_shortfall(count: int) -> str:
+    """Return the notice that fewer records remain than `--last` asks for."""
+    return f"only {count} records are left after retention; pass a backup to --data for older ones"
+
+
+def describe_loss(partition: str, first: int) -> str:
+    """Return the notice of a lost range."""
+    return f"{partition}: the records from position {first} were lost in a restore or an accepted loss"
 
 
 def _read_selected(log: History, query: TailQuery, end: End) -> Iterator[Record]:

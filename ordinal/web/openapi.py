@@ -33,6 +33,8 @@ _ERROR_CODES = (
     "unknown_symbol",
     "unknown_order",
     "history_removed",
+    "position_lost",
+    "projection_ended",
     "history_damaged",
     "overloaded",
     "internal_error",

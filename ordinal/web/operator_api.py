@@ -10,6 +10,7 @@ from aiohttp import web
 from ordinal.admin.command_routes import URGENT_HANDLERS
 from ordinal.admin.news_routes import publish_news
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
+from ordinal.admin.stream_routes import read_records
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
 from ordinal.exchange.records.trading.entities import Token
@@ -107,13 +108,14 @@ def _is_create_only(route: Route, request: web.Request) -> bool:
 
 
 def _create_admin_guard(service: OperatorService, timeout_ms: int, identify: Identify, who_prefix: str) -> TokenGuard:
-    running: Counter[tuple[str, bool, bool]] = Counter()
+    running: Counter[tuple[str, bool, bool, bool]] = Counter()
     limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
 
     async def call(route: Route, context: Any, parameters: Iterable[tuple[str, str]], body: bytes) -> bytes:
         who, request = context
         is_news = route.handler is publish_news
-        share = who, route.handler in URGENT_HANDLERS, is_news
+        # Each kind of request is counted apart, so that a token's waiting readers cannot keep it from halting.
+        share = who, route.handler in URGENT_HANDLERS, is_news, route.handler is read_records
         if running[share] >= (_NEWS_PER_AUTHOR if is_news else _REQUESTS_PER_AUTHOR):
             raise ApiError("overloaded", f"{who} has {running[share]} unfinished requests; retry later")
         running[share] += 1

@@ -112,7 +112,7 @@ async def _serve_http(
     if deployment is None:
         log.error("cannot read the deployment", path=str(deployment_path(Path(config.data_dir))))
         return 1
-    operator = OperatorService(deployment, config.path)
+    operator = OperatorService(deployment, config.path, lambda: monitor.health.checks)
     members, valuer = create(monitor, source, deployment.venue, service)
     entry, api = config.monitor, PublicApi(source, http, monitor.disconnects, lambda: monitor.tokens)
     main, public, local = build_applications(monitor, api, operator, members, valuer, extension)

@@ -5,10 +5,12 @@ import os
 import re
 import secrets
 import signal
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 import pytest
 
+from ordinal.client import AdminClient, ApiError, connect_admin
 from tests.kit.configs import DISTANT_DAY_END, write_cluster
 from tests.kit.fix_client import FixClient, values
 from tests.kit.nats_cluster import TLS, write_certificates
@@ -58,6 +60,27 @@ async def back_up_while_trading(venue: RunningVenue, backup: Path) -> FixClient:
     return acme
 
 
+async def read_errors(venue: RunningVenue, starts: dict[str, int]) -> dict[str, str]:
+    """Return the error, if any, of a consumer that continues at these positions."""
+    errors = {}
+    async with connect_consumer(venue) as admin:
+        for partition, start in starts.items():
+            try:
+                await anext(admin.follow(partition, start=start))
+            except ApiError as error:
+                errors[partition] = error.code
+    return errors
+
+
+async def read_ends(venue: RunningVenue) -> dict[str, int]:
+    async with connect_consumer(venue) as admin:
+        return {partition.name: partition.end for partition in (await admin.list_streams()).partitions}
+
+
+def connect_consumer(venue: RunningVenue) -> AbstractAsyncContextManager[AdminClient]:
+    return connect_admin([f"http://{venue.host}:{venue.http_port + node}" for node in range(3)], "demo")
+
+
 async def trade_after_restore(venue: RunningVenue, before: FixClient) -> None:
     acme = await FixClient.connect(venue.order_entry_port, before.comp_id, before.number)
     await acme.log_on()
@@ -81,6 +104,7 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
     config, data, backup = write_cluster(tmp_path, DISTANT_DAY_END, append=TLS), tmp_path / "data", tmp_path / "backup"
     with running_venue(data, config) as venue:
         acme = asyncio.run(back_up_while_trading(venue, backup))
+        ends = asyncio.run(read_ends(venue))
         code, refusal = run(venue, "restore", str(backup))
         assert (code, "jetstream.generation: 0 is not above that of the backup" in refusal) == (2, True), refusal
         edit_config(config, append="generation = 7\n")
@@ -94,6 +118,8 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
         restore(venue, backup)
         asyncio.run(trade_after_restore(venue, acme))
         venue.wait_until_healthy()
+        assert asyncio.run(read_errors(venue, ends)) == dict.fromkeys(ends, "position_lost")
+        assert asyncio.run(read_errors(venue, dict.fromkeys(ends, 1))) == {}
         code, refusal = run(venue, "restore", str(backup))
         assert (code, "jetstream.generation: 7 already has logs" in refusal) == (2, True), refusal
         code, output = run(venue, "audit", "--verify", str(tmp_path / "digests"))

@@ -40,6 +40,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
     "matcher-rewording": ("rewording", partial(Matcher, "sym-1")),
     "matcher-listings": ("listings", partial(Matcher, "sym-1")),
+    "projection-moves": ("moves", _projection(ProjectionEntry("sym-1", "sym-1", "records", "trade"))[1]),
     "matcher-script": ("script", partial(Matcher, "sym-1")),
     "matcher-messages": ("messages", partial(Matcher, "sym-1")),
     "partitioner-news": ("news", partial(UserPartitioner, "sym-1")),

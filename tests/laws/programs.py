@@ -54,6 +54,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, SafeModeSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set, session_set
 from tests.laws.clearing_programs import clearing_program
@@ -145,12 +146,14 @@ def program(seed: int, length: int) -> list[Record]:
     return sequence.records
 
 
-def listing_program(seed: int, length: int) -> list[Record]:
+def listing_program(seed: int, length: int, rules: Rules | None = None) -> list[Record]:
     """Generate a seeded partition in which ALFA is changed, delisted and listed again, and a gateway sometimes lags."""
     choice = random.Random(seed)
     sequence = SequencedPartition()
     all_units = ((1, 2, 1, 0), (5, 2, 1, 0), (2, 3, 25, 2))
     units = all_units[0]
+    if rules is not None:
+        sequence.put("refdata", encode(LimitSet(RULES, rules)))
     sequence.put("refdata", encode(instrument_set("ALFA", units, 50)))
     sequence.put("refdata", encode(participant_set("ACME")))
     sequence.put("refdata", encode(LimitSet("remembered_orders", 10)))
@@ -394,6 +397,11 @@ CASES = (
         "projection.alfa",
         lambda: Projection("alfa", ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")),
         program,
+    ),
+    Case(
+        "projection.alfa",
+        lambda: Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA")),
+        partial(listing_program, rules=Rules.RELEASE_1_2),
     ),
     Case(
         "projection.acme",

@@ -46,7 +46,7 @@ class LossAccepted(Payload, frozen=True, tag=Kind.LOSS_ACCEPTED.value):
 
 
 class RecordsLost(Payload, frozen=True, tag=Kind.RECORDS_LOST.value):
-    """Notifies the readers of a symbol or clearing partition of a LossAccepted (decision 85).
+    """Notifies the readers of a symbol, user or clearing partition of a LossAccepted (decision 85).
 
     The partition is intact below position `first`, up to the sequencing time `intact_until` (0 if
     nothing survived). Every identifier that the lost records can have used is below `next_id`.

@@ -46,6 +46,25 @@ class NotProjected(Payload, frozen=True, tag=Kind.NOT_PROJECTED.value):
     stream_position: int
 
 
+class InstrumentMoved(Payload, frozen=True, tag=Kind.INSTRUMENT_MOVED.value):
+    """`symbol` has left `partition` for `moved_to`. The projection lacks its records for as long as it stays away."""
+
+    partition: str
+    symbol: str
+    moved_to: str
+
+
+class FilterChanged(Payload, frozen=True, tag=Kind.FILTER_CHANGED.value):
+    """The projection was configured anew. The following records match the filter `key` = `value`."""
+
+    key: str
+    value: str
+
+
+ProjectionRecord = Projected | NotProjected | InstrumentMoved | FilterChanged
+"""A record of a projection's stream. Each but Projected tells the reader that records may be missing."""
+
+
 def projection_stream(partition: str, name: str) -> str:
     """Return the stream name of a projection of `partition`. It cannot clash with a user stream."""
     return f"{STREAMS}{partition}/{name}"

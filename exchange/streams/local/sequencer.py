@@ -159,7 +159,7 @@ class Sequencer:
         """Record the new epochs first, so that no reader sees an epoch's records without its EpochBegan."""
         self._record_epochs(loss)
         for name, appender in self.appenders.items():
-            if name in ticking and loss is not None:
+            if (name in ticking or name in self._user_partitions) and loss is not None:
                 self._record_loss(appender, loss)
             if name in ticking and appender.end:
                 # Decoders that count clock ticks must know about the outage, during which none were appended.

@@ -6,12 +6,13 @@ import pytest
 from msgspec.structs import asdict
 
 from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.projection import Projected, ProjectionEntry
+from ordinal.exchange.records.platform.projection import FilterChanged, InstrumentMoved, Projected, ProjectionEntry
 from ordinal.exchange.records.positions import Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.order_entry import CancelOrder, PossDupRequest
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.times import LogTimeNs
@@ -96,3 +97,43 @@ def test_projection_skips_projection_streams() -> None:
     projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
     streams = ("tape", "orders/ACME/ACME-1", "clock", "projection/sym-1/alfa", "projection/sym-1/beta")
     assert [stream for stream in streams if projection.reads(stream)] == ["tape", "orders/ACME/ACME-1"]
+
+
+def project(projection: Projection, stream: str, *records: Payload) -> list[Payload]:
+    outputs = (projection.apply(1, stream, 0, 6, 7, encode(record)) for record in records)
+    return [decode_record(payload) for output in outputs for _, payload in output]
+
+
+def restore(parts: dict[str, bytes], key: str, value: str) -> Projection:
+    projection = Projection("mine", ProjectionEntry("sym-1", "sym-1", key, value))
+    projection.restore(parts)
+    return projection
+
+
+def save(projection: Projection) -> dict[str, bytes]:
+    return {part.name: part.encode() for part in projection.snapshot()}
+
+
+SNAPSHOT_OF_1_1 = {"state": encode((3,))}
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "moved"),
+    [("instrument", "ALFA", ["ALFA"]), ("fills_of", "ACME", ["ALFA", "BETA"]), ("records", "trade", ["ALFA", "BETA"])],
+)
+def test_reader_is_told_of_each_move_that_affects_it_once_the_new_rules_apply(
+    key: str, value: str, moved: list[str]
+) -> None:
+    projection = restore(SNAPSHOT_OF_1_1, key, value)
+    moves = [InstrumentDelisted(symbol, moved_to="sym-2") for symbol in ("ALFA", "BETA")]
+    assert project(projection, "refdata", LimitSet("rules", 2), *moves, LimitSet("rules", 3)) == []
+    told = project(restore(save(projection), key, value), "refdata", *moves, InstrumentDelisted("ALFA"))
+    assert told == [InstrumentMoved("sym-1", symbol, "sym-2") for symbol in moved]
+
+
+def test_reader_is_told_once_of_a_changed_filter_before_its_first_record() -> None:
+    changed = restore(save(restore(SNAPSHOT_OF_1_1, "instrument", "BETA")), "instrument", "ALFA")
+    changed = restore(save(changed), "instrument", "ALFA")  # it was stopped before any input
+    projected = Projected("sym-1", "tape", 0, 7, encode(TRADE))
+    assert project(changed, "tape", TRADE) == [FilterChanged("instrument", "ALFA"), projected]
+    assert project(restore(save(changed), "instrument", "ALFA"), "tape", TRADE) == [projected]

@@ -28,7 +28,7 @@ LARGE_HASH = PASSWORD_HASH.replace("m=8,", "m=4194304,")
 SLOW_HASH = PASSWORD_HASH.replace(",t=1,", ",t=9999,")
 VIEWER = {
     "GET config", "GET instruments", "GET participants", "GET sessions", "GET orders", "GET commands",
-    "GET trades",
+    "GET trades", "GET streams", "GET streams/X/records",
     "GET instruments/X", "GET participants/X", "GET sessions/X",
 }  # fmt: skip
 MARKET_OPERATOR = {

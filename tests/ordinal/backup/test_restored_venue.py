@@ -1,6 +1,7 @@
 """A venue is backed up, trades on, loses its data and is restored, with real processes."""
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -10,7 +11,7 @@ from tests.kit.configs import DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.operations import admin, edit_config
 from tests.kit.program import ordinal
-from tests.kit.running_venue import RunningVenue, read_totals, read_transactions, running_venue
+from tests.kit.running_venue import RunningVenue, call, read_totals, read_transactions, running_venue
 from tests.kit.waiting import until_equal
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
@@ -49,7 +50,10 @@ async def continue_session(venue: RunningVenue, before: FixClient) -> tuple[FixC
     return client, news
 
 
-async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path: Path) -> None:
+async def test_restored_venue_issues_no_id_again_and_its_members_notice(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ORDINAL_TOKEN", "demo")
     committer = '[process.committer-2]\nruns = ["committer"]\ndirectory = "other-disk"\n'
     limits = "[limits]\nstall_timeout_ms = 120_000\nsegment_blocks = 200\n"
     config = write_demo(
@@ -71,6 +75,7 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         crux = await venue.logged_on("CRUX-2")  # the backup has no journal for it
         await until_equal(lambda: read_alfa_total(venue), -21)
         lost_transaction = read_last_id(venue)
+        ends = {name: read_last_position(venue, name) + 1 for name in ("sym-1", "user-1", "clearing")}
         with Deployment(tmp_path, CONFIG.read_text(), None, venue.drop_copy_port) as member:
             member.start()
             member.wait_for(lambda: member.health().get("status") == "ok" and len(member.fills()) == 2)
@@ -101,8 +106,27 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         assert FIRST_RESTORED_ID < read_last_id(venue) < 2**53
         venue.wait_until_healthy()
         await check_tools(venue, values(lost, 37)[0], values(new, 37)[0], lost_transaction)
+        check_consumers(venue, ends)
         check_ingestion(tmp_path, venue, values(lost, 17)[1])
     check_digests(tmp_path, venue)
+
+
+def read_last_position(venue: RunningVenue, partition: str) -> int:
+    return venue.report("tail", partition, "--last", "1")["position"]
+
+
+def check_consumers(venue: RunningVenue, lost_ends: dict[str, int]) -> None:
+    """A position that was lost is an error, although its partition has grown. Earlier ones lead to the new records."""
+    url = f"http://{venue.host}:{venue.http_port}"
+    for partition, end in lost_ends.items():
+        status, reply = call(f"{url}/api/v1/admin/streams/{partition}/records?from={end}", "demo")
+        assert (status, reply["code"]) == (410, "position_lost")
+        intact_end = re.findall(r"continue from (\d+)", reply["message"])[0]
+        _, page = call(f"{url}/api/v1/admin/streams/{partition}/records?from={intact_end}&stream=operator", "demo")
+        assert page["records"][0]["kind"] == "records_lost"
+    for options in (("--stream", "sym-1/ACME"), ("--stream", "sym-1/ACME", "--last", "9")):
+        local, remote = (venue.run("tail", "user-1", *options, *it) for it in ((), ("--url", url)))
+        assert (remote.returncode, remote.stdout, remote.stderr) == (0, local.stdout, local.stderr)
 
 
 def check_digests(directory: Path, venue: RunningVenue) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import msgpack
 
-from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.partitions import has_consumers
 from ordinal.exchange.records.positions import Count, End, Epoch, Position
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
@@ -106,8 +106,8 @@ class Log:
         """Durably start the next epoch, numbered `min_epoch` or higher, in every partition.
 
         Each epoch records its settle level, from which repair later determines what a replica may lack. An epoch number
-        is never reused, because it is durable before the epoch's first record (architecture, epochs). Symbol partitions
-        that end below `min_position` skip to it.
+        is never reused, because it is durable before the epoch's first record (architecture, epochs). Partitions
+        with consumers skip to `min_position` if they end below it.
         """
         table = self.reader.table
         epoch = Epoch(
@@ -122,7 +122,7 @@ class Log:
         table = self.reader.table
         known = table.named(name)
         number, end = (len(table.partitions) + 1, End(0)) if known is None else (known.number, known.end)
-        if PartitionKind.of(name) is PartitionKind.SYMBOL:
+        if has_consumers(name):
             # A partition that is new in this log may have existed in a lost one.
             skipped_to = (position for each in table.partitions.values() for _, position in each.lost_ranges)
             end = End(max([end, min_position, *skipped_to] if known is None else [end, min_position]))

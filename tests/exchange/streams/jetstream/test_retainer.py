@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from functools import partial
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
 from ordinal.exchange.streams.jetstream.messages import Append, Claim
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber
 from ordinal.exchange.telemetry.status import LogDamage
+from ordinal.history.pages import PageReader
 from ordinal.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import (
     CHECKPOINTS,
@@ -24,6 +26,7 @@ from tests.exchange.streams.jetstream.logs import (
 )
 from tests.kit.local_streams import Recorder
 from tests.kit.nats_cluster import ADMIN
+from tests.ordinal.history.consumer import Consumer
 
 pytestmark = pytest.mark.long
 
@@ -36,6 +39,19 @@ async def test_records_stay_until_they_are_old_and_the_floor_precedes_the_purge(
     assert (await venue.floors(), await venue.count_messages("sym-1")) == ({"sym-1": 50}, 11)
     await venue.retain()  # by another indexer
     assert (await venue.floors(), await venue.count_messages("sym-1")) == ({"sym-1": 50}, 3)
+
+
+async def test_consumer_fails_only_for_a_stream_that_has_lost_records(venue: Venue) -> None:
+    await venue.write_blocks("sym-1", "refdata", 1, 2)
+    await venue.write_blocks("sym-1", "tape", 2)
+    reader = PageReader(partial(JetStreamHistory, venue.admin.address, ADMIN, ["sym-1"]))
+    assert Consumer(reader, 1, 22).read(1)["count"] == 21
+    await venue.retain()
+    await venue.write_blocks("sym-1", "later", 1, 2)
+    consumer = Consumer(reader, 1, 24)
+    assert [consumer.fail(1), consumer.fail(21, "tape")] == ["history_removed"] * 2
+    assert [consumer.read_all(1, "refdata"), consumer.read_all(0, "later")] == [[[1]], [[22, 23]]]
+    assert consumer.read_all(22) == [[22, 23]]
 
 
 async def test_last_three_checkpoints_of_every_replica_keep_their_records(venue: Venue) -> None:

@@ -64,7 +64,7 @@ async def test_log_that_is_restored_twice_continues_at_different_positions(tmp_p
 
 async def test_partition_added_later_does_not_reuse_positions_either(data: Path) -> None:
     async with sequencer(data, partitions=("sym-1", "sym-2", "user-1")) as running:
-        assert (running.appenders["sym-2"].end, running.appenders["user-1"].end) == (NEXT, 0)
+        assert (running.appenders["sym-2"].end, running.appenders["user-1"].end) == (NEXT, NEXT)
 
 
 async def test_positions_stay_unused_after_a_loss_that_was_accepted_with_a_wrong_clock(tmp_path: Path) -> None:

@@ -1,0 +1,108 @@
+"""Gets records and settled ends for the consumers of the operator API, at little cost to the process's orders.
+
+One child process reads and formats all pages, so the event loop only passes bytes on (decision 176). The readers that
+wait for new records share one poll of their partition. The child and the connection to the engine exist only while
+somebody reads.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.api.errors import ApiError
+from ordinal.api.tasks import spawn, start_awaited
+from ordinal.config.deployment import Deployment
+from ordinal.exchange.streams.api import PartitionState
+from ordinal.exchange.telemetry.status import Check
+from ordinal.gateway.http.child_query import ChildWorker
+from ordinal.history import pages
+from ordinal.history.pages import Outline, OutlineQuery, Page, PageQuery
+
+_POLL_S = 0.05
+_IDLE_S = 60
+"""Longer than any request waits for the engine."""
+
+
+class _Poll(NamedTuple):
+    streams: set[str]
+    state: asyncio.Future[PartitionState]
+
+
+class StreamSource:
+    """Serves one process, whose config is in `config_path`. `list_checks` returns its latest health checks."""
+
+    def __init__(
+        self, deployment: Deployment, config_path: Path | None, list_checks: Callable[[], Sequence[Check]]
+    ) -> None:
+        self.list_checks = list_checks
+        self._deployment = deployment
+        self._worker = None if config_path is None else ChildWorker(pages.__name__, config_path)
+        self._peer: OperatorPeer | None = None
+        self._polls: dict[str, _Poll] = {}
+        self._was_used = False
+        self._releasing: asyncio.Task[None] | None = None
+
+    async def read_page(self, holder: str, query: PageQuery) -> Page:
+        """Return a page, once it is the holder's turn. Raises ApiError."""
+        return msgspec.json.decode(await self._ask(holder, query), type=Page)
+
+    async def read_outline(self, holder: str, query: OutlineQuery) -> Outline:
+        """Return the outline of a partition, once it is the holder's turn. Raises ApiError."""
+        return msgspec.json.decode(await self._ask(holder, query), type=Outline)
+
+    async def _ask(self, holder: str, query: PageQuery | OutlineQuery) -> bytes:
+        if self._worker is None:
+            raise ApiError("not_ready", "only a monitor serves streams; see ordinal status")
+        return await self._worker.run(holder, query)
+
+    async def fetch_state(self, partition: str, streams: Iterable[str] = ()) -> PartitionState:
+        """Return the current ends of a partition and of those `streams` that exist. Raises CommandError."""
+        self._was_used = True
+        self._releasing = self._releasing or spawn(self._release_when_idle())
+        if self._peer is not None and self._peer.client(partition).failed.done():
+            await self._disconnect()
+        if self._peer is None:
+            self._peer = OperatorPeer(self._deployment.venue, self._deployment.data_dir)
+            self._peer.start(self._deployment.venue.partitions)
+        with self._peer.convert_errors(partition):
+            return await self._peer.fetch_state(partition, tuple(streams))
+
+    async def await_poll(self, partition: str, streams: Iterable[str]) -> PartitionState:
+        """Do what `fetch_state` does, but in the partition's next poll."""
+        if partition not in self._polls:
+            self._polls[partition] = _Poll(set(), start_awaited(self._poll(partition)))
+        self._polls[partition].streams.update(streams)
+        return await asyncio.shield(self._polls[partition].state)
+
+    async def _poll(self, partition: str) -> PartitionState:
+        await asyncio.sleep(_POLL_S)
+        return await self.fetch_state(partition, self._polls.pop(partition).streams)
+
+    async def _release_when_idle(self) -> None:
+        while True:
+            self._was_used = False
+            await asyncio.sleep(_IDLE_S)
+            if not self._was_used:
+                await self._release()
+
+    async def _release(self) -> None:
+        await self._disconnect()
+        if self._worker is not None:
+            await self._worker.stop()
+
+    async def _disconnect(self) -> None:
+        peer, self._peer = self._peer, None
+        if peer is not None:
+            await peer.close()
+
+    async def close(self) -> None:
+        """End the child process, and disconnect."""
+        while self._polls:
+            self._polls.popitem()[1].state.cancel()
+        if self._releasing is not None:
+            self._releasing.cancel()
+        await self._release()

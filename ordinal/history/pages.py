@@ -1,0 +1,247 @@
+"""Reads the pages of records that consumers get over HTTP. This module is also the child process that does so.
+
+A consumer knows only a position, so every way in which that position can have lost its meaning must be an error
+(architecture, rule 13):
+
+- Retention has removed records from there on. The engine's `History` notices that.
+- A restore or an accepted loss has discarded records that the consumer has read. The log then skipped a lost range, so
+  the position stays inside that range however far the log grows (decision 85).
+- The log was replaced without the venue's knowledge, for example by a snapshot of its disk. The position may then hold
+  another record. Only the time of the preceding record reveals that, so a consumer can send it along.
+
+The log's files may end with records that are not settled, and that a new epoch will replace. The parent therefore asks
+the engine for the epoch and the settled end, and nothing is read beyond that end or from a view of another epoch.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from itertools import takewhile
+
+import msgspec
+from msgspec import Raw, Struct
+
+from ordinal.api.errors import ApiError
+from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.record_text import HIDDEN, RecordJson, json_to_line, record_to_json
+from ordinal.exchange.records.positions import End, Epoch, Position, Record, skip_lost
+from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, StoredPartition
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.http.child_query import answer_queries
+from ordinal.times import UtcNs
+
+PAGE_BYTES = 256 * 1024
+"""A page ends with the record that reaches this size in JSON."""
+SCAN_POSITIONS = 50_000
+"""Positions that one page examines. A sparse stream's page may therefore be empty, and still advance."""
+
+_UNCHECKED_FIELDS = {
+    "unreadable": ("bytes",),
+    "held_request": ("message",),
+    "scripted_message": ("message",),
+    "send_message": ("message",),
+}
+"""The fields that may hold anything: a record of a later release, and the raw FIX messages of a sandbox."""
+_NEWS_FIELDS = ("headline", "text")
+
+
+class SettledEnd(Struct, frozen=True):
+    """What the engine has just reported of a partition."""
+
+    partition: str
+    epoch: Epoch
+    end: End
+
+
+class PageQuery(Struct, frozen=True, tag=True):
+    """Selects up to `limit` records from `first` to `end`. `last_time` is that of the record before `first`."""
+
+    settled: SettledEnd
+    stream: str | None
+    first: int
+    end: int
+    limit: int
+    last_time: UtcNs | None = None
+    as_text: bool = False
+    shows_private_news: bool = False
+
+
+class Page(Struct, frozen=True):
+    """`records` is a JSON array, and `last_time` the sequencing time of the record before `next`, if there is one."""
+
+    records: Raw
+    count: int
+    next: int
+    last_time: UtcNs | None
+
+
+class OutlineQuery(Struct, frozen=True, tag=True):
+    """Asks for the Outline of a partition."""
+
+    settled: SettledEnd
+
+
+class Outline(Struct, frozen=True):
+    """The streams of a partition, and its lost ranges."""
+
+    streams: list[str]
+    lost_ranges: list[tuple[int, int]]
+
+
+class PageReader:
+    """Answers queries from one view of the log, which it extends or opens again as needed. Its methods block."""
+
+    def __init__(self, open_history: Callable[[], History]) -> None:
+        self._open_history = open_history
+        self._history: History | None = None
+
+    def answer(self, query: PageQuery | OutlineQuery) -> bytes:
+        """Return the JSON of a Page or an Outline. Raises ApiError."""
+        try:
+            return self._answer_from_any_view(query)
+        except HistoryRemovedError as error:
+            remedy = "read them from a backup with `ordinal tail`, and continue at a later position"
+            raise ApiError("history_removed", f"from: {reason_of(error)}; {remedy}") from error
+        except (LogError, OSError) as error:
+            is_temporary = not isinstance(error, LogError) or error.retryable
+            raise ApiError("not_ready" if is_temporary else "history_damaged", reason_of(error)) from error
+
+    def _answer_from_any_view(self, query: PageQuery | OutlineQuery) -> bytes:
+        if self._history is not None:
+            try:
+                return self._answer_once(query)
+            except HistoryRemovedError:
+                raise
+            except (LogError, OSError):  # retention may have moved the view's files
+                self._history = None
+        return self._answer_once(query)
+
+    def _answer_once(self, query: PageQuery | OutlineQuery) -> bytes:
+        settled = query.settled
+        if isinstance(query, OutlineQuery):
+            stored = self._load(settled, settled.end).partitions[settled.partition]
+            return msgspec.json.encode(Outline(sorted(stored.stream_ends), [*stored.lost_ranges]))
+        return msgspec.json.encode(_read_page(self._load(settled, query.first + SCAN_POSITIONS), query))
+
+    def _load(self, settled: SettledEnd, needed_end: int) -> History:
+        """Return a view of the current epoch with the settled records below `needed_end`. Raises LogError."""
+
+        def is_sufficient(history: History) -> bool:
+            stored = history.partitions.get(settled.partition)
+            return stored is not None and stored.epoch == settled.epoch and stored.end >= min(needed_end, settled.end)
+
+        if self._history is None:
+            self._history = self._open_history()
+        elif not is_sufficient(self._history):
+            epochs = _list_epochs(self._history)
+            self._history.refresh()
+            if _list_epochs(self._history) != epochs:  # the view may have kept records that their epoch has lost
+                self._history = self._open_history()
+        if not is_sufficient(self._history):
+            raise LogError(f"{settled.partition}: the log has changed while it was read; retry", retryable=True)
+        return self._history
+
+
+def _list_epochs(history: History) -> dict[str, Epoch]:
+    return {name: stored.epoch for name, stored in history.partitions.items()}
+
+
+def _read_page(log: History, query: PageQuery) -> Page:
+    partition = query.settled.partition
+    stored = log.partitions[partition]
+    _check_position(log, query)
+    first = _pass_lost(stored, query.first)
+    end = End(max(query.first, min(first + SCAN_POSITIONS, query.end, query.settled.end, stored.end)))
+    items: list[bytes] = []
+    size, last = 0, None
+    try:
+        for last in _read_records(log, partition, query.stream, first, end):
+            items.append(msgspec.json.encode(_present(last, query)))
+            size += len(items[-1])
+            if len(items) == query.limit or size >= PAGE_BYTES:
+                end = End(last.position + 1)
+                break
+    except LogError:
+        if last is None:
+            raise
+        end = End(last.position + 1)  # the next page begins with the error
+    if _is_lost(stored, end):
+        end = End(_pass_lost(stored, end))
+    if last is not None and last.position + 1 == end:
+        last_time: UtcNs | None = last.sequencing_time
+    else:
+        last_time = _find_last_time(log, partition, end)
+    return Page(Raw(b"[%b]" % b",".join(items)), len(items), end, last_time)
+
+
+def _check_position(log: History, query: PageQuery) -> None:
+    """Raise ApiError if the consumer has read records that the log no longer has."""
+    partition, first = query.settled.partition, query.first
+    for intact_end, resumed in log.partitions[partition].lost_ranges:
+        if intact_end < first < resumed:
+            problem = f"{partition} has lost its records from position {intact_end} on in a restore or an accepted loss"
+            remedy = f"discard your results of those records, and continue from {intact_end}"
+            raise ApiError("position_lost", f"from: {first} is lost, because {problem}; {remedy}")
+    if query.last_time is not None and _find_last_time(log, partition, first) not in (None, query.last_time):
+        problem = f"{partition} has another record before position {first}, so this is not the log that you have read"
+        raise ApiError("position_lost", f"last_time: {problem}; discard your results, and read it again")
+
+
+def _is_lost(stored: StoredPartition, position: int) -> bool:
+    return any(intact_end < position < resumed for intact_end, resumed in stored.lost_ranges)
+
+
+def _pass_lost(stored: StoredPartition, position: int) -> Position:
+    """Return the first position from `position` on that is in none of the lost ranges, which may be adjacent."""
+    while (following := skip_lost(stored.lost_ranges, position)) > position:
+        position = following
+    return Position(position)
+
+
+def _find_last_time(log: History, partition: str, end: int) -> UtcNs | None:
+    """Return the sequencing time of the record before `end`, or None if there is none or retention has removed it."""
+    with suppress(HistoryRemovedError):
+        for record in log.records(partition, Position(max(0, end - 1)), End(end)):
+            return record.sequencing_time
+    return None
+
+
+def _read_records(log: History, partition: str, stream: str | None, first: Position, end: End) -> Iterator[Record]:
+    position = first
+    try:
+        for run in log.runs(partition, first, end, lambda name: stream in (None, name)):
+            yield from run.records()
+            position = Position(run.position + len(run.payloads))
+    except HistoryRemovedError:
+        if stream is None:
+            raise
+        # The stream may have lost nothing, because retention keeps it, or because it began later.
+        records = takewhile(lambda record: record.position < end, log.stream_records(partition, stream))
+        yield from (record for record in records if record.position >= position)
+
+
+def _present(record: Record, query: PageQuery) -> RecordJson | str:
+    shown = record_to_json(record)
+    shown["payload"] = _withhold(shown["kind"], shown["payload"], query.shows_private_news)
+    return json_to_line(shown) if query.as_text else shown
+
+
+def _withhold(kind: str, fields: Mapping[str, object], shows_private_news: bool) -> Mapping[str, object]:
+    """Hide what a user of the venue's host may see, but a token may not. `record_to_json` has hidden the secrets."""
+    if kind == "projected":
+        inner = fields["record"]
+        assert isinstance(inner, dict)
+        return {**fields, "record": _withhold(inner["kind"], inner, shows_private_news)}
+    is_private_news = (kind == "news_published" and fields["participants"] is not None) or (
+        kind == "news_delivered" and fields["is_private"]
+    )
+    hidden = _NEWS_FIELDS if is_private_news and not shows_private_news else _UNCHECKED_FIELDS.get(kind)
+    return fields if hidden is None else {**fields, **dict.fromkeys(hidden, HIDDEN)}
+
+
+def _create_reader(config: ProcessConfig) -> Callable[[PageQuery | OutlineQuery], bytes]:
+    return PageReader(select_engine(config).open_history).answer
+
+
+if __name__ == "__main__":
+    answer_queries("stream-reader", PageQuery | OutlineQuery, _create_reader)
