@@ -59,16 +59,18 @@ def create_application(
 
     `timeout_ms` is the time that a client has to read an error. `defences` is None only for a Unix socket.
     """
-    prefix = "" if defences is None else defences.proxies.prefix
+    proxies = NO_PROXIES if defences is None else defences.proxies
+    prefix = proxies.prefix
+    not_found = f"no such path; GET {prefix}{openapi_path} lists the paths"
+    if proxies.public_url:
+        not_found += f". The public URL is {proxies.public_url}, so a proxy must use the same path"
 
     @web.middleware
     async def send_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
             return await handler(request)
         except web.HTTPNotFound:
-            response = error_response(
-                ApiError("not_found", f"no such path; GET {prefix}{openapi_path} lists the paths")
-            )
+            response = error_response(ApiError("not_found", not_found))
         except web.HTTPMethodNotAllowed as error:
             response = error_response(ApiError("method_not_allowed", f"allowed methods: {error.headers['Allow']}"))
             response.headers["Allow"] = error.headers["Allow"]

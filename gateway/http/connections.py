@@ -75,11 +75,12 @@ class HttpConnection(MeteredSocket):
     def on_crowded(self, waiting: bytes) -> bool:
         """Let a request with a valid token, an invited one, or one for health pass a flood from its own address."""
         address, origin = self.address, self.origin
-        if self.is_from_proxy and address == self.peer_address and _REQUEST_LINE.match(waiting):
+        is_between_requests = address == self.peer_address
+        if self.is_from_proxy and is_between_requests and _REQUEST_LINE.match(waiting):
             address = self.table.proxies.peek_client(address, waiting)
-            self.share.move_to(origin := self.table.find_origin(address))
-            method, _, rest = waiting.partition(b" ")
-            waiting = b"%b %b" % (method, self.table.proxies.remove_prefix(rest.decode("latin-1")).encode("latin-1"))
+            origin = self.table.find_origin(address)
+            self.share.move_to(origin)
+            waiting = self.table.proxies.remove_prefix_from_request(waiting)
         if waiting.startswith((b"GET /health/", b"HEAD /health/")):
             self.share.move_to(origin.lane.find_peer(address, ("health", site_of(address))))
         elif _REQUEST_LINE.match(waiting) and (bearer := _BEARER.search(waiting)):

@@ -27,7 +27,7 @@ from ordinal.gateway.http.connections import (
 )
 from ordinal.gateway.http.disconnects import Disconnects
 from ordinal.gateway.http.limits import ListenerLimits
-from ordinal.gateway.http.proxies import FORWARDED_FOR, NO_PROXIES, Proxies
+from ordinal.gateway.http.proxies import FORWARDED_FOR, NO_PROXIES, Mistake, Proxies
 from ordinal.gateway.http.tokens import Tokens, read_secret
 from ordinal.gateway.transport.turns import get_turns
 from ordinal.times import MonotonicNs
@@ -45,6 +45,8 @@ _BATCH_NS = 2_000_000
 
 PROXIES = web.AppKey("proxies", Proxies)
 """Those in front of an application's port. Its handlers see the client's address, and paths without the prefix."""
+IS_FORWARDED = web.RequestKey("is_forwarded", bool)
+"""Whether a request shows a sign of a proxy. It is absent if the port expects none."""
 
 log = logger()
 
@@ -92,7 +94,7 @@ class HttpListener:
         port = None if listening.family == socket.AF_UNIX else listening.getsockname()[1]
         is_invited = application.get(IS_INVITED, lambda *_: False)
         self._proxies = application.get(PROXIES, NO_PROXIES)
-        self._has_warned_of_proxy = False
+        self._logged_mistakes: set[Mistake] = set()
         self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens, is_invited, self._proxies)
         listening.setblocking(False)
         self._accepting = spawn(self._accept_forever())
@@ -143,17 +145,16 @@ class HttpListener:
     def _create_request(self, create: Callable[..., web.BaseRequest], *arguments: Any) -> web.BaseRequest:
         """Return a request as its client has made it. A middleware could not do this: it runs after the routing."""
         request = create(*arguments)
-        connection, url = get_connection(request), request.rel_url
+        peer, url = get_connection(request).peer_address, request.rel_url
+        for mistake in self._proxies.find_mistakes(peer, url.raw_path, request.headers):
+            if mistake not in self._logged_mistakes:
+                self._logged_mistakes.add(mistake)
+                log.warning(mistake.event, peer=peer, remedy=mistake.remedy)
+        request[IS_FORWARDED] = self._proxies.is_forwarded(url.raw_path, request.headers)
         if (path := self._proxies.remove_prefix(url.raw_path)) != url.raw_path:
             request = request.clone(rel_url=url.with_path(path, encoded=True, keep_query=True))
-        if FORWARDED_FOR in request.headers:  # last, because a further clone would have the proxy's address again
-            if connection.is_from_proxy:
-                client = self._proxies.find_client(connection.peer_address, request.headers.getall(FORWARDED_FOR))
-                request = request.clone(remote=client)
-            elif not self._has_warned_of_proxy:
-                self._has_warned_of_proxy = True
-                remedy = "if this peer is your proxy, name it with --trusted-proxy or in venue.trusted_proxies"
-                log.warning("X-Forwarded-For ignored", peer=connection.peer_address, remedy=remedy)
+        if (client := self._proxies.find_client(peer, request.headers.getall(FORWARDED_FOR, ()))) != peer:
+            request = request.clone(remote=client)  # last, because a further clone would have the proxy's address again
         return request
 
     def _admit(self, accepted: socket.socket, peer: tuple[str, int] | str) -> None:

@@ -6,10 +6,14 @@ wrote it is a trusted proxy. `Forwarded` and `X-Real-IP` are never read, because
 the client's own on.
 
 Some proxies remove the path prefix of the public URL, and others keep it. The port serves both forms.
+
+A wrong setup seldom fails at once: the pages load, but all clients share one address, or no price arrives. A request
+shows such a mistake, so `find_mistakes` names it for the log.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
+from enum import Enum
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from urllib.parse import urlsplit
 
@@ -21,12 +25,35 @@ _MOST_PROXIES = 16
 """Bounds the work for one header. No real chain is as long."""
 
 
+class Mistake(Enum):
+    """An error in the setup of a proxy, with its log event and its remedy."""
+
+    UNTRUSTED = (
+        "X-Forwarded-For ignored",
+        "if this peer is your proxy, name it with --trusted-proxy or in venue.trusted_proxies",
+    )
+    NO_CLIENT = (
+        "X-Forwarded-For missing",
+        "all clients count as one, or can choose their address; have the proxy set the header"
+        " (nginx: proxy_set_header X-Forwarded-For $remote_addr)",
+    )
+    NO_UPGRADE = (
+        "WebSocket not passed on",
+        "no browser gets prices; have the proxy use HTTP/1.1, and pass on the headers Upgrade and Connection",
+    )
+
+    def __init__(self, event: str, remedy: str) -> None:
+        self.event, self.remedy = event, remedy
+
+
 class Proxies:
     """The reverse proxies in front of a port. The config has validated and normalized both arguments."""
 
     def __init__(self, trusted: Iterable[str] = (), public_url: str = "") -> None:
         self._networks = [ip_network(each) for each in trusted]
-        self.prefix = urlsplit(public_url).path
+        self._url = urlsplit(public_url)
+        self.public_url = public_url
+        self.prefix = self._url.path
         """Such as `/class`, or empty."""
         self.are_expected = bool(self._networks or public_url)
 
@@ -56,6 +83,31 @@ class Proxies:
     def remove_prefix(self, path: str) -> str:
         """Return a request's path as the routes have it."""
         return path.removeprefix(self.prefix) if path.startswith(f"{self.prefix}/") else path
+
+    def remove_prefix_from_request(self, waiting: bytes) -> bytes:
+        """Do the same for a request that is not parsed yet."""
+        method, _, rest = waiting.decode("latin-1").partition(" ")
+        return f"{method} {self.remove_prefix(rest)}".encode("latin-1")
+
+    def is_forwarded(self, path: str, headers: Mapping[str, str]) -> bool:
+        """Return whether a request shows a sign of a proxy. `path` is as it has arrived.
+
+        Its peer is no such sign, because a proxy on this machine has the same address as a local program.
+        """
+        if FORWARDED_FOR in headers or self.remove_prefix(path) != path:
+            return True
+        origin = f"{self._url.scheme}://{self._url.netloc}"
+        return bool(self.public_url) and (headers.get("Host") == self._url.netloc or headers.get("Origin") == origin)
+
+    def find_mistakes(self, peer: str, path: str, headers: Mapping[str, str]) -> Iterator[Mistake]:
+        """Yield what a request shows to be wrong with the proxy, or with the settings for it."""
+        if FORWARDED_FOR in headers:
+            if not self.is_trusted(peer):
+                yield Mistake.UNTRUSTED
+        elif self.is_forwarded(path, headers) and self.is_trusted(peer):
+            yield Mistake.NO_CLIENT
+        if "Sec-WebSocket-Key" in headers and "Upgrade" not in headers:
+            yield Mistake.NO_UPGRADE
 
 
 NO_PROXIES = Proxies()

@@ -16,6 +16,7 @@ from aiohttp.typedefs import Handler
 from ordinal.api.errors import ApiError
 from ordinal.exchange.streams.tls import TlsEntry, list_certificate_names
 from ordinal.gateway.http.connections import error_response
+from ordinal.gateway.http.disconnects import LimitedLog
 
 ANY_HOST = "*"
 """Among the hosts of a port whose clients' names for it are unknown. A config cannot have this value."""
@@ -56,6 +57,7 @@ def list_hosts(configured: Iterable[str], tls: TlsEntry | None = None) -> frozen
 def protect_site(application: web.Application, site: Site) -> None:
     """Check the Host and the Origin of every request, answer preflight requests, and add the security headers."""
     application[SITE] = site
+    refusals = LimitedLog("Host or Origin refused")  # a browser whose scripts are refused shows only an empty page
 
     @web.middleware
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -67,6 +69,7 @@ def protect_site(application: web.Application, site: Site) -> None:
                 _check_origin(application[SITE], request.headers.get("Origin", ""))
                 return web.Response(status=204, headers=_PREFLIGHT_HEADERS)
         except ApiError as error:
+            refusals.warn(peer=request.remote, reason=error.message)
             return error_response(error)
         return await handler(request)
 

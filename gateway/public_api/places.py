@@ -5,6 +5,8 @@ each token holder are therefore *kept*: they take the place of any other connect
 theirs. The remaining connections count for their token holder or, without a token, for their address.
 
 Within each of the two kinds, a newcomer takes the place of whoever has the most, if that makes their shares more equal.
+The newest connection goes. Otherwise a client could flood from a shared address, come back under another
+name, and so drive out the viewers that were there before it.
 """
 
 from typing import Generic, TypeVar
@@ -33,10 +35,9 @@ class WebSocketPlaces(Generic[_Connection]):
         if len(self._kept) + len(self._others) < self._limit:
             evicted = None
         elif is_kept and self._others:
-            # Not the oldest, or a flood with one token could drive out the earlier viewers at its own address.
             evicted = self._others.find_newest_of_most()
         elif kind.count_most() > kind.count(owner) + 1:  # equals that reconnect would evict each other forever
-            evicted = kind.next_to_evict()
+            evicted = kind.find_newest_of_most()
         else:
             remedy = "retry later, or ask the operator to raise limits.websocket_connections"
             remedy = remedy if holder else f"send a token, {remedy}"

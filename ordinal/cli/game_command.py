@@ -82,8 +82,8 @@ def game(
 
 def _choose_host(proxy: ProxySettings) -> str:
     """Return the default listening address. With a proxy on this machine, no other needs the unencrypted port."""
-    has_local_proxy = proxy.public_url and all(ip_network(it).is_loopback for it in proxy.trusted_proxies)
-    return "127.0.0.1" if has_local_proxy else "0.0.0.0"
+    has_remote_proxy = any(not ip_network(it).is_loopback for it in proxy.trusted_proxies)
+    return "127.0.0.1" if proxy.public_url and not has_remote_proxy else "0.0.0.0"
 
 
 def _prepare_directory(data_dir: Path, case: "Case", is_new: bool) -> "GameDirectory":

@@ -23,7 +23,7 @@ from ordinal.client.member import AsyncClient
 from ordinal.client.member_messages import JOIN_PATH
 from ordinal.config.checks import is_loopback
 from ordinal.config.deployment import admin_socket
-from ordinal.exchange.hosting.process_config import MonitorEntry, ProcessConfig
+from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
@@ -43,7 +43,6 @@ from ordinal.gateway.http.sites import SITE, parse_host
 from ordinal.gateway.http.tokens import authenticate, check_account, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.supervisor import host
-from ordinal.web.access import is_local
 from ordinal.web.application import CONSOLE_PAGE, list_static_routes, serve_file
 from ordinal.web.console.operator_routes import PIPELINE_ROUTE
 from ordinal.web.run_monitor import run_monitor
@@ -75,7 +74,7 @@ class GameServer:
     def __init__(self, config: ProcessConfig) -> None:
         assert config.monitor is not None
         self._config = config
-        self._entry = config.monitor
+        self._public_url = config.monitor.public_url
         self._host, self._port = config.monitor.host, config.monitor.port
         self._problem = ""
 
@@ -154,26 +153,28 @@ class GameServer:
         add_open_routes(application, OPEN_ROUTES, serve_open)
         application.add_routes(web.get(page, partial(serve_file, file)) for page, file in _PAGES.items())
         application.add_routes(list_static_routes(_STATIC, "/static/game"))
-        application.middlewares.extend((_redirect_to_page, _create_counter_guard(self._entry, monitor), bar_joins))
+        application.middlewares.extend((_redirect_to_page, _create_counter_guard(monitor), bar_joins))
         # Every start writes the game's config again, so the usual remedies would not last.
         application[SITE] = application[SITE]._replace(host_remedy=_SITE_REMEDY, origin_remedy=_SITE_REMEDY)
 
     def _find_origin(self, request: web.Request) -> str:
         """Return the players' base URL. An origin that has reached the game from the network is known to work."""
-        if self._entry.public_url:
-            return self._entry.public_url
+        if self._public_url:
+            return self._public_url
         if not is_loopback(parse_host(request.headers)):
             return f"http://{request.host}"
         return addresses.list_network_origins(self._host, self._port)[0]
 
 
-def _create_counter_guard(entry: MonitorEntry, monitor: Monitor) -> Middleware:
+def _create_counter_guard(monitor: Monitor) -> Middleware:
     @web.middleware
     async def hide_counters(request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Keep the venue's counters from the players. The bytes of the log could tell how many signals say YES."""
+        """Keep the venue's counters from the players. The bytes of the log could tell how many signals say YES.
+
+        A loopback peer needs the token too, because it may be a tunnel or a proxy that the game was not told of.
+        """
         resource = request.match_info.route.resource
-        has_counters = resource is not None and resource.canonical in _TEACHERS_PATHS
-        if has_counters and not is_local(entry, request.headers, request.remote or ""):
+        if resource is not None and resource.canonical in _TEACHERS_PATHS:
             if not (authorization := request.headers.get("Authorization", "")):
                 raise ApiError("forbidden", "a game serves this only to its teacher; send the teacher's token")
             async with attempt_secret(request, read_secret(authorization)):

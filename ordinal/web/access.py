@@ -1,4 +1,4 @@
-"""Decides which requests are local, and when the demo serves private data without a token. Sans-I/O."""
+"""Decides when the demo serves private data without a token. Sans-I/O."""
 
 from collections.abc import Mapping
 
@@ -25,14 +25,7 @@ def is_local_demo(entry: MonitorEntry, tokens: Tokens | None, headers: Mapping[s
         return False
     if is_cross_origin(headers):  # a browser on this machine can show the page of any allowed origin
         return False
-    is_published = bool(entry.http_hosts) or not is_loopback(entry.host)
-    return not is_published and is_loopback(parse_host(headers)) and is_local(entry, headers, peer)
-
-
-def is_local(entry: MonitorEntry, headers: Mapping[str, str], peer: str) -> bool:
-    """Return whether a request is known to come from this machine.
-
-    Behind a proxy on the same machine, every peer is a loopback address, and the proxy need not add a header.
-    """
-    is_proxied = entry.public_url or entry.trusted_proxies or any(name in headers for name in _PROXY_HEADERS)
-    return not is_proxied and is_loopback(peer)
+    # Behind a proxy on the same machine, every peer is a loopback address, and the proxy need not add a header.
+    is_published = entry.http_hosts or entry.public_url or entry.trusted_proxies or not is_loopback(entry.host)
+    is_proxied = any(name in headers for name in _PROXY_HEADERS)
+    return not is_published and not is_proxied and is_loopback(parse_host(headers)) and is_loopback(peer)

@@ -7,15 +7,19 @@ from urllib.parse import urlsplit
 
 import msgspec
 from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
+from ordinal.api.errors import ApiError
+from ordinal.exchange.hosting.process_config import MonitorEntry
 from ordinal.exchange.telemetry.status import FAILED
 from ordinal.gateway.http.application import Defences, attempt_secret, create_application
 from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.http.listener import IS_FORWARDED
 from ordinal.gateway.http.openapi import Json
 from ordinal.gateway.http.proxies import Proxies
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.sites import Site, list_hosts
+from ordinal.gateway.http.sites import Site, list_hosts, parse_host
 from ordinal.gateway.http.tokens import authenticate, check_account, check_role, read_secret
 from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.monitor.monitor import Monitor
@@ -66,7 +70,23 @@ def _create_application(monitor: Monitor, build_openapi: Callable[[], Json], is_
     defences = Defences(Site(hosts, origins), monitor.wrong_tokens, monitor.is_in_safe_mode, proxies)
     application = create_application(OPENAPI_PATH, lambda: build_openapi() | servers, timeout_ms, defences)
     add_client_routes(application, entry.public_url, timeout_ms)
+    if entry.public_url and entry.public_port is not None and not is_public:
+        application.middlewares.append(_create_proxy_guard(entry))
     return application
+
+
+def _create_proxy_guard(entry: MonitorEntry) -> Middleware:
+    """Keep the operator's port private if the proxy points at it, which takes only one wrong digit."""
+    remedy = f"point the proxy at port {entry.public_port}, or pass on a Host that is in venue.http_hosts"
+    published = list_hosts(entry.http_hosts)
+
+    @web.middleware
+    async def refuse_forwarded(request: web.Request, handler: Handler) -> web.StreamResponse:
+        if request.get(IS_FORWARDED) and parse_host(request.headers) not in published:
+            raise ApiError("forbidden_host", f"this is the operator's port; {remedy}")
+        return await handler(request)
+
+    return refuse_forwarded
 
 
 def list_static_routes(directory: Path, prefix: str) -> list[web.RouteDef]:

@@ -104,13 +104,13 @@ async def test_websockets_are_shared_between_addresses(venue: RunningVenue) -> N
                 with suppress(aiohttp.WSServerHandshakeError):  # another test's connection may still be closing
                     held.append(await greedy.connect())
         assert (await api.get("stream"))[0] == 400
-        for evicted in held[:2]:
+        for evicted in (held[3], held[2]):
             await (await api.connect()).subscribe("ALFA", 1)
             assert (await evicted.wait_closed())[0] == 1013
         for client in (api, greedy):
             with pytest.raises(aiohttp.WSServerHandshakeError, match="429"):
                 await client.connect()
-        await held[2].subscribe("ALFA", 1)
+        await held[1].subscribe("ALFA", 1)
         await wait_until_counted(api, "websocket_evicted")
 
 

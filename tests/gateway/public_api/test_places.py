@@ -32,7 +32,7 @@ def test_clients_without_a_token_never_displace_one_however_many_addresses_they_
 def test_one_holder_keeps_only_eight_places() -> None:
     places: WebSocketPlaces[str] = WebSocketPlaces(12)
     assert [admit(places, f"eve-{number}", "Eve") for number in range(13)] == [None] * 12 + ["overloaded"]
-    assert [admit(places, "viewer"), admit(places, "ada", "Ada")] == ["eve-8", "eve-11"]
+    assert [admit(places, "viewer"), admit(places, "ada", "Ada")] == ["eve-11", "eve-10"]
     assert admit(places, "eve-13", "Eve") == "overloaded"
 
 
@@ -40,6 +40,13 @@ def test_holders_share_a_venue_that_has_only_tokens() -> None:
     places: WebSocketPlaces[str] = WebSocketPlaces(4)
     for number in range(4):
         admit(places, f"eve-{number}", "Eve")
-    assert [admit(places, f"ada-{number}", "Ada") for number in range(3)] == ["eve-0", "eve-1", "overloaded"]
-    places.discard("eve-2")
+    assert [admit(places, f"ada-{number}", "Ada") for number in range(3)] == ["eve-3", "eve-2", "overloaded"]
+    places.discard("eve-0")
     assert admit(places, "viewer") is None
+
+
+def test_a_flood_cannot_drive_out_an_earlier_viewer_by_returning_from_another_address() -> None:
+    places: WebSocketPlaces[str] = WebSocketPlaces(4)
+    for name in ("projector", "a", "b", "c"):
+        admit(places, name)
+    assert [admit(places, name, address="198.51.100.9") for name in "def"] == ["c", "b", "overloaded"]

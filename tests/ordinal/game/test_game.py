@@ -302,6 +302,7 @@ def test_players_at_one_address_are_shown_removed_and_flagged(tmp_path: Path) ->
             shared = game.call("game/teacher")["shared_addresses"]
             return [(it["address"], len(it["participants"]), it["is_unusual"]) for it in shared]
 
+        assert call_from(game, 1, "pipeline")["code"] == "forbidden"  # loopback may be a tunnel
         assert join(2, "house-2")["code"] == "conflict"  # a later case could not add its second bot
         for name in ("Eve", "Eve 2", "Eve 3"):
             join(2, name)

@@ -957,10 +957,10 @@ async def test_news_and_the_reason_for_a_halt_are_shown_as_text(page: Page, trad
     await page.locator("dialog button.primary").click()
     await expect(page.locator("#notices")).to_have_text(f"Private news: {HOSTILE}")
     await page.locator("dialog").get_by_role("button", name="Close").click()
-    await expect(page.locator(".news-item .hint span")).to_have_text("token:demo to ACME, BOLT")
+    await expect(page.locator(".news-item .hint span").first).to_have_text("token:demo to ACME, BOLT")
     await page.locator(".top nav").get_by_role("link", name="News").click()
-    await expect(page.locator(".view.news .news-item h3")).to_have_text(HOSTILE)
-    assert await page.locator(".news-item p").inner_text() == f"高い\n{HOSTILE}"
+    await expect(page.locator(".view.news .news-item h3").first).to_have_text(HOSTILE)
+    assert await page.locator(".news-item p").first.inner_text() == f"高い\n{HOSTILE}"
     await page.goto(f"{traded.url}/#/market?symbol=BETA")
     async with connect_admin(traded.url, "demo") as operator:
         await operator.halt("BETA", HOSTILE)
