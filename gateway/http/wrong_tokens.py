@@ -124,6 +124,10 @@ class WrongTokens:
         """Return whether a short secret has been accepted from an address, so that its checks need no turn."""
         return (site_of(address), hash_token(secret)) in self._verified
 
+    def vouch(self, secret: str, address: str) -> None:
+        """Treat a valid secret as accepted from an address, so that its first user there waits behind no guesses."""
+        self._remember((site_of(address), hash_token(secret)))
+
     def _is_limited(self, address: str) -> bool:
         return self._failed.is_too_many(address, _NO_SESSION, time.monotonic())
 

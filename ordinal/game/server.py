@@ -14,6 +14,7 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
+from ordinal.admin.joining import normalize_code
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import start_awaited
@@ -138,6 +139,12 @@ class GameServer:
         def locate(request: web.Request) -> Context:
             return context._replace(find_origin=partial(self._find_origin, request))
 
+        def create_context(token: Token, request: web.Request) -> Context:
+            # A class often has its teacher's address, where one student's guesses would otherwise hold up the others.
+            if token.role == "administrator":
+                monitor.wrong_codes.vouch(normalize_code(context.conductor.join_code), request.remote or "")
+            return locate(request)._replace(participant=token.participant)
+
         async def serve_open(route: Route, request: web.Request) -> web.StreamResponse:
             return await send_result(request, await route.call(locate(request), list_parameters(request)), timeout_ms)
 
@@ -148,7 +155,7 @@ class GameServer:
             return await handler(request)
 
         limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
-        guard = TokenGuard(lambda token, request: locate(request)._replace(participant=token.participant), limits)
+        guard = TokenGuard(create_context, limits)
         guard.add_routes(application, GUARDED_ROUTES, identify)
         add_open_routes(application, OPEN_ROUTES, serve_open)
         application.add_routes(web.get(page, partial(serve_file, file)) for page, file in _PAGES.items())

@@ -118,6 +118,19 @@ async def test_beyond_the_limit_guesses_wait_to_be_checked_and_tokens_in_use_do_
     assert ([guess.done() for guess in guesses], server.wrong_tokens.count) == ([False, False], 3)
 
 
+async def test_a_secret_that_is_vouched_for_passes_the_guesses_of_its_address() -> None:
+    limiter, checked = WrongTokens(0), []
+    limiter.vouch("class", "10.0.0.1")
+    limiter.vouch("elsewhere", "10.0.0.2")
+
+    async def attempt(secret: str) -> None:
+        async with limiter.attempt(secret, "10.0.0.1", "/join", lambda: True):
+            checked.append(secret)
+
+    await asyncio.gather(*map(attempt, ("guess", "elsewhere", "class")))
+    assert checked == ["class", "guess", "elsewhere"]
+
+
 async def test_requests_with_one_secret_share_a_check_and_pass_single_guesses() -> None:
     limiter, checked = WrongTokens(0), []
 
