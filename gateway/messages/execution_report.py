@@ -58,6 +58,8 @@ from ordinal.gateway.messages.value_texts import (
     format_optional,
 )
 
+SCRIPTED_END_TEXT: Final = "SCRIPTED: a rule or a command of the sandbox ended the order"
+
 # ExecRestatementReason(378): 8 is Market Option. Only 99, Other, fits an unfilled remainder (FIX 4.4 vol. 2).
 _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.IMMEDIATE_REMAINDER: "378=99\x0158=IMMEDIATE_REMAINDER: "
@@ -91,7 +93,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.KILL_SWITCH: "378=8\x0158=KILL_SWITCH: the operator has blocked order entry\x01",
     CancelReason.CANCEL_ON_DISCONNECT: "378=99\x0158=CANCEL_ON_DISCONNECT: "
     "the session that entered the order was disconnected\x01",
-    CancelReason.SCRIPTED: "58=SCRIPTED: a rule or a command of the sandbox ended the order\x01",
+    CancelReason.SCRIPTED: f"58={SCRIPTED_END_TEXT}\x01",
     CancelReason.TAKEN_OVER: "58=TAKEN_OVER: the sandbox continues the order outside the matcher\x01",
     CancelReason.DATA_LOST: "378=8\x0158=DATA_LOST: the venue lost its latest records; see the News(B) at Logon\x01",
 }

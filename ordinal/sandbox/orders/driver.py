@@ -70,8 +70,10 @@ _WITH_EXEC_ID = (OrderReport, OrderRejected, ScriptedMessage)
 _PARTITION = DEFAULT_SYMBOL_PARTITION
 _INJECTED_REJECT = Step(do="reject", reason=11)
 _DUPLICATE_REJECT = Step(do="reject", reason=6, text="DUPLICATE_CL_ORD_ID: the ClOrdID has been used; send a new one")
+_OTHER_REASON = 99
+"""ExecRestatementReason(378) of the cancels that the matcher makes for many orders at once."""
 _CANCEL_ON_DISCONNECT = Step(
-    do="cancel", text="CANCEL_ON_DISCONNECT: the session that entered the order was disconnected"
+    do="cancel", reason=_OTHER_REASON, text="CANCEL_ON_DISCONNECT: the session that entered the order was disconnected"
 )
 log = logger()
 
@@ -321,7 +323,9 @@ class RuleDriver:
                     await self._run_alone(order, ACCEPT)
             await self._wait_for_outcomes()
             for order in self.orders.select_missed(request, mass):
-                await self._run_alone(order, Step(do="cancel", text=f"MASS_CANCEL {mass.request_id}"))
+                await self._run_alone(
+                    order, Step(do="cancel", reason=_OTHER_REASON, text=f"MASS_CANCEL {mass.request_id}")
+                )
         elif not request.is_from_token:
             await self._perform(run, ACCEPT, map(run.report_status, self.orders.select_missed(request, mass)))
 

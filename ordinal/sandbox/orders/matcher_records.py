@@ -44,11 +44,13 @@ from ordinal.sandbox.orders.state_machine import Event, ExecType, Stage
 from ordinal.sandbox.patches import encode_patch
 from ordinal.sandbox.rules.requests import Request
 from ordinal.sandbox.rules.rules import Settings, Step
-from ordinal.sandbox.rules.steps import choose_reason, list_changes
+from ordinal.sandbox.rules.steps import DEFAULT_REASONS, choose_reason, list_changes
 from ordinal.sandbox.wire import append_echo, encode_all, encode_echo
 
 _Overrides = Mapping[bytes, object]
 _AUCTION_ONLY = (TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE)
+_PATCHED_TAGS = frozenset((*MEMBERS, *IDENTIFIER_TAGS, *DEFAULT_REASONS))
+"""The tags that the proxy sets: groups, IDs, and the reasons, which would otherwise be adapted to the FIX version."""
 _REPEATED_IN_REJECT = (Tag.ORDER_QTY, Tag.ORD_TYPE, Tag.PRICE, Tag.STOP_PX, Tag.TIME_IN_FORCE)
 
 
@@ -217,7 +219,7 @@ def _encode(step: Step, fields: _Overrides) -> bytes:
     if not fields and step.text is None and not step.tags:
         return b""
     changes = list_changes(step)
-    patch = [it for it in changes if len(it) > 1 or it[0][0] in MEMBERS or it[0][0] in IDENTIFIER_TAGS]
+    patch = [it for it in changes if len(it) > 1 or it[0][0] in _PATCHED_TAGS]
     single_fields = dict(change[0] for change in changes if change not in patch)
     text = {} if step.text is None else {Tag.TEXT: step.text}
     values = {tag: str(value).encode("latin-1") for tag, value in {**fields, **text}.items()}

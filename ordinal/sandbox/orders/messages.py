@@ -12,6 +12,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REJECT,
     Tag,
 )
+from ordinal.gateway.messages.execution_report import SCRIPTED_END_TEXT
 from ordinal.gateway.messages.rejects import format_request_reject
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.amounts import format_amount
@@ -58,7 +59,7 @@ def write_report(order: Order, event: Event, settings: Settings, now: bytes) -> 
         Tag.TIME_IN_FORCE: values.get(Tag.TIME_IN_FORCE, b"%d" % TimeInForce.DAY),
         **event.after.describe(),
         Tag.TRANSACT_TIME: now,
-        Tag.TEXT: event.step.text,
+        Tag.TEXT: _choose_text(event),
         **event.reason,
     }
     fields[Tag.ORD_STATUS] = b"%X" % event.status
@@ -83,9 +84,19 @@ def _write_change_reject(order: Order, event: Event, ids: Mapping[bytes, object]
         Tag.CXL_REJ_RESPONSE_TO: 1 if event.request.kind == "cancel" else 2,
         **event.reason,
         Tag.TRANSACT_TIME: now,
-        Tag.TEXT: event.step.text if event.step.do == "reject" else format_request_reject(obstacle, ""),
+        Tag.TEXT: _choose_text(event) if event.step.do == "reject" else format_request_reject(obstacle, ""),
     }
     return _list_fields(fields)
+
+
+def _choose_text(event: Event) -> str | None:
+    """Return the step's Text(58), or else the one that the matcher's report would have."""
+    if event.step.text is not None:
+        return event.step.text
+    if event.step.do == "reject" and (event.request is not None or event.before.stage is Stage.RECEIVED):
+        return format_request_reject(RejectReason.SCRIPTED, "")
+    is_ended = event.step.do in ("cancel", "reject", "done_for_day") and event.after.ending is not None
+    return SCRIPTED_END_TEXT if is_ended else None
 
 
 def write_business_reject(request: Request, step: Step) -> list[Field]:

@@ -156,6 +156,7 @@ class RuleRun:
         """Reject a FIX-only order as a real venue would."""
         if not entry.is_unreadable:
             yield Publication(forward_request(entry, step, self._settings))
+            yield WAIT  # the order ends only when that record is read
         elif (tag := find_unreadable_tag(Frame(entry.version, entry.terms))) and tag not in entry.fields:
             yield from self.run(_reject_missing(tag))
         else:

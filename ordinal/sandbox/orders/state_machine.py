@@ -274,6 +274,7 @@ def _answer(order: OrderState, step: Step, request: Request, context: Context) -
             reason = choose_reason(step, Tag.CXL_REJ_REASON)
         else:  # an order that was rejected at once has never existed
             reason = _UNKNOWN_ORDER if order.stage is Stage.RECEIVED else _TOO_LATE_TO_CANCEL
+            step = ACCEPT  # its text and tags were meant for the report of a success
         return Event(ExecType.CHANGE_REJECTED, order, after, step, request, {Tag.CXL_REJ_REASON: reason})
     if request.kind == "cancel":
         return Event(ExecType.CANCELED, order, replace(after, ending=OrdStatus.CANCELED), step, request)

@@ -16,31 +16,51 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.messages.dictionary.echo import PATCH_TAG, restrict_to_fix_4_4
+from ordinal.gateway.messages.dictionary.field_table import expand_ranges
 from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.messages.execution_report import TRANSLATED_MESSAGE, VERBATIM_MESSAGE
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.patches import apply_patch, decode_patch
 from ordinal.sandbox.release_1_1 import read_old_field
+from ordinal.sandbox.rules.steps import DEFAULT_REASONS
 from ordinal.sandbox.wire import DATA_FIELD_TAGS, Frame, encode_all, split_fields, to_fix_4_4
 
 _SEQUENCE_TAGS = (Tag.APPL_ID, Tag.APPL_SEQ_NUM)
 _SOURCE_TAGS = (Tag.NO_HOPS, Tag.HOP_COMP_ID, Tag.HOP_REF_ID, *_SEQUENCE_TAGS)
 """The fields with which a drop copy names its user stream. They depend on the FIX version and the dialect."""
 _RESEND_TAGS = (Tag.POSS_DUP_FLAG, Tag.ORIG_SENDING_TIME)
+_REASON_RANGES = {
+    Tag.ORD_REJ_REASON: ("0-8", "0-11 13-15 99", "0-16 18-29 99"),
+    Tag.CXL_REJ_REASON: ("0-3", "0-6 99", "0-8 18 99"),
+    Tag.EXEC_RESTATEMENT_REASON: ("0-5", "0-10 99", "0-20 99"),
+    Tag.BUSINESS_REJECT_REASON: ("0-5", "0-7", "0-10 18"),
+}
+"""The values of each reason field in FIX 4.2, 4.4 and 5.0 SP2."""
+_FOREIGN_REASONS = {
+    begin_string: frozenset(
+        (tag, value)
+        for tag, ranges in _REASON_RANGES.items()
+        for value in {*expand_ranges(ranges[-1].split())}.difference(expand_ranges(ranges[index].split()))
+    )
+    for index, begin_string in enumerate((b"FIX.4.2", b"FIX.4.4", b"FIXT.1.1"))
+}
+"""By version, the reasons that only later ones have. A value that none has is a broker's own code, and stays."""
 
 
 def complete_message(frame: Frame, dialect: str, is_copy: bool) -> Frame:
     """Return a message of the gateway as its session, which has this `dialect`, must get it."""
-    patch = frame.find(PATCH_TAG)
+    patch, foreign = frame.find(PATCH_TAG), _FOREIGN_REASONS.get(frame.begin_string, frozenset())
     if frame.msg_type in (VERBATIM_MESSAGE, TRANSLATED_MESSAGE):
         fields = _unpack(frame, split_fields(frame.find(Tag.XML_DATA)), dialect, is_copy)
-    elif not patch:
+    elif not patch and foreign.isdisjoint(frame.fields):
         return frame
     elif old_message := read_old_field(patch)[0]:
         fields = _unpack(frame, old_message, dialect, is_copy)
     else:
         fields = [field for field in frame.fields if field[0] != PATCH_TAG]
+    if is_copy or frame.msg_type != VERBATIM_MESSAGE:
+        fields = [(it[0], b"%d" % DEFAULT_REASONS[it[0]]) if it in foreign else it for it in fields]
     return Frame(frame.begin_string, apply_patch(fields, decode_patch(patch)))
 
 

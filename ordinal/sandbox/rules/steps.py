@@ -14,7 +14,7 @@ from ordinal.sandbox.wire import split_fields
 
 FIX_ONLY = ("send", "skip", "duplicate", "garble")
 """The steps and faults for which the member API has no equivalent."""
-_DEFAULT_REASONS = {
+DEFAULT_REASONS = {
     Tag.ORD_REJ_REASON: 0,
     Tag.CXL_REJ_REASON: 2,
     Tag.EXEC_RESTATEMENT_REASON: 4,
@@ -45,7 +45,7 @@ def explain_fix_only(name: str) -> str:
 
 def choose_reason(step: Step, tag: bytes) -> int:
     """Return the value of a report's reason field."""
-    return _DEFAULT_REASONS[tag] if step.reason is None else step.reason
+    return DEFAULT_REASONS[tag] if step.reason is None else step.reason
 
 
 def list_changes(step: Step) -> list[list[Field]]:

@@ -35,13 +35,14 @@ _LOGGED = re.compile(r"8=FIXT?\.\d\.\d(.{1,8}?)9=\d+\1(.*?)(?:\1(?:10=\d{3}\b.*)
 """A message in a line of a log. The groups are its separator, and its fields from MsgType(35) on."""
 _PLACEHOLDER = re.compile(
     rb"""\{(?: (?P<tag>[1-9]\d*) (?::(?P<default>[^{}]*))?
+             | (?P<literal>\{[^{}]*\})
              | (?P<name>id|order_id|bid|ask)
              | (?P<now>now) (?P<seconds>[ ]*[+-][ ]*\d{1,8}(?:\.\d{1,3})?)?
              | today (?P<days>[ ]*[+-][ ]*\d{1,4})?
           )\}""",
     re.VERBOSE,
 )
-_BRACES = re.compile(rb"\{ *\w[^{}]*\}")
+_BRACES = re.compile(rb"\{\{[^{}]*\}\}|\{ *\w[^{}]*\}")
 """What is meant as a placeholder. Other braces, such as those of JSON, are text."""
 _DIRECTIVE = re.compile(rb"\{(each|group) ([1-9]\d{0,8})\}")
 _TAG = re.compile(rb"[1-9]\d{0,8}")
@@ -180,6 +181,7 @@ def check_placeholders(value: bytes) -> bool:
     for braces in _BRACES.findall(value):
         if not _PLACEHOLDER.fullmatch(braces):
             allowed = "a tag, id, order_id, bid, ask, now, today, now+SECONDS, today+DAYS, or these with a minus"
+            allowed += "; to send the braces, double them"
             raise TemplateError(f"{braces.decode(errors='replace')} is not a placeholder; allowed: {allowed}")
     return any(match["tag"] for match in _PLACEHOLDER.finditer(value))
 
@@ -199,6 +201,8 @@ def substitute(text: bytes, values: Fields, look_up: LookUp) -> bytes | None:
 def _evaluate(placeholder: re.Match[bytes], values: Fields, look_up: LookUp) -> bytes | None:
     if tag := placeholder["tag"]:
         return values.get(tag) or look_up(tag, values) or placeholder["default"] or None
+    if literal := placeholder["literal"]:
+        return literal
     if name := placeholder["name"]:
         return new_id() if name == b"id" else look_up(name, values)
     offset = float((placeholder["seconds"] or placeholder["days"] or b"0").replace(b" ", b""))

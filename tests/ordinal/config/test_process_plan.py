@@ -1,5 +1,6 @@
 """Each process gets only the config and the permissions that its roles need."""
 
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
@@ -136,3 +137,8 @@ def test_a_process_reaches_the_sequencer_by_socket_or_by_tcp_with_the_secret(tmp
     assert plan["gateway-1"].sequencers["sequencer"] == SequencerAddress(None, "127.0.0.1", 9110, secret)
     assert plan["matcher-a"].sequencers["sequencer"] == SequencerAddress(unix)
     assert peer_config(load_venue(file), DATA, "operator").sequencers["sequencer"] == SequencerAddress(unix)
+
+
+def test_no_process_of_a_venue_may_write_a_sandboxs_steps() -> None:
+    patterns = {pattern for row in access_table(demo_venue()) if row.partition == "sym-1" for pattern in row.writes}
+    assert [pattern for pattern in patterns if fnmatchcase("script", pattern)] == []

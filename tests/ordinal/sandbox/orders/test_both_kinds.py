@@ -123,3 +123,55 @@ async def test_order_of_a_log_of_release_1_1_continues() -> None:
         await asyncio.sleep(0)
         await sandbox.send("35=H|11=X")
     assert sandbox.rows(35, 37, 150, 14) == ["8 OLD F -", "8 OLD I 30"]
+
+
+async def test_order_that_the_real_book_rejects_is_not_filled() -> None:
+    async with run_in_memory(rule('"match", "fill"')) as sandbox:
+        await sandbox.send(ORDER + "-5")
+    assert sandbox.rows(150) == ["8"]
+
+
+@both_kinds
+@pytest.mark.parametrize(
+    ("version", "step", "expected"),
+    [
+        ("FIX.4.2", 'do = "reject", reason = 18', "0 -"),
+        ("FIX.4.4", 'do = "reject", reason = 18', "0 -"),
+        ("FIXT.1.1", 'do = "reject", reason = 18', "18 -"),
+        ("FIX.4.2", 'do = "restate", reason = 6', "- 4"),
+        ("FIX.4.4", 'do = "reject", reason = 1001', "1001 -"),  # a broker's own code
+        ("FIX.4.2", 'do = "reject", tags = { 103 = 99 }', "99 -"),
+    ],
+)
+async def test_reason_of_another_version_is_replaced(price: str, version: str, step: str, expected: str) -> None:
+    async with run_in_memory(rule(f"{{ {step} }}"), version) as sandbox:
+        await sandbox.send(ORDER + price)
+    assert sandbox.rows(103, 378)[-1] == expected
+
+
+@both_kinds
+async def test_accept_that_comes_too_late_sets_no_tags(price: str) -> None:
+    async with run_in_memory(rule('{ do = "accept", tags = { 9001 = "DONE" } }', "cancel")) as sandbox:
+        await sandbox.send(ORDER + price, "35=F|11=Y|41=X|55=XYZ|54=1")
+    assert sandbox.rows(35, 9001)[-1] == "9 -"
+
+
+@both_kinds
+@pytest.mark.parametrize(("step", "verb"), [("reject", "rejected the request"), ("cancel", "ended the order")])
+async def test_step_without_a_text_has_the_default_one(price: str, step: str, verb: str) -> None:
+    async with run_in_memory(rule(f'"{step}"')) as sandbox:
+        await sandbox.send(ORDER + price)
+    assert sandbox.rows(58)[-1] == f"SCRIPTED: a rule or a command of the sandbox {verb}"
+
+
+async def test_double_braces_are_text() -> None:
+    async with run_in_memory(rule('{ do = "send", message = "35=B|58={{name}} {{11}} {11}" }')) as sandbox:
+        await sandbox.send(ORDER + "5")
+    assert sandbox.rows(58) == ["{name} {11} X"]
+
+
+async def test_default_answers_to_incomplete_requests_are_valid() -> None:
+    async with run_in_memory("") as sandbox:
+        await sandbox.send("35=J|70=A", "35=BE|923=U|924=1", "35=E|66=L|68=0")
+    assert sandbox.rows(35) == ["P", "BF", "3"]
+    sandbox.validate()
