@@ -129,19 +129,28 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
     """
     assert context.service is not None
     if context.token.role == "onboarding":
-        _check_only_freezes_members(context, body)
+        await _check_only_freezes_a_member(context, body)
     records = await convert_batch(body, context.token, context.service.scales, context.service.rules)
     holder = name_holder(context.token)
     transactions, provisional = await context.service.submit(records, WaitLevel(parameters.wait), holder)
     return [present_outcome(transaction, provisional) for transaction in transactions]
 
 
-def _check_only_freezes_members(context: Context, batch: Batch) -> None:
-    """Raise ApiError unless each operation freezes a participant. A freeze of another account could stop payouts."""
-    for operation in (submission.operation for submission in batch):
-        if not isinstance(operation, FreezeAccount) or not context.queries.is_participant(operation.account):
-            problem = f"token {context.token.name} has the role onboarding"
-            raise ApiError("forbidden", f"{problem}, which may only freeze the account of a participant")
+async def _check_only_freezes_a_member(context: Context, batch: Batch) -> None:
+    """Raise ApiError unless a request freezes one participant that is not frozen, or repeats such a request.
+
+    A freeze of another account could stop payouts. Freezes that change nothing would have no bound, and so could push
+    the references of deposits out of the deduplication window.
+    """
+    operation = batch[0].operation if len(batch) == 1 else None
+    if not isinstance(operation, FreezeAccount) or not context.queries.is_participant(operation.account):
+        problem = f"token {context.token.name} has the role onboarding"
+        raise ApiError("forbidden", f"{problem}, which may only freeze participants' accounts, one in each request")
+    if operation.account in context.queries.frozen:
+        reference = batch[0].reference
+        uses = (await context.queries.find(reference, None, limit=10)).items if reference else []
+        if not any(sees_reference(context.token, each) for each in uses):
+            raise ApiError("conflict", f"account {operation.account!a} is frozen already; nothing needs to be done")
 
 
 async def get_balances(context: Context, parameters: _Account) -> responses.Balances:

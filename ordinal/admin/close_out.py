@@ -97,19 +97,21 @@ def build_close_out(state: VenueState, reading: BalanceReading, order: CloseOutO
         raise ApiError("conflict", f"symbol: {problem}; choose an instrument that it holds")
     if order.quantity is not None and Decimal(order.quantity) > largest:
         problem = f"{order.quantity} exceeds the position of {name}"
-        raise ApiError("conflict", f"quantity: {problem}; allowed: at most {largest:f}, which is the default")
+        raise ApiError("conflict", f"quantity: {problem}; allowed: at most {largest:f}")
+    recipient = _select_recipient(state, name)
     return CloseOut(
         participant=name,
-        session=name_close_out_session(_select_recipient(state, name)),
+        session=name_close_out_session(recipient),
         symbol=order.symbol,
         side=Side.SELL if position > 0 else Side.BUY,
         price=order.price,
-        quantity=order.quantity or f"{largest:f}",
+        quantity=order.quantity or f"{min(largest, Decimal(instrument.largest_order)):f}",
         cash=f"{cash:f}",
         read_end=reading.end,
         read_at=reading.time,
         who=who,
         why=order.why,
+        account=_select_account(state, name, recipient),
     )
 
 
@@ -136,6 +138,14 @@ def _select_recipient(state: VenueState, name: str) -> str:
         if it.session.participant == name and it.session.purpose == "order_entry" and find_token_name(comp_id) is None
     )
     return min(candidates, default=(False, False, ""))[2]
+
+
+def _select_account(state: VenueState, name: str, recipient: str) -> str | None:
+    """Return the Account(1) that the member's own order would have, so that a drop copy of it has the fills."""
+    if recipient and (account := state.sessions[recipient].session.default_account):
+        return account
+    registered = [account for account, it in state.accounts.items() if it.account.participant == name]
+    return registered[0] if len(registered) == 1 else None
 
 
 def _ends_order(record: TapePayload) -> bool:

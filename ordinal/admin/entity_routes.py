@@ -31,6 +31,7 @@ from ordinal.admin.overdrafts import (
 )
 from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.replays import CountOrders, FindContractsInUse
+from ordinal.admin.result_rules import describe_payment
 from ordinal.admin.taken_names import (
     find_alterations,
     find_doubtful_names,
@@ -535,7 +536,7 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
         request.table.setdefault("shared_references", shares_by_default(state, name, request.table.get("role")))
         token, unconfirmed = _read_entity(context, Token, request)
         if context.is_onboarding:
-            onboarding.check_token(state, token)
+            onboarding.check_token(state, token, context.who)
         secret = None if exists else generate_token()
         wanted = Wanted(Entities(tokens=(token,)), token_hashes={name: hash_token(secret)} if secret else {})
         plan = await _plan_confirmed(context.writer.plan(wanted, context.who, request.why), unconfirmed)
@@ -592,7 +593,16 @@ async def revoke_token(context: Context, parameters: ByName, body: Command) -> R
         await context.writer.commit(peer, plan.records)
         warning = await wait_for_tokens(peer, context.writer.log.end)
     warning = warning or await _publish_token_sessions(context, plan)
-    return Result(f"token {parameters.name} revoked{warning}", [*map(str, plan.changes)])
+    lines = [f"token {parameters.name} revoked{warning}", *_warn_of_results(state, parameters.name)]
+    return Result("\n".join(lines), [*map(str, plan.changes)])
+
+
+def _warn_of_results(state: VenueState, token: str) -> list[str]:
+    """Return the lines that name a token's unpaid results. If it was stolen, they are likely to be wrong."""
+    author = Author(Origin.TOKEN, token)
+    payments = [describe_payment(it) for it in state.announced.values() if Author.decode(it.who) == author]
+    warning = "WARNING: the results that it has announced stand; `instrument withdraw-result` takes one back"
+    return [warning, *payments] if payments else []
 
 
 async def apply_entities(context: Context, parameters: Request, body: Apply) -> Result:

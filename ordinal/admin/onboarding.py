@@ -1,8 +1,9 @@
 """Limits the role `onboarding`, whose token is on a sign-up page and so is the likeliest to be stolen.
 
 A thief must not be able to create money or credit, nor to get at money that a member has. So the role adds only members
-that can do nothing until they are funded, and gives tokens only to such members. Each check names what is allowed, so
-that a key that is added later is forbidden until it is listed here.
+that can do nothing until they are funded, and gives only such a member its first token. A second one would reach the
+deposit that the member makes later. Each check names what is allowed, so that a key that is added later is forbidden
+until it is listed here.
 
 The role has no right to read, so the errors do not list the venue's participants or tokens.
 """
@@ -78,8 +79,8 @@ async def check_never_funded(context: Context, table: Keys) -> None:
         raise _forbid(f"token[{table['name']}]", f"give a token to {name}, which has held funds or has a credit line")
 
 
-def check_token(state: VenueState, new: Token) -> None:
-    """Raise ApiError unless a token is new or unchanged, and belongs to a member that needs funds to trade."""
+def check_token(state: VenueState, new: Token, who: str) -> None:
+    """Raise ApiError unless a token is unchanged, or the first access of a member that `who` has added."""
     key = f"token[{new.name}]"
     if new.participant is None:
         raise _forbid(key, "create a token without a participant")
@@ -90,6 +91,12 @@ def check_token(state: VenueState, new: Token) -> None:
     member = state.participants[new.participant].participant
     if not member.credit_check or member.credit_lines or member.opening_balances:
         raise _forbid(key, f"give a token to {member.name}, which has funds, a credit line or no credit check")
+    if old is not None:
+        return
+    if member.name in (*state.token_owners.values(), *state.session_owners.values()):
+        raise _forbid(key, f"give a token to {member.name}, which has had a token or a session")
+    if state.participants[member.name].who != who:
+        raise _forbid(key, f"give a token to {member.name}, which someone else has added or changed")
 
 
 def check_revocation(state: VenueState, name: str) -> None:

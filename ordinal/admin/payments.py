@@ -44,13 +44,13 @@ async def find_hold(context: Context, peer: OperatorPeer) -> str:
     return "the venue's kill switch" if await is_venue_killed(peer) else ""
 
 
-async def handle_due_results(context: Context) -> list[RefdataRecord]:
+async def handle_due_results(context: Context, up_since: UtcNs) -> list[RefdataRecord]:
     """Pay, hold or postpone each announced result that is due. Return the records."""
 
     async def plan(peer: OperatorPeer) -> list[RefdataRecord]:
         now = await fetch_venue_time(context.venue, context.data_dir)
         is_held = bool(await find_hold(context, peer))
-        return plan_due_results(context.writer.log.state, now, is_held)
+        return plan_due_results(context.writer.log.state, now, is_held, up_since)
 
     async with context.connect() as peer:  # first without the claim, because a dead matcher makes this slow
         await context.writer.log.update(peer)

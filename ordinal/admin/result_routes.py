@@ -17,7 +17,7 @@ from ordinal.admin.overdrafts import (
 )
 from ordinal.admin.payments import find_hold, publish_results
 from ordinal.admin.plan import Plan, Wanted
-from ordinal.admin.result_rules import choose_delay_s, describe_payment, list_doubts
+from ordinal.admin.result_rules import SHORTEST_CORRECTION_S, choose_delay_s, describe_payment, is_hasty, list_doubts
 from ordinal.admin.writer import WILL_COMPLETE
 from ordinal.api.errors import ApiError
 from ordinal.client.admin_messages import PREFIX, Command, Result, Settle
@@ -50,9 +50,11 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
     With `after_s`, or if the contract has a `min_settlement_delay_s`, trading ends and the price is announced now, and
     the venue pays that much later. Until then, another request replaces the price, and starts the delay again.
 
-    Paying at once needs `confirm`, unless `closes_at` has passed, no other price is announced and payments are not
-    held. The ledger converts the positions shortly after the response. Repeating the request after that changes
-    nothing, unless it has `again`.
+    Paying at once needs `confirm`, unless `closes_at` has passed, no other price is announced, no result is withdrawn
+    and payments are not held. Without a `min_settlement_delay_s`, the same applies to an `after_s` below 60.
+
+    The ledger converts the positions shortly after the payment. Repeating the request after that changes nothing,
+    unless it has `again`.
     """
     symbol = parameters.symbol
     if body.again and body.after_s:
@@ -102,13 +104,15 @@ async def _plan_settlement(context: Context, peer: OperatorPeer, symbol: str, bo
         wanted = replace(wanted, settles_at=settles_at, settlement_delay_s=delay_s)
         outcome = f"{symbol} announced at {body.price}, to be paid at {time_text(settles_at)}"
     plan = await context.writer.plan(wanted, context.who, body.why)
-    if is_listed and not delay_s and not body.confirm:
+    if is_listed and is_hasty(state.last_settings[symbol], delay_s) and not body.confirm:
         doubts = [*list_doubts(state, symbol, body.price, now)]
         if not doubts and (hold := await find_hold(context, peer)):
             doubts = [f"{hold} holds the payments"]
         if doubts:
-            problem = f"this would pay {symbol} at {body.price} at once and for good, although {' and '.join(doubts)}"
-            remedy = "announce it with `after_s` (--after), or repeat the command with `confirm` (--confirm)"
+            when = f"in {delay_s} s" if delay_s else "at once"
+            problem = f"this would pay {symbol} at {body.price} {when} and for good, although {' and '.join(doubts)}"
+            delay = f"an `after_s` (--after) of {SHORTEST_CORRECTION_S} seconds or more"
+            remedy = f"announce it with {delay}, or repeat the command with `confirm` (--confirm)"
             raise ApiError("confirmation_required", f"{problem}\nnothing was paid; {remedy}")
     return _Settlement(plan, outcome, delay_s, now)
 

@@ -6,6 +6,7 @@ only if the venue works normally when it ends. A result is therefore paid on tim
 - If it falls due during a hold, which is safe mode or the venue's kill switch, its payment is recorded as held.
 - When the hold ends, the result is announced again, and its delay starts anew.
 - So is a result that is found long overdue. The venue was then down, or its clock has jumped.
+- One that falls due soon after an outage is postponed, so that there is time to see it and to withdraw it.
 """
 
 from collections.abc import Iterator
@@ -26,6 +27,10 @@ from ordinal.times import SECOND_NS, UtcNs
 
 LATEST_PAYMENT_S = 60
 """How long after its time a result may still be paid without a new delay. It allows for a restart."""
+SHORTEST_CORRECTION_S = 60
+"""A shorter delay leaves no time to correct a result. It may also be a slip, such as `--after 1` for an hour."""
+RECOVERY_S = 600
+"""How long the venue must have worked before it pays a result, unless the result's whole delay is shorter."""
 UNRECORDED_DELAY_S = 600
 """The new delay of a result that was announced under the rules of release 1.1, which do not record its delay."""
 
@@ -39,6 +44,11 @@ def choose_delay_s(contract: Instrument, after_s: int) -> int:
     return after_s or minimum
 
 
+def is_hasty(contract: Instrument, delay_s: int) -> bool:
+    """Return whether a delay counts as paying at once. A contract's own minimum, however short, is deliberate."""
+    return delay_s < SHORTEST_CORRECTION_S and not contract.min_settlement_delay_s
+
+
 def list_doubts(state: VenueState, symbol: str, price: str, now: UtcNs) -> Iterator[str]:
     """Yield each sign that paying a listed contract at once, at this price, is a mistake."""
     closing_time = state.last_settings[symbol].closing_time
@@ -48,6 +58,8 @@ def list_doubts(state: VenueState, symbol: str, price: str, now: UtcNs) -> Itera
         yield f"it does not close until {time_text(closing_time)}"
     if (result := state.announced.get(symbol)) is not None and Decimal(result.price) != Decimal(price):
         yield f"the announced result is {result.price}"
+    if symbol in state.withdrawn:
+        yield f"the result {state.withdrawn[symbol].price} was withdrawn"
 
 
 def list_due(state: VenueState, now: UtcNs) -> list[ResultAnnounced]:
@@ -55,15 +67,21 @@ def list_due(state: VenueState, now: UtcNs) -> list[ResultAnnounced]:
     return [it for it in state.announced.values() if it.settles_at <= now or isinstance(it, PaymentHeld)]
 
 
-def plan_due_results(state: VenueState, now: UtcNs, is_held: bool) -> list[RefdataRecord]:
-    """Return the records that pay, hold or postpone the due results, each in the name of whoever announced it."""
+def plan_due_results(state: VenueState, now: UtcNs, is_held: bool, up_since: UtcNs) -> list[RefdataRecord]:
+    """Return the records that pay, hold or postpone the due results, each in the name of whoever announced it.
+
+    The venue is known to have worked without an outage since the time `up_since`.
+    """
     records: list[RefdataRecord] = []
     for result in list_due(state, now):
+        earliest = up_since + min(state.payment_delays.get(result.symbol, 0), RECOVERY_S) * SECOND_NS
         if is_held:
             if state.rules >= Rules.RELEASE_1_2 and not isinstance(result, PaymentHeld):
                 records.append(PaymentHeld(result.symbol, result.price, result.settles_at, result.who, result.why))
         elif isinstance(result, PaymentHeld) or now - result.settles_at > LATEST_PAYMENT_S * SECOND_NS:
             records.append(restart_delay(state, result, now))
+        elif now < earliest:
+            records.append(ResultAnnounced(result.symbol, result.price, earliest, result.who, result.why))
         else:
             records.append(InstrumentDelisted(result.symbol, result.who, result.why, settlement_price=result.price))
     return records

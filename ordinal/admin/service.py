@@ -43,6 +43,7 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import Check
 from ordinal.history.venue_log import name_venue
 from ordinal.monitor.monitor import Monitor
+from ordinal.times import SECOND_NS
 
 log = logger()
 
@@ -63,6 +64,8 @@ _RULES_INTERVAL_S = 1.0
 _REQUESTS_INTERVAL_S = 0.5
 
 _RESULTS_INTERVAL_S = 0.25
+_OUTAGE_NS = 10 * SECOND_NS
+"""A larger step of venue time means that the venue or this monitor has stood still, or that the clock has jumped."""
 _RESULT_EVENTS = {
     InstrumentDelisted: "announced result paid",
     PaymentHeld: "payment held",
@@ -216,15 +219,20 @@ class OperatorService:
 
     async def pay_results(self, monitor: Monitor) -> None:
         """Pay, hold or postpone each announced result that is due, until cancelled. Every monitor does this."""
-        logged = ""
+        logged, seen, up_since = "", 0, 0
         while True:
             await asyncio.sleep(_RESULTS_INTERVAL_S)
+            if not (now := monitor.venue_time):
+                continue
+            if abs(now - seen) > _OUTAGE_NS:  # also at this monitor's start, because it cannot know what came before
+                up_since = now
+            seen = now
             if not monitor.entities.announced:
                 continue
-            if not plan_due_results(monitor.entities, monitor.venue_time, monitor.are_payments_held()):
+            if not plan_due_results(monitor.entities, now, monitor.are_payments_held(), up_since):
                 continue
             try:
-                for record in await handle_due_results(self._context):
+                for record in await handle_due_results(self._context, up_since):
                     log.info(_RESULT_EVENTS[type(record)], symbol=name_entity(record))
                 logged = ""
             except (ApiError, CommandError, ForeignRecordsError, InvalidKeysError, LogError) as error:

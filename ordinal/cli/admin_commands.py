@@ -208,7 +208,7 @@ async def settle_instrument(
     again: Annotated[bool, typer.Option("--again", help="Repeat a settlement whose record was quarantined.")] = False,
     allow_overdraft: AllowOverdraft = False,
     confirm: Annotated[
-        bool, typer.Option("--confirm", help="Pay at once, although the contract is open or has another result.")
+        bool, typer.Option("--confirm", help="Pay within a minute, although the contract is open or had a result.")
     ] = False,
 ) -> Result:
     """End a cash-settled instrument: cancel its orders, convert every position to cash, and delist it for good.
@@ -439,7 +439,7 @@ async def close_out(
     participant: Annotated[str, typer.Argument(metavar="PARTICIPANT", help="An overdrawn member.")],
     symbol: Annotated[str, typer.Argument(metavar="SYMBOL", help="The instrument in which to close its position.")],
     price: Annotated[str, typer.Option(help="The limit: the lowest price of a sale, or the highest of a buy.")],
-    quantity: Annotated[str | None, typer.Option(help="At most the position. Default: all of it.")] = None,
+    quantity: Annotated[str | None, typer.Option(help="Default: the position, up to largest_order.")] = None,
     why: Why = "",
 ) -> Result:
     """Sell an overdrawn member's long position, or buy its short position back, with an IOC order."""

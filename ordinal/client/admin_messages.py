@@ -112,7 +112,7 @@ class CorrectTrade(MoveFunds, frozen=True, kw_only=True):
 class CloseOutOrder(Command, frozen=True, kw_only=True):
     """An IOC order for an overdrawn member. `price` is its limit, and the side follows from the position.
 
-    `quantity` is at most the position, which is also the default. Both are decimal text.
+    `quantity` is at most the position. The default is that, up to `largest_order`. Both are decimal text.
     """
 
     symbol: str

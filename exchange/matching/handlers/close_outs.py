@@ -150,7 +150,9 @@ def _convert(command: CloseOut, instrument: TradedInstrument) -> OrderAttributes
     if lots % 1 or not 0 < lots <= MAX_INT:
         allowed = f"a positive multiple of the lot size {decimal_text(lot, lot_decimals).decode()}"
         return Reject(RejectReason.QUANTITY_OFF_LOT, f"quantity {command.quantity}; allowed: {allowed}")
-    return OrderAttributes(None, command.symbol, command.side, LIMIT, IMMEDIATE_OR_CANCEL, int(lots), int(price))
+    return OrderAttributes(
+        command.account, command.symbol, command.side, LIMIT, IMMEDIATE_OR_CANCEL, int(lots), int(price)
+    )
 
 
 def _check_order(attributes: OrderAttributes, instrument: TradedInstrument) -> Reject | None:

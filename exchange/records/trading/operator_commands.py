@@ -166,7 +166,8 @@ class CloseOut(Payload, frozen=True, tag=Kind.CLOSE_OUT.value):
     """Enters an IOC limit order that reduces the position of an overdrawn participant. It needs the rules of 1.2.
 
     The operator service read the participant's balances at `read_at`, when the ledger had booked this partition's
-    trades below the position `read_end`. `cash` is what a buy may spend. `session` is that of the order's reports.
+    trades below the position `read_end`. `cash` is what a buy may spend. `session` is that of the order's reports,
+    and `account` their Account(1).
     """
 
     participant: str
@@ -180,6 +181,7 @@ class CloseOut(Payload, frozen=True, tag=Kind.CLOSE_OUT.value):
     read_at: UtcNs
     who: str
     why: str
+    account: str | None = None
 
 
 EmergencyCommand = KillSwitchSet | InstrumentHalted

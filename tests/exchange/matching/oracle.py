@@ -571,7 +571,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             Fraction(command.price) / Fraction(listing.tick),
             Fraction(command.quantity) / Fraction(listing.lot),
         )
-        attributes = OrderAttributes(None, command.symbol, command.side, 2, 3, int(lots), int(price))
+        attributes = OrderAttributes(command.account, command.symbol, command.side, 2, 3, int(lots), int(price))
         cl_ord_id = f"CLOSE-OUT-{listing.partition}-{self.position}"
         return self.draft_order(NewOrder(0, 0, b"", cl_ord_id, attributes, listing.units))
 

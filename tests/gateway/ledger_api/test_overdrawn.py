@@ -94,6 +94,18 @@ async def test_onboarding_token_can_only_freeze_a_participant(api: Api) -> None:
     assert not (await bank.submit(deposit, "wire-1")).duplicate
 
 
+async def test_onboarding_token_cannot_push_references_out_of_the_window(api: Api) -> None:
+    await check_bob(api)
+    page, freeze = await api.connect("page"), op.FreezeAccount("bob")
+    with pytest.raises(ApiError, match=r"^forbidden: .* one in each request"):
+        await page.submit_batch([freeze, freeze])
+    await page.submit(freeze, "fraud-1")
+    assert (await (await api.connect("bank")).get_balances("bob")).frozen
+    assert (await page.submit(freeze, "fraud-1")).duplicate
+    with pytest.raises(ApiError, match=r"^conflict: account 'bob' is frozen already"):
+        await page.submit(freeze, "fraud-2")
+
+
 def load_recipe(heading: str) -> SimpleNamespace:
     section = (ROOT / "docs/venue/ledger.md").read_text().split(f"### {heading}")[1]
     recipe = SimpleNamespace()

@@ -13,7 +13,7 @@ from ordinal.admin.service import OperatorService
 from ordinal.client import AdminClient, ApiError, Deposit, OpenAccount, Token, Withdrawal, connect, connect_admin
 from ordinal.client.admin_messages import PREFIX, AdminCall
 from ordinal.config.deployment import load_deployment
-from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.records.trading.entities import Participant, Session
 from tests.kit.configs import write_demo
 from tests.kit.running_venue import RunningVenue, running_venue
 
@@ -109,14 +109,32 @@ async def test_it_issues_and_revokes_only_member_tokens(admin: AdminClient, page
     assert (await page.revoke_token("bolt")).changes == ["token[bolt] revoked"]
 
 
+async def test_it_cannot_get_at_a_member_whose_first_deposit_is_on_its_way(
+    admin: AdminClient, page: AdminClient
+) -> None:
+    async def expect_refusal(name: str, member: str, reason: str) -> None:
+        problem = f"forbidden: token[{name}]: give a token to {member}, which {reason}"
+        assert await refuse(page.set_token(trader(name, member))) == problem
+
+    await page.add_participant("fay", {})
+    await page.set_token(trader("fay", "fay"))
+    await expect_refusal("fay-2", "fay", "has had a token or a session")
+    await page.revoke_token("fay")
+    await expect_refusal("fay", "fay", "has had a token or a session")
+
+    await page.add_participant("gus", {})
+    await admin.set_session(Session(comp_id="gus-1", participant="gus"), "secret")
+    await expect_refusal("gus", "gus", "has had a token or a session")
+    await admin.add_participant("hal", {"credit_check": True})
+    await expect_refusal("hal", "hal", "someone else has added or changed")
+
+
 async def test_member_that_has_or_had_funds_gets_no_token(
     venue: RunningVenue, admin: AdminClient, page: AdminClient
 ) -> None:
     await page.add_participant("bo", {})
     assert (await page.set_token(trader("bo", "bo"))).secret
     assert (await page.set_token(trader("bo", "bo"))).secret is None
-    await page.revoke_token("bo")
-    assert (await page.set_token(trader("bo", "bo"))).secret
     async with connect(venue.ledger_url, "demo") as ledger:
         for operation in (Deposit("bo", "1", "USD"), Withdrawal("bo", "1", "USD")):
             await ledger.submit(operation, wait="committed")

@@ -21,6 +21,7 @@ from ordinal.admin import idempotency, ledger_accounts, overdrafts
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.service import OperatorService
 from ordinal.client import (
+    Account,
     ApiError,
     CloseOutOrder,
     CorrectTrade,
@@ -28,6 +29,7 @@ from ordinal.client import (
     Instrument,
     Participant,
     PlaceHold,
+    Session,
     Token,
     Withdrawal,
     connect,
@@ -225,7 +227,7 @@ async def test_close_outs_never_sell_more_than_the_member_has(
     await desk.withdraw(debtor, "500")
     venue.output("ledger", "reverse", str(deposit.transaction), "--force")
     assert await find_refusal(desk.admin.close_out(name, CloseOutOrder(symbol=coin, price="1", quantity="11"))) == (
-        "conflict", f"quantity: 11 exceeds the position of {name}; allowed: at most 10, which is the default",
+        "conflict", f"quantity: 11 exceeds the position of {name}; allowed: at most 10",
     )  # fmt: skip
     unfilled = await desk.admin.close_out(name, order)
     assert unfilled.message.startswith(f"{name} sold 0 of 10 {coin} because no order was within the limit 1, in order ")
@@ -243,6 +245,28 @@ async def test_close_outs_never_sell_more_than_the_member_has(
     ]  # fmt: skip
     assert (await desk.ledger.get_balances(name)).balances[coin].total == "2"
     await desk.ledger.submit(Deposit(name, "480", "USD"))
+
+
+async def test_close_out_is_at_most_the_largest_order_and_has_the_account_of_the_member(
+    venue: RunningVenue, desk: Desk
+) -> None:
+    coin = await desk.add_instrument()
+    debtor, buyer = await desk.add_member({coin: "1001"}), await desk.add_member({"USD": "1000"})
+    name, order = debtor.name, CloseOutOrder(symbol=coin, price="0.01")
+    await desk.admin.set_account(Account(name=f"{name}-a", participant=name))
+    deposit = await desk.ledger.submit(Deposit(name, "500", "USD"))
+    await desk.withdraw(debtor, "500")
+    venue.output("ledger", "reverse", str(deposit.transaction), "--force")
+    await buyer.buy(coin, 1_000, "0.01")
+    assert (await desk.admin.close_out(name, order)).message.startswith(f"{name} sold 1000 of 1000 {coin} ")
+
+    await desk.admin.set_account(Account(name=f"{name}-b", participant=name))
+    await desk.admin.set_session(Session(comp_id=f"{name}-1", participant=name, default_account=f"{name}-b"), "secret")
+    await buyer.buy(coin, 1, "0.01")
+    await desk.admin.close_out(name, order)
+    orders = [await debtor.get_order(fill.order_id) for fill in await debtor.list_fills(coin)]
+    assert [it.account for it in orders] == [f"{name}-b", f"{name}-a"]
+    await desk.ledger.submit(Deposit(name, "500", "USD"))
 
 
 async def test_command_needs_the_flag_while_the_ledger_is_not_current(
@@ -467,7 +491,7 @@ async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor
     await desk.admin.change_instrument(rain, {"partition": "sym-2"})
     await wait_for_terms(desk, rain, partition="sym-2", status="closed", announced_price="0", open_interest="100")
 
-    await desk.operator.settle(rain, "1", after_s=1)
+    await desk.operator.settle(rain, "1", after_s=1, confirm=True)
     venue.kill(venue.find("monitor"))
     async with asyncio.timeout(DEADLINE_S):
         while not venue.events("announced result paid"):  # noqa: ASYNC110
@@ -559,6 +583,34 @@ async def test_paying_at_once_needs_confirm_unless_the_contract_has_closed(desk:
     assert (await desk.operator.settle(snow, "1")).message.startswith(f"{snow} settled at 1")
 
 
+async def test_delay_that_is_too_short_for_a_correction_needs_confirm(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1")
+    code, message = await find_refusal(desk.operator.settle(rain, "1", after_s=59))
+    assert (code, "at 1 in 59 s and for good, although it has no closing time" in message) == (
+        "confirmation_required", True,
+    )  # fmt: skip
+
+
+async def test_repeated_request_does_not_pay_a_withdrawn_result(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1", closes_at="2020-01-01T00:00:00Z")
+    await desk.operator.settle(rain, "1", after_s=3_600)
+    await desk.admin.withdraw_result(rain)
+    assert "although the result 1 was withdrawn\n" in (await find_refusal(desk.operator.settle(rain, "1")))[1]
+
+
+async def test_revoking_a_token_names_the_results_that_it_has_announced(desk: Desk) -> None:
+    rain, snow = [await desk.add_instrument(cash_settled=True, max_price="1") for _ in range(2)]
+    stolen = await desk.admin.set_token(Token(name="stolen", role="market_operator"))
+    async with connect_admin(desk.url, stolen.secret) as thief:
+        await thief.settle(rain, "1", after_s=3_600)
+    await desk.operator.settle(snow, "1", after_s=3_600)
+    _, warning, payment = (await desk.admin.revoke_token("stolen")).message.split("\n")
+    assert warning == "WARNING: the results that it has announced stand; `instrument withdraw-result` takes one back"
+    assert payment.startswith(f"{rain} will be paid at 1 at ")
+    for symbol in (rain, snow):
+        await desk.admin.withdraw_result(symbol)
+
+
 async def test_only_an_administrator_shortens_the_minimum_delay(desk: Desk) -> None:
     rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
     without = Instrument(symbol=rain, tick="0.01", lot="1", largest_order="1000", cash_settled=True, max_price="1")
@@ -608,7 +660,7 @@ async def test_kill_switch_holds_a_payment_and_lifting_it_starts_a_new_delay(des
     member = await desk.add_member({})
     await desk.operator.settle(rain, "1", after_s=3_600)
     assert f"\n{rain}: the payment at 1 is held" in (await desk.operator.set_kill_switch("venue")).message
-    await desk.operator.settle(rain, "1", after_s=1)
+    await desk.operator.settle(rain, "1", after_s=1, confirm=True)
     await wait_for_terms(desk, rain, status="closed", announced_price="1", settles_at=None)
     assert "kill switch holds the payments\n" in (await find_refusal(desk.operator.settle(rain, "1")))[1]
 

@@ -50,8 +50,8 @@ class Contract:
     def announce(self, delay_s: int) -> None:
         self.apply(Wanted(settled={"RAIN": "1"}, settles_at=at(delay_s), settlement_delay_s=delay_s))
 
-    def run_timer(self, seconds: int, is_held: bool = False) -> list[Any]:
-        records = plan_due_results(self.state, at(seconds), is_held)
+    def run_timer(self, seconds: int, is_held: bool = False, up_since_s: int = 0) -> list[Any]:
+        records = plan_due_results(self.state, at(seconds), is_held, at(up_since_s))
         for record in records:
             self.state.apply(record)
         return records
@@ -89,6 +89,17 @@ def test_result_is_paid_on_time_or_gets_a_new_delay(now_s: int, expected: list[A
     rain = Contract()
     rain.announce(3_600)
     assert rain.run_timer(now_s) == expected
+
+
+@pytest.mark.parametrize(
+    ("delay_s", "up_since_s", "paid_s"), [(30, 29, 59), (600, 610, 1_210), (3_600, 3_590, 4_190), (3_600, 3_001, 3_601)]
+)
+def test_result_that_falls_due_soon_after_an_outage_is_postponed(delay_s: int, up_since_s: int, paid_s: int) -> None:
+    rain = Contract()
+    rain.announce(delay_s)
+    postponed = ResultAnnounced("RAIN", "1", at(paid_s), "ana")
+    assert rain.run_timer(max(delay_s, up_since_s), up_since_s=up_since_s) == [postponed]
+    assert rain.run_timer(paid_s, up_since_s=up_since_s) == [PAID]
 
 
 def test_result_that_falls_due_during_a_hold_gets_a_new_delay_afterwards() -> None:

@@ -36,7 +36,7 @@ async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither
     data, backup = tmp_path / "venue", tmp_path / "backup"
     with running_venue(data, config) as venue:
         stolen = json.loads(administer(venue, "token", "add", "bank", "--role", "administrator", "--json"))["secret"]
-        administer(venue, "instrument", "settle", "RAIN", "--price", "1", "--after", "3")
+        administer(venue, "instrument", "settle", "RAIN", "--price", "1", "--after", "3", "--confirm")
         due_at = time.monotonic() + 3
         (await venue.logged_on("ACME-1")).close()  # a session gets no news from before its first Logon
     venue.output("backup", str(backup))
@@ -61,7 +61,7 @@ async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither
         assert (code, output.startswith("RAIN: the announced result 1 has been due since ")) == (2, True)
 
         venue.output("ledger", "deposit", "ACME", "5", "USD")
-        administer(venue, "instrument", "settle", "RAIN", "--price", "0", "--after", "1")
+        administer(venue, "instrument", "settle", "RAIN", "--price", "0", "--after", "1", "--confirm")
         assert "RAIN will be paid at 0 " in administer(venue, "leave-safe-mode", "--confirm")
         assert withdraw(venue, stolen) == (200, "")  # the operator has not revoked it
         await until_equal(lambda: [it["symbol"] for it in venue.events("announced result paid")], ["RAIN"])

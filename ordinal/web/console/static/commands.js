@@ -152,7 +152,7 @@ export const closeOut = (name) => ({
   fields: [
     field("Symbol", textInput({ name: "symbol", required: "" }), "wide"),
     required("price", "Limit price", { inputmode: "decimal" }),
-    input("quantity", "Quantity", { inputmode: "decimal", placeholder: "The whole position" }),
+    input("quantity", "Quantity", { inputmode: "decimal", placeholder: "All, up to the largest order" }),
   ],
   run: post(`participants/${escape(name)}/close-out`, omitEmpty),
 });
