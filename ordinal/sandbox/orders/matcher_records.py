@@ -96,7 +96,7 @@ def build_record(order: Order, event: Event, settings: Settings, is_latest: bool
     position = LATEST_ORDER if matched.position is None and is_latest else matched.position
     participant, status, fields = order.entry.participant, after.interim_status, _list_overrides(event)
     if (request := event.answered) is not None:
-        release = _release(request, _aim(request, order, event), step, fields, settings, matched)
+        release = _release(request, _point_at_order(request, order, event), step, fields, settings, matched)
         return replace(release, order_position=position, status=status)
     if event.before.stage is Stage.RECEIVED:
         return _release(order.entry, order.entry.subject, step, fields, settings, None, event)
@@ -139,7 +139,11 @@ def forward_request(request: Request, step: Step, settings: Settings) -> Release
     """Return the record that leaves a request to the matcher, or rejects it. It is about no order of the matcher."""
     tag = Tag.ORD_REJ_REASON if request.kind == "order" else Tag.CXL_REJ_REASON
     fields = {tag: choose_reason(step, tag)} if step.do == "reject" else {}
-    return _release(request, request.subject, step, fields, settings, None)
+    subject = request.subject
+    if isinstance(subject, InvalidReplace) and not (request.is_refused or request.is_from_token):
+        # A sandbox allows any terms, so the only fault of this replace is that it names no order.
+        subject = replace(subject, reject_reason=RejectReason.UNKNOWN_ORDER, detail="")
+    return _release(request, subject, step, fields, settings, None)
 
 
 def _release(
@@ -191,10 +195,11 @@ def _mark_duplicate(request: Request, subject: SessionRecord) -> SessionRecord:
     return subject
 
 
-def _aim(request: Request, order: Order, event: Event) -> SessionRecord:
+def _point_at_order(request: Request, order: Order, event: Event) -> SessionRecord:
     """Return the record of a cancel, replace or status request so that the matcher finds its order.
 
-    Only an order in the real book needs a request that names it correctly.
+    A request about an order in the real book passes unchanged, so that the venue checks its symbol and side. Any other
+    gets those of its order.
     """
     subject, matched, cl_ord_id = request.subject, order.in_matcher, event.before.cl_ord_id
     assert matched is not None and isinstance(subject, ChangeRequest | StatusRequest)

@@ -13,7 +13,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.messages.execution_report import SCRIPTED_END_TEXT
-from ordinal.gateway.messages.rejects import format_request_reject
+from ordinal.gateway.messages.rejects import UNKNOWN_ORDER, format_request_reject
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.amounts import format_amount
 from ordinal.sandbox.orders.order import Order
@@ -32,6 +32,11 @@ _TERMS = (
 """The terms that the venue would report itself. The others are echoed."""
 _UNDISCLOSED_SIDE = 7
 _MULTILEG_SECURITY = 3
+_UNKNOWN_STATUS: dict[bytes, object] = {
+    Tag.ORDER_ID: b"NONE",
+    Tag.ORD_REJ_REASON: UNKNOWN_ORDER,
+    Tag.TEXT: format_request_reject(RejectReason.UNKNOWN_ORDER, ""),
+}
 
 
 def write_report(order: Order, event: Event, settings: Settings, now: bytes) -> list[Field]:
@@ -63,6 +68,8 @@ def write_report(order: Order, event: Event, settings: Settings, now: bytes) -> 
         **event.reason,
     }
     fields[Tag.ORD_STATUS] = b"%X" % event.status
+    if is_status and event.before.is_unknown:
+        fields |= _UNKNOWN_STATUS
     if event.type in (ExecType.BUST, ExecType.CORRECTION):
         fields[Tag.EXEC_REF_ID] = event.before.fills[event.fill_index].exec_id
     if event.execution is not None:
@@ -75,10 +82,10 @@ def write_report(order: Order, event: Event, settings: Settings, now: bytes) -> 
 
 def _write_change_reject(order: Order, event: Event, ids: Mapping[bytes, object], now: bytes) -> list[Field]:
     assert event.request is not None
-    obstacle = RejectReason.UNKNOWN_ORDER if event.before.stage is Stage.RECEIVED else RejectReason.ORDER_ENDED
+    obstacle = RejectReason.UNKNOWN_ORDER if event.before.is_unknown else RejectReason.ORDER_ENDED
     fields = {
         Tag.MSG_TYPE: ORDER_CANCEL_REJECT,
-        Tag.ORDER_ID: order.order_id or b"NONE",
+        Tag.ORDER_ID: b"NONE" if event.before.is_unknown else order.order_id or b"NONE",
         **ids,
         Tag.ORD_STATUS: b"%X" % event.status,
         Tag.CXL_REJ_RESPONSE_TO: 1 if event.request.kind == "cancel" else 2,

@@ -263,7 +263,7 @@ class Order:
         if frame.msg_type == EXECUTION_REPORT and self.in_matcher is None:
             if exec_id:
                 changes |= (self._late_amendments or {}).get(exec_id[1], {})
-            elif frame.find(Tag.ORD_STATUS) == ExecType.CANCELED:  # the matcher's answer to a drop copy's request
+            elif frame.find(Tag.ORD_STATUS) == b"%X" % OrdStatus.CANCELED:  # a drop copy has asked the matcher
                 changes |= self._describe()
             if Tag.ORD_STATUS in changes and frame.find(Tag.EXEC_TYPE) == ExecType.CANCELED:  # FIX 4.2 repeats it
                 changes[Tag.EXEC_TYPE] = changes[Tag.ORD_STATUS]

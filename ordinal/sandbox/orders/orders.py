@@ -127,7 +127,7 @@ class ClientOrders:
                 self._add_mass_cancel_id(request)
         elif (order := self._find_order(request)) is not None:
             request.order_keys = (order.key,)
-            self._take_symbol(request, order)
+            self._use_symbol_of_order(request, order)
             if request.kind in ("cancel", "replace"):
                 order.changes.append(request)
                 self._add_cl_ord_id(request, request.cl_ord_id, order)
@@ -234,7 +234,7 @@ class ClientOrders:
 
     def on_step(self, position: int, step: ScriptStep) -> None:
         """Apply a record of the log. A new order gets its position."""
-        step = self._upgrade(step)
+        step = self._convert_old_step(step)
         if isinstance(step, SendMessage):
             if step.order_position is None:
                 self._on_message(step)
@@ -254,8 +254,8 @@ class ClientOrders:
         else:
             self._discard(order)
 
-    def _upgrade(self, step: ScriptStep) -> ScriptStep:
-        """Return a step with which release 1.1 has sent an order's report as a SendMessage, and any other as it is."""
+    def _convert_old_step(self, step: ScriptStep) -> ScriptStep:
+        """Convert a step of release 1.1 that contains a message to a SendMessage. Return any other step as it is."""
         if isinstance(step, SendMessage) or not (message := find_old_message(step.overrides)):
             return step
         if isinstance(step, ReleaseRequest) and isinstance(step.request, CancelOrder):
@@ -292,9 +292,9 @@ class ClientOrders:
         if order is not None:
             if order.in_matcher is not None:
                 self.fix_only_count, self._has_corrections = self.fix_only_count + 1, True
-            expired_at = -1 if order.in_matcher is not None or not order.order_id else order.expire_time
+            scheduled_expiry = -1 if order.in_matcher is not None or not order.order_id else order.expire_time
             order.on_message(index_fields(to_fix_4_4(split_fields(step.message))) | _list_ids(step.overrides), answered)
-            if order.expire_time not in (-1, expired_at):
+            if order.expire_time not in (-1, scheduled_expiry):
                 heapq.heappush(self._expiries, (order.expire_time, order.key))
             self._by_order_id[order.entry.participant, order.order_id] = order
             self._take_answered(order.entry.position)
@@ -379,7 +379,7 @@ class ClientOrders:
         named = describe(request.terms)
         return [] if named is None else [listing.symbol for listing in self._instruments.list_fitting(named)]
 
-    def _take_symbol(self, request: Request, order: Order) -> None:
+    def _use_symbol_of_order(self, request: Request, order: Order) -> None:
         """Give a request the instrument of its order, if it can mean that. The proxy may have chosen another one."""
         if order.in_matcher is not None and isinstance(request.subject, CancelOrder | ReplaceOrder | StatusRequest):
             symbol = order.in_matcher.attributes.symbol

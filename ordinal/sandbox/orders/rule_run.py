@@ -57,7 +57,8 @@ from ordinal.sandbox.wire import Frame, encode_all, find_unreadable_tag, index_f
 
 MAX_MESSAGE_BYTES = 60_000
 """Maximum size of a message that a step sends."""
-_SINGLE_LEG = b"%d" % 2
+_SINGLE_LEG = b"2"
+"""MultiLegReportingType(442) of a report about one leg."""
 _CHANGING_TYPES = (
     ExecType.FILL, ExecType.CORRECTION, ExecType.BUST, ExecType.CANCELED, ExecType.EXPIRED, ExecType.REJECTED,
     ExecType.DONE_FOR_DAY,

@@ -134,6 +134,11 @@ class OrderState(Struct, frozen=True):
         return self.ending is None and not 0 < self.quantity <= self.cum_qty
 
     @property
+    def is_unknown(self) -> bool:
+        """Whether its first report has rejected it. Requests about it are answered as if it had never been sent."""
+        return self.stage is Stage.RECEIVED and self.ending is not None
+
+    @property
     def is_overnight(self) -> bool:
         """Whether its TimeInForce(59) outlasts the trading day."""
         return self.find(Tag.TIME_IN_FORCE) in _OVERNIGHT_CODES
@@ -272,8 +277,8 @@ def _answer(order: OrderState, step: Step, request: Request, context: Context) -
     if step.do == "reject" or not order.is_open:
         if step.do == "reject":
             reason = choose_reason(step, Tag.CXL_REJ_REASON)
-        else:  # an order that was rejected at once has never existed
-            reason = _UNKNOWN_ORDER if order.stage is Stage.RECEIVED else _TOO_LATE_TO_CANCEL
+        else:
+            reason = _UNKNOWN_ORDER if order.is_unknown else _TOO_LATE_TO_CANCEL
             step = ACCEPT  # its text and tags were meant for the report of a success
         return Event(ExecType.CHANGE_REJECTED, order, after, step, request, {Tag.CXL_REJ_REASON: reason})
     if request.kind == "cancel":

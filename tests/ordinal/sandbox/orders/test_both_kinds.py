@@ -175,3 +175,11 @@ async def test_default_answers_to_incomplete_requests_are_valid() -> None:
         await sandbox.send("35=J|70=A", "35=BE|923=U|924=1", "35=E|66=L|68=0")
     assert sandbox.rows(35) == ["P", "BF", "3"]
     sandbox.validate()
+
+
+@both_kinds
+async def test_rejected_order_is_as_unknown_as_one_that_was_never_sent(price: str) -> None:
+    replace = f"35=G|11=Z|41=OTHER|55=XYZ|54=1|38=1|40=2|44={price}"
+    async with run_in_memory(rule('"reject"')) as sandbox:
+        await sandbox.send(ORDER + price, "35=H|11=X|55=XYZ|54=1", "35=F|11=Y|41=X|55=XYZ|54=1", replace)
+    assert sandbox.rows(37, 39, 103, 102)[1:] == ["NONE 8 5 -", "NONE 8 - 1", "NONE 8 - 1"]
