@@ -25,7 +25,9 @@ from ordinal.client.admin_messages import (
 )
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.partitions import has_consumers
+from ordinal.exchange.records.platform.epochs import LOSS_STREAM
 from ordinal.exchange.records.platform.projection import STREAMS, ProjectionEntry, projection_stream
+from ordinal.exchange.records.trading.order_entry import order_stream
 from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.exchange.streams.api import PartitionState
 from ordinal.gateway.http.routes import Route
@@ -122,12 +124,18 @@ async def _check_request(context: Context, parameters: _RecordsQuery, state: Par
 
 
 async def _is_expected(context: Context, partition: str, stream: str) -> bool:
-    """Return whether a stream that does not exist yet is a decoder's or a participant's."""
+    """Return whether a stream that does not exist yet is that of losses, a decoder, a session or a participant."""
     venue = context.venue
+    if stream == LOSS_STREAM:
+        return True
     if any(stream in venue.decoders[kind].output_patterns(partition, source) for kind, source in venue.decoder_pairs):
         return True
+    state = await context.read_state()
+    if partition in venue.symbol_partitions:
+        known = state.sessions.get(stream.rpartition("/")[2])
+        return known is not None and stream == order_stream(known.session.participant, known.session.comp_id)
     source, _, name = stream.partition("/")
-    record = (await context.read_state()).participants.get(name)
+    record = state.participants.get(name)
     is_known = record is not None and record.participant.user_partition == partition
     return is_known and source in venue.symbol_partitions and stream == user_stream(source, name)
 
@@ -143,6 +151,7 @@ async def _read_page(context: Context, parameters: _RecordsQuery, state: Partiti
         last_time=parameters.last_time or None,
         as_text=parameters.as_text,
         shows_private_news=token is None or token.role in _NEWS_ROLES,
+        is_administrator=token is None or token.role == "administrator",
     )
     page = await context.streams.read_page(context.who, query)
     context.authorize()  # it may have waited for its turn

@@ -34,11 +34,11 @@ class RemoteTail:
             first = max(first, end)
             if not query.follow:
                 return
-        async for line in self._read_lines(first, query.end if query.follow else end):
-            show(line)
-        for lost in partition.lost:
+        for lost in partition.lost:  # before the records, because following never ends
             if lost.first < end and lost.end > first:
                 self._notify(describe_loss(partition.name, lost.first))
+        async for line in self._read_lines(first, query.end if query.follow else end):
+            show(line)
 
     async def _find_partition(self) -> PartitionEntry:
         partitions = {partition.name: partition for partition in (await self._admin.list_streams()).partitions}

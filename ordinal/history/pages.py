@@ -42,7 +42,9 @@ _UNCHECKED_FIELDS = {
     "send_message": ("message",),
 }
 """The fields that may hold anything: a record of a later release, and the raw FIX messages of a sandbox."""
-_NEWS_FIELDS = ("headline", "text")
+_NEWS_FIELDS = ("headline", "text", "key")
+_LEDGER_KINDS = ("submission", "submission_with_options", "transaction")
+"""Those with a reference and an operation. The ledger API shows a viewer neither references nor a function's binary."""
 
 
 class SettledEnd(Struct, frozen=True):
@@ -64,6 +66,7 @@ class PageQuery(Struct, frozen=True, tag=True):
     last_time: UtcNs | None = None
     as_text: bool = False
     shows_private_news: bool = False
+    is_administrator: bool = False
 
 
 class Page(Struct, frozen=True):
@@ -171,6 +174,8 @@ def _read_page(log: History, query: PageQuery) -> Page:
         last_time: UtcNs | None = last.sequencing_time
     else:
         last_time = _find_last_time(log, partition, end)
+    if last_time is None and end == query.first:
+        last_time = query.last_time  # its record may not be in the view yet, so a later page must verify it
     return Page(Raw(b"[%b]" % b",".join(items)), len(items), end, last_time)
 
 
@@ -222,21 +227,32 @@ def _read_records(log: History, partition: str, stream: str | None, first: Posit
 
 def _present(record: Record, query: PageQuery) -> RecordJson | str:
     shown = record_to_json(record)
-    shown["payload"] = _withhold(shown["kind"], shown["payload"], query.shows_private_news)
+    shown["payload"] = _withhold(shown["kind"], shown["payload"], query)
     return json_to_line(shown) if query.as_text else shown
 
 
-def _withhold(kind: str, fields: Mapping[str, object], shows_private_news: bool) -> Mapping[str, object]:
+def _withhold(kind: str, fields: Mapping[str, object], query: PageQuery) -> Mapping[str, object]:
     """Hide what a user of the venue's host may see, but a token may not. `record_to_json` has hidden the secrets."""
     if kind == "projected":
         inner = fields["record"]
         assert isinstance(inner, dict)
-        return {**fields, "record": _withhold(inner["kind"], inner, shows_private_news)}
+        return {**fields, "record": _withhold(inner["kind"], inner, query)}
+    if kind in _LEDGER_KINDS and not query.is_administrator:
+        operation = fields["operation"]
+        if isinstance(operation, dict):
+            operation = _hide(operation, ("binary",))
+        return {**_hide(fields, ("reference",)), "operation": operation}
     is_private_news = (kind == "news_published" and fields["participants"] is not None) or (
         kind == "news_delivered" and fields["is_private"]
     )
-    hidden = _NEWS_FIELDS if is_private_news and not shows_private_news else _UNCHECKED_FIELDS.get(kind)
-    return fields if hidden is None else {**fields, **dict.fromkeys(hidden, HIDDEN)}
+    if is_private_news and not query.shows_private_news:
+        return _hide(fields, _NEWS_FIELDS)
+    return _hide(fields, _UNCHECKED_FIELDS[kind]) if kind in _UNCHECKED_FIELDS else fields
+
+
+def _hide(fields: Mapping[str, object], names: tuple[str, ...]) -> Mapping[str, object]:
+    """Hide those of the named fields that exist and are not empty."""
+    return {**fields, **{name: HIDDEN for name in names if fields.get(name)}}
 
 
 def _create_reader(config: ProcessConfig) -> Callable[[PageQuery | OutlineQuery], bytes]:

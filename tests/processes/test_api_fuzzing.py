@@ -34,6 +34,7 @@ def test_no_request_causes_a_server_error(tmp_path: Path, options: str) -> None:
     settings = "".join(f"[dictionaries.{key}]\nvalues = {json.dumps(values)}\n" for key, values in NAMES.items())
     settings += "[parameters]\n"
     settings += "".join(f'"path.{key}" = {{ dictionary = "{key}", probability = 0.5 }}\n' for key in NAMES)
+    settings += '"query.wait_s" = 0.1\n'  # a reader of a quiet stream could otherwise wait for a minute
     (tmp_path / "schemathesis.toml").write_text(settings)
     config = write_demo(tmp_path, DISTANT_DAY_END, append="\n[limits]\nstall_timeout_ms = 120_000\n", clearing=True)
     with running_venue(tmp_path / "data", config) as venue:

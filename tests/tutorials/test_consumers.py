@@ -140,7 +140,9 @@ async def check_requests(admin: AdminClient) -> None:
     assert [(it.stream, it.filter, it.problem) for it in listed.projections] == [(ALFA, {"instrument": "ALFA"}, "")]
     assert [await read(admin, name) for name in ("command", "state", "session", "sym-3")] == ["not_found"] * 4
     assert [await read(admin, "user-1", stream=name) for name in ("tape", "sym-1/ACNE")] == ["not_found"] * 2
-    assert (await read(admin, "user-1", stream="sym-2/ACME"))["records"] == []
+    for partition, unused in (("user-1", "sym-2/ACME"), ("sym-1", "orders/CRUX/CRUX-1"), ("user-2", "operator")):
+        assert (await read(admin, partition, stream=unused))["records"] == []
+    assert await read(admin, "sym-1", stream="orders/ACME/CRUX-1") == "not_found"
     assert (await read(admin, "clearing", stream="transactions", limit=1))["records"][0]["kind"] == "transaction"
     assert await read(admin, "sym-1", from_=10**9) == "position_lost"
     assert {await read(admin, "sym-1", limit=10_001), await read(admin, "sym-1", wait_s=61)} == {"invalid_request"}

@@ -13,6 +13,13 @@ from msgspec import inspect
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.operations import (
+    RegisterFunction,
+    RemoveFunction,
+    Submission,
+    SubmissionWithOptions,
+)
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.platform.passwords import PasswordSet
 from ordinal.exchange.records.platform.projection import Projected
 from ordinal.exchange.records.positions import End, Epoch
@@ -38,8 +45,14 @@ WITH_SECRETS: list[Payload] = [
     ScriptedMessage(1, 0, 7, "ACME", "ACME-1", b"", SECRET.encode(), b"", False, False),
 ]
 PRIVATE_NEWS: list[Payload] = [
-    NewsPublished("1", SECRET, SECRET, ("ACME",), "user-1", "ann", ""),
+    NewsPublished("1", SECRET, SECRET, ("ACME",), "user-1", "ann", SECRET),
     NewsDelivered(1, 1, "1", SECRET, SECRET, True),
+]
+FUNCTION = RegisterFunction(name="fee", binary=SECRET.encode())
+FOR_ADMINISTRATORS: list[Payload] = [
+    Submission(FUNCTION, SECRET, "bank"),
+    SubmissionWithOptions(RemoveFunction("fee"), SECRET, "bank"),
+    Transaction(1, 1, "operations/venue", 0, SECRET, "bank", FUNCTION, Status.OK),
 ]
 ONLY_IN_BUILT_IN_PARTITIONS = [
     "checkpoint",
@@ -70,14 +83,14 @@ public_trade_amended recall_budget records_lost register_function release_hold r
 remove_function replace_order replace_rejected reset_budgets restate_order result_announced result_withdrawn
 reversal revoke_budget rules_set safe_mode_set scoped_status_request session_connected session_disabled
 session_disconnected session_removed session_reset settle_contract status_request status_unknown stream_bound
-stream_owned submission submission_with_options suspend_budgets terms_changed terms_set tick time_set_back
+stream_owned suspend_budgets terms_changed terms_set tick time_set_back
 token_revoked trade trade_amended trade_busted trade_corrected trade_executed trade_not_cleared trading_day_started
-transaction transaction_reversed transfer unfreeze_account value_set withdrawal
+transaction_reversed transfer unfreeze_account value_set withdrawal
 """.split()  # noqa: SIM905
 
 
 def test_every_kind_is_classified() -> None:
-    hidden = [record.kind.name.lower() for record in (*WITH_SECRETS, *PRIVATE_NEWS)]
+    hidden = [record.kind.name.lower() for record in (*WITH_SECRETS, *PRIVATE_NEWS, *FOR_ADMINISTRATORS)]
     classified = {*hidden, "projected", *ONLY_IN_BUILT_IN_PARTITIONS, *WITHOUT_SECRETS}
     assert {kind.name.lower() for kind in Kind} ^ classified == set(), "hide any secret of a new kind, and list it here"
 
@@ -95,7 +108,8 @@ def list_fields(schema: inspect.Type, seen: set[type]) -> Iterator[tuple[str, in
 
 def test_kinds_without_secrets_have_no_field_that_looks_like_one() -> None:
     seen: set[type] = set()
-    schemas = (inspect.type_info(schema) for kind, schema in SCHEMAS.items() if kind.name.lower() in WITHOUT_SECRETS)
+    shown = {*WITHOUT_SECRETS, *(record.kind.name.lower() for record in FOR_ADMINISTRATORS)}
+    schemas = (inspect.type_info(schema) for kind, schema in SCHEMAS.items() if kind.name.lower() in shown)
     suspects = {
         name
         for schema in schemas
@@ -109,17 +123,19 @@ def test_kinds_without_secrets_have_no_field_that_looks_like_one() -> None:
 
 @pytest.mark.parametrize("as_text", [False, True])
 async def test_secrets_are_hidden_also_in_projections_and_unknown_records(tmp_path: Path, as_text: bool) -> None:
-    payloads = [*map(encode, (*WITH_SECRETS, *PRIVATE_NEWS)), msgspec.msgpack.encode((9_999, SECRET))]
+    payloads = [
+        *map(encode, (*WITH_SECRETS, *PRIVATE_NEWS, *FOR_ADMINISTRATORS)),
+        msgspec.msgpack.encode((9_999, SECRET)),
+    ]
     projected = [encode(Projected("sym-1", "refdata", 0, 1, payload)) for payload in payloads]
     await write_log(tmp_path, [("sym-1", "refdata", None, payloads + projected)])
     reader = PageReader(partial(open_local_history, tmp_path))
 
-    def find_leaks(shows_private_news: bool) -> list[bool]:
-        query = PageQuery(
-            SettledEnd("sym-1", Epoch(1), End(21)), "refdata", 0, 21, 99, None, as_text, shows_private_news
-        )
+    def find_leaks(**rights: bool) -> list[bool]:
+        query = PageQuery(SettledEnd("sym-1", Epoch(1), End(27)), "refdata", 0, 27, 99, None, as_text, **rights)
         texts = map(str, json.loads(reader.answer(query))["records"])
         return [SECRET in text or SECRET.encode().hex() in text for text in texts]
 
-    assert find_leaks(shows_private_news=False) == [False] * 20
-    assert find_leaks(shows_private_news=True) == [*[False] * 7, True, True, False] * 2
+    assert find_leaks() == [False] * 26
+    assert find_leaks(shows_private_news=True) == [*[False] * 7, True, True, *[False] * 4] * 2
+    assert find_leaks(is_administrator=True) == [*[False] * 9, True, True, True, False] * 2

@@ -83,6 +83,12 @@ async def test_position_stays_lost_when_an_older_log_has_grown_past_it(tmp_path:
     assert [len(page) for page in consumer.read_all(0, "tape", 2) if page] == [2, 2, 2]
 
 
+async def test_page_keeps_a_time_that_cannot_be_verified_yet(tmp_path: Path) -> None:
+    await write_tape(tmp_path, 2)
+    page = Consumer.of(tmp_path).read(50, last_time=7)  # the log's files do not reach this unsettled position
+    assert (page["next"], page["last_time"]) == (50, 7)
+
+
 async def test_retention_fails_only_the_reads_that_lack_records(tmp_path: Path) -> None:
     records = await sealed_log.write(tmp_path)
     reader = PageReader(partial(open_local_history, tmp_path))
