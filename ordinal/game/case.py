@@ -100,6 +100,10 @@ class Contract(Table, frozen=True, kw_only=True):
             elif not result.is_finite() or result not in self.outcomes.values():
                 yield Problem("results", f"{result} is not allowed; allowed: the price of one of the outcomes")
 
+    def name_outcome(self, result: Decimal | None) -> str | None:
+        """Return the name of the outcome that pays `result`, if there is one."""
+        return next((name for name, price in self.outcomes.items() if price == result), None)
+
     @property
     def result_range(self) -> tuple[Decimal, Decimal]:
         """The lowest and the highest result of a contract without `outcomes`."""

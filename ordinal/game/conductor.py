@@ -19,15 +19,15 @@ from ordinal.api.errors import ApiError
 from ordinal.client.member import AsyncClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.game.case import MAX_BOTS, Case, parse_case
+from ordinal.game.case import MAX_BOTS, Case, Contract, parse_case
 from ordinal.game.directory import GameDirectory
-from ordinal.game.draws import Draws, expect_result
+from ordinal.game.draws import Draws, estimate_result
 from ordinal.game.floor import Floor
-from ordinal.game.house import HouseBot, Market, is_house, name_bot
+from ordinal.game.house import HouseBot, Market, compute_neutral_position, is_house, name_bot
 from ordinal.game.messages import Phase
 from ordinal.game.observer import Observer
 from ordinal.game.results import compute_results
-from ordinal.game.sharing import ADDRESSES_PER_PLAYER
+from ordinal.game.sharing import ADDRESSES_PER_PLAYER, group_address
 from ordinal.game.state import GameRecord, Round, Stage
 from ordinal.times import MonotonicSeconds
 
@@ -80,6 +80,7 @@ class Conductor:
         self._busy = asyncio.Lock()
         self._using_bots = asyncio.Lock()
         self._has_new_addresses = False
+        self._has_continued = False
         self._is_aligned = False
         self._stored_version: int | None = None
         """The observer's version when the results were last stored."""
@@ -123,24 +124,30 @@ class Conductor:
 
     # --- life cycle
 
-    async def open(self) -> None:
-        """Continue the game. One that has not started takes the case that `ordinal game` was last given."""
+    async def open(self, is_in_safe_mode: Callable[[], bool]) -> None:
+        """Connect the bots, and continue the game. In safe mode, `run` continues it once that has been left."""
         async with self._busy:
             # All of them, so that no player can take the name of one that a later case needs.
             await self._floor.add_house([name_bot(index) for index in range(MAX_BOTS)])
             await self._add_bots()
-            if self.round.serial == 1 and self.round.stage == "listing":
-                await self._floor.open_joining(self.join_code, self.case.settings.cash)
-            try:
-                await self._align()
-            except ApiError as error:
-                if not self.record.has_started:
-                    raise
-                self._report_problem(error)  # `run` retries, and the teacher may need the venue to remove the cause
-            if not self.record.has_started and self._directory.read_next_case().source != self.record.case:
-                await self._settle_round()
-                await self._begin_game()
+            if not is_in_safe_mode():
+                await self._continue_game()
             await self._observer.update_players()
+
+    async def _continue_game(self) -> None:
+        """Complete the interrupted step. A game that has not started takes the case of the latest `ordinal game`."""
+        if self.round.serial == 1 and self.round.stage == "listing":
+            await self._floor.open_joining(self.join_code, self.case.settings.cash)
+        try:
+            await self._align()
+        except ApiError as error:
+            if not self.record.has_started:
+                raise
+            self._report_problem(error)  # `run` retries, and the teacher may need the venue to remove the cause
+        if not self.record.has_started and self._directory.read_next_case().source != self.record.case:
+            await self._settle_round()
+            await self._begin_game()
+        self._has_continued = True
 
     async def run(self, is_in_safe_mode: Callable[[], bool]) -> None:
         """Keep the clock until cancelled. Do nothing in safe mode, which would not stop an operator's payments."""
@@ -265,7 +272,7 @@ class Conductor:
     def note_address(self, participant: str, address: str) -> None:
         """Remember that a participant has joined from an address, or has used its token there."""
         if not is_house(participant):
-            used = self.record.addresses.setdefault(participant, [])
+            address, used = group_address(address), self.record.addresses.setdefault(participant, [])
             if address not in used and len(used) < ADDRESSES_PER_PLAYER:
                 used.append(address)
                 self._has_new_addresses = True
@@ -365,6 +372,8 @@ class Conductor:
         return Draws(self.case, self.record.secret, self.record.earlier_games + 1, self.round.number)
 
     async def _tick(self) -> None:
+        if not self._has_continued:
+            await self._continue_game()
         if not self._is_aligned:
             await self._enter(self.round.stage)
         if self.round.stage in ("waiting", "settled") and self._stored_version != self._observer.version:
@@ -393,12 +402,32 @@ class Conductor:
                 await self._send_public_news(index)
 
     async def _send_public_news(self, index: int) -> None:
-        if self.case.news[index].has_signal and self.round.starts:
+        item, neutral_positions = self.case.news[index], {}
+        if item.has_signal and self.round.starts:
             for bot in self._bots:  # or the fastest program would take their outdated quotes
                 await bot.cancel_orders()
+            contract = self.case.find_subject(item)
+            neutral_positions[self.round.name_symbol(contract)] = await self._find_neutral_positions(contract, index)
         await self._floor.send_news(f"game/{self.round.serial}/{index}", *self._draws.write_news(index))
         self.round.sent[index] = []
+        self.round.neutral_positions |= neutral_positions  # stored with the item, so that it counts exactly once
         await self._save()
+
+    async def _find_neutral_positions(self, contract: Contract, news_index: int) -> dict[int, int]:
+        estimate = estimate_result(contract, self._draws.list_public_signals(contract, [*self.round.sent, news_index]))
+        positions = {}
+        for index, bot in enumerate(self._bots):
+            if bot.settings.kind == "maker":
+                market = self._describe_market(bot, contract)
+                position = await bot.read_position(market)
+                positions[index] = compute_neutral_position(bot.settings, market, position, estimate)
+        return positions
+
+    def _describe_market(self, bot: HouseBot, contract: Contract) -> Market:
+        symbol = self.round.name_symbol(contract)
+        estimate = estimate_result(contract, self._draws.list_public_signals(contract, self.round.sent))
+        neutral_position = self.round.neutral_positions.get(symbol, {}).get(self._bots.index(bot), 0)
+        return Market(symbol, contract, estimate, neutral_position)
 
     async def _send_private_news(self, index: int) -> None:
         draws, players = self._draws, self._observer.players
@@ -437,5 +466,4 @@ class Conductor:
             self._next_turns[bot] = time.monotonic() + bot.settings.interval_s
             for contract in self.case.contracts:
                 if self.round.stage == "running" and bot.settings.contract in (None, contract.symbol):
-                    expected = expect_result(contract, self._draws.list_public_signals(contract, self.round.sent))
-                    await bot.act(Market(self.round.name_symbol(contract), contract, expected))
+                    await bot.act(self._describe_market(bot, contract))

@@ -8,6 +8,7 @@ import hmac
 from collections.abc import Iterable
 from decimal import Decimal
 from fractions import Fraction
+from typing import NamedTuple
 
 from ordinal.game.case import SIGNAL, Case, Contract, NewsItem
 
@@ -75,19 +76,27 @@ class Draws:
         return signals
 
 
-def expect_result(contract: Contract, signals: Iterable[tuple[NewsItem, str]]) -> Fraction:
-    """Return the mean result for someone who knows only the contract's possible results and these signals."""
+class Estimate(NamedTuple):
+    """The lowest and the highest result that are still possible, and the mean of all that are."""
+
+    lowest: Fraction
+    mean: Fraction
+    highest: Fraction
+
+
+def estimate_result(contract: Contract, signals: Iterable[tuple[NewsItem, str]]) -> Estimate:
+    """Return the estimate of someone who knows only the contract's possible results and these signals."""
     if contract.outcomes:
-        return _expect_outcome(contract, signals)
+        return _estimate_outcome(contract, signals)
     lowest, highest = contract.result_range
     for item, signal in signals:
         assert item.error is not None
         lowest = max(lowest, Decimal(signal) - item.error)
         highest = min(highest, Decimal(signal) + item.error)
-    return Fraction(lowest + highest) / 2
+    return Estimate(Fraction(lowest), Fraction(lowest + highest) / 2, Fraction(highest))
 
 
-def _expect_outcome(contract: Contract, signals: Iterable[tuple[NewsItem, str]]) -> Fraction:
+def _estimate_outcome(contract: Contract, signals: Iterable[tuple[NewsItem, str]]) -> Estimate:
     """Apply Bayes' rule: an outcome's weight is the chance of the signals if it were the result."""
     weights = dict.fromkeys(contract.outcomes, Fraction(1))
     for item, signal in signals:
@@ -97,4 +106,5 @@ def _expect_outcome(contract: Contract, signals: Iterable[tuple[NewsItem, str]])
         for name in weights:
             weights[name] *= chance_if_right if name == signal else chance_if_wrong
     weighted = sum(weights[name] * Fraction(price) for name, price in contract.outcomes.items())
-    return Fraction(weighted) / sum(weights.values())
+    possible = [Fraction(price) for name, price in contract.outcomes.items() if weights[name]]
+    return Estimate(min(possible), Fraction(weighted) / sum(weights.values()), max(possible))

@@ -17,6 +17,7 @@ class ContractState(Response, frozen=True):
     """A contract of the current round. `result` is null until the round is settled.
 
     `mark` values the positions until then. It and `last_price` are null until the contract has traded.
+    `outcome` is the name of the result, such as `NO`, if the contract has named outcomes.
     """
 
     symbol: str
@@ -28,6 +29,7 @@ class ContractState(Response, frozen=True):
     last_price: Decimal | None
     mark: Decimal | None
     result: Decimal | None
+    outcome: str | None
 
 
 class Score(Response, frozen=True):
@@ -143,6 +145,17 @@ class PlayerToken(Response, frozen=True):
     invitation: Invitation
 
 
+class PrivateNews(Response, frozen=True):
+    """What one player was told. `index` is the item's place in the round's `news`, from 0.
+
+    `text` is the headline, followed by the item's text if that has the `signal`.
+    """
+
+    index: int
+    text: str
+    signal: str | None
+
+
 class RoundScore(Response, frozen=True):
     """A player's result in one round. `volume` is the number of contracts that it has bought and sold."""
 
@@ -150,6 +163,7 @@ class RoundScore(Response, frozen=True):
     rank: int
     pnl: Decimal
     volume: int
+    private_news: list[PrivateNews] = []
 
 
 class Flag(Response, frozen=True):
@@ -187,13 +201,14 @@ class PricePoint(Response, frozen=True):
 
 
 class ContractHistory(Response, frozen=True):
-    """A contract's prices, and its true value, `result`."""
+    """A contract's prices, and its true value, `result`. `outcome` is the name of that value, if it has one."""
 
     symbol: str
     name: str
     max_price: Decimal
     result: Decimal
     prices: list[PricePoint]
+    outcome: str | None = None
 
 
 class NewsMark(Response, frozen=True):

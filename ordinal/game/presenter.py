@@ -121,6 +121,7 @@ class GamePresenter:
     def _present_contract(self, contract: Contract) -> ContractState:
         current = self._conductor.round
         symbol = current.name_symbol(contract)
+        result = self._observer.results[symbol] if current.was_played else None
         return ContractState(
             symbol=symbol,
             name=contract.name,
@@ -130,7 +131,8 @@ class GamePresenter:
             max_position=contract.max_position,
             last_price=self._observer.blotters[symbol].last_price,
             mark=self._observer.blotters[symbol].mark,
-            result=self._observer.results[symbol] if current.was_played else None,
+            result=result,
+            outcome=contract.name_outcome(result),
         )
 
     def _get_scores(self) -> dict[str, Score]:

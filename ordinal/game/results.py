@@ -20,6 +20,7 @@ from ordinal.game.messages import (
     NewsMark,
     PlayerResult,
     PricePoint,
+    PrivateNews,
     Results,
     RoundHistory,
     RoundScore,
@@ -61,7 +62,7 @@ def compute_round_pnls(observer: Observer, case: Case, played: Round) -> dict[st
 def compute_results(observer: Observer, case: Case, record: GameRecord) -> Results:
     """Return the results of the rounds that were played and settled."""
     rounds = [it for it in record.rounds if it.was_played]
-    scores = [_score_round(observer, case, it) for it in rounds]
+    scores = [_score_round(observer, case, record, it) for it in rounds]
     pnls = {player: sum_amounts(it[player].pnl for it in scores) for player in observer.players}
     ranks, flags = assign_ranks(pnls), _list_flags(observer, case, record, rounds, pnls)
     names, players = record.former_players | observer.players, []
@@ -77,14 +78,27 @@ def compute_results(observer: Observer, case: Case, record: GameRecord) -> Resul
     return Results(case.settings.title, CURRENCY, record.number, players, histories)
 
 
-def _score_round(observer: Observer, case: Case, played: Round) -> dict[str, RoundScore]:
+def _score_round(observer: Observer, case: Case, record: GameRecord, played: Round) -> dict[str, RoundScore]:
     pnls = compute_round_pnls(observer, case, played)
     ranks = assign_ranks(pnls)
     blotters = [observer.blotters[played.name_symbol(contract)] for contract in case.contracts]
-    return {
-        player: RoundScore(played.number, ranks[player], pnl, sum(it.get_totals(player).volume for it in blotters))
-        for player, pnl in pnls.items()
-    }
+    news, scores = _list_private_news(case, record, played), {}
+    for player, pnl in pnls.items():
+        volume = sum(it.get_totals(player).volume for it in blotters)
+        scores[player] = RoundScore(played.number, ranks[player], pnl, volume, news.get(player, []))
+    return scores
+
+
+def _list_private_news(case: Case, record: GameRecord, played: Round) -> dict[str, list[PrivateNews]]:
+    draws = Draws(case, record.secret, record.earlier_games + 1, played.number)
+    news: dict[str, list[PrivateNews]] = {}
+    for place, (index, recipients) in enumerate(played.sent.items()):
+        item = case.news[index]
+        wording = " ".join([item.headline, *item.text.split()]) if SIGNAL in item.text else item.headline
+        for player in recipients:
+            signal = draws.draw_signal(index, player) if item.has_signal else None
+            news.setdefault(player, []).append(PrivateNews(place, wording.replace(SIGNAL, signal or ""), signal))
+    return news
 
 
 def _list_flags(
@@ -113,8 +127,8 @@ def _list_flags(
 def _describe_round(observer: Observer, case: Case, record: GameRecord, played: Round) -> RoundHistory:
     def describe_contract(contract: Contract) -> ContractHistory:
         symbol = played.name_symbol(contract)
-        prices = _list_prices(observer.blotters[symbol], played)
-        return ContractHistory(symbol, contract.name, contract.max_price, observer.results[symbol], prices)
+        prices, result = _list_prices(observer.blotters[symbol], played), observer.results[symbol]
+        return ContractHistory(symbol, contract.name, contract.max_price, result, prices, contract.name_outcome(result))
 
     draws, marks = Draws(case, record.secret, record.earlier_games + 1, played.number), []
     for index in played.sent:
@@ -125,30 +139,36 @@ def _describe_round(observer: Observer, case: Case, record: GameRecord, played: 
 
 
 def _list_prices(blotter: Blotter, played: Round) -> list[PricePoint]:
-    points = (PricePoint(played.read_clock(trade.time), trade.price) for trade in blotter.trades.values())
+    trades = sorted(blotter.trades.values(), key=lambda trade: trade.time)
+    points = (PricePoint(played.read_clock(trade.time), trade.price) for trade in trades)
     last_by_second = {point.elapsed_ms // 1000: point for point in points}
     return list(last_by_second.values())
 
 
 def format_csv(results: Results) -> str:
-    """Return one row for each player, with its totals, three columns for each round, and its flags.
+    """Return one row for each player, with its totals, four columns for each round, and its flags.
 
     The text starts with a byte order mark, without which Excel misreads every name that is not in ASCII.
     """
     text = io.StringIO()
     writer = csv.writer(text)
-    by_round = [f"round_{it.round}_{column}" for it in results.rounds for column in ("pnl", "volume", "rank")]
+    columns = "pnl", "volume", "rank", "private_news"
+    by_round = [f"round_{it.round}_{column}" for it in results.rounds for column in columns]
     writer.writerow(["rank", "name", "participant", "pnl", "volume", *by_round, "flag"])
     for player in results.players:
         totals = [player.rank, escape_formulas(player.name), player.participant, player.pnl, player.volume]
-        rounds = [value for it in player.rounds for value in (it.pnl, it.volume, it.rank)]
+        rounds = [value for it in player.rounds for value in (it.pnl, it.volume, it.rank, _join_news(it))]
         flags = [*map(_describe_flag, player.flags)]
         if player.same_address:
-            flags.append(f"same address as {' and '.join(player.same_address)}")
+            flags.append(f"may be the same person as {' and '.join(player.same_address)} (same address)")
         writer.writerow([*totals, *rounds, escape_formulas("; ".join(flags))])
     return "\N{BYTE ORDER MARK}" + text.getvalue()
 
 
+def _join_news(score: RoundScore) -> str:
+    return escape_formulas("; ".join(item.text for item in score.private_news))
+
+
 def _describe_flag(flag: Flag) -> str:
-    period = "whole game" if flag.round is None else f"round {flag.round}"
-    return f"{period}: gained {flag.amount} from {' and '.join(flag.counterparties)}"
+    period = "over the game" if flag.round is None else f"in round {flag.round}"
+    return f"may be a gift: {flag.amount} from {' and '.join(flag.counterparties)} {period}"

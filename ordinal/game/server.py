@@ -36,6 +36,7 @@ from ordinal.game.floor import Floor
 from ordinal.game.observer import Observer
 from ordinal.game.presenter import GamePresenter
 from ordinal.game.routes import GUARDED_ROUTES, OPEN_ROUTES, Context
+from ordinal.game.sharing import group_address
 from ordinal.gateway.http.application import TokenGuard, add_open_routes, attempt_secret, list_parameters, send_result
 from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
 from ordinal.gateway.http.listener import PROXIES, HttpListener, bind_tcp
@@ -111,8 +112,12 @@ class GameServer:
             listener = HttpListener(listening, application, limits, None, monitor.disconnects, lambda: monitor.tokens)
             stack.push_async_callback(listener.close)
             stack.push_async_callback(conductor.close)
-            await conductor.open()  # only now, because the house bots need the port
-            tasks = [start_awaited(conductor.run(monitor.is_in_safe_mode)), start_awaited(self._follow(observer))]
+
+            def may_be_in_safe_mode() -> bool:
+                return monitor.tokens is None or monitor.is_in_safe_mode()  # without tokens, the plan log is unread
+
+            await conductor.open(may_be_in_safe_mode)  # only now, because the house bots need the port
+            tasks = [start_awaited(conductor.run(may_be_in_safe_mode)), start_awaited(self._follow(observer))]
             stack.push_async_callback(asyncio.wait, tasks)
             for task in tasks:
                 stack.callback(task.cancel)
@@ -150,7 +155,8 @@ class GameServer:
 
         @web.middleware
         async def bar_joins(request: web.Request, handler: Handler) -> web.StreamResponse:
-            if request.path == JOIN_PATH and request.remote in context.conductor.record.barred_addresses:
+            barred = context.conductor.record.barred_addresses
+            if request.path == JOIN_PATH and group_address(request.remote or "") in barred:
                 raise ApiError("forbidden", "This device has joined already. Ask the teacher for a new link.")
             return await handler(request)
 

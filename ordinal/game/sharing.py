@@ -2,11 +2,18 @@
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from ipaddress import IPv6Address
 
 from ordinal.game.messages import SharedAddress
+from ordinal.gateway.transport.eviction import site_of
 
 ADDRESSES_PER_PLAYER = 8
 """A further address of a player is not remembered."""
+
+
+def group_address(address: str) -> str:
+    """Return an address as the limits count it: for IPv6, its /64."""
+    return site if isinstance(site := site_of(address), str) else f"{IPv6Address(site << 64)}/64"
 
 
 def list_shared_addresses(addresses: Mapping[str, Sequence[str]]) -> list[SharedAddress]:

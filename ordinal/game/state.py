@@ -25,16 +25,23 @@ class Round(msgspec.Struct, kw_only=True):
     elapsed_ms: int = 0
     starts: list[tuple[datetime, int]] = []
     sent: dict[int, list[str]] = {}
+    neutral_positions: dict[str, dict[int, int]] = {}
+    """Those of the house's makers since the latest public signal, by symbol and by the bot's index in the case."""
 
     def name_symbol(self, contract: Contract) -> str:
         """Return the symbol that a contract of the case has in this round."""
         return f"{contract.symbol}-{self.serial}"
 
     def read_clock(self, time: datetime) -> int:
-        """Return what the round's clock showed at a time at which it ran."""
-        earlier = [start for start in self.starts if start[0] <= time] or self.starts[:1]
-        started, elapsed_ms = earlier[-1]
-        return min(max(elapsed_ms + (time - started) // timedelta(milliseconds=1), 0), self.elapsed_ms)
+        """Return what the round's clock showed at a time. A later time never has an earlier reading.
+
+        After a crash or a laptop's sleep, the venue can trade before the clock restarts. The clock stood still then, at
+        the reading from which it restarted.
+        """
+        index = max((index for index, (started, _) in enumerate(self.starts) if started <= time), default=0)
+        started, elapsed_ms = self.starts[index]
+        stopped_ms = self.starts[index + 1][1] if index + 1 < len(self.starts) else self.elapsed_ms
+        return min(elapsed_ms + max((time - started) // timedelta(milliseconds=1), 0), stopped_ms)
 
     @property
     def was_played(self) -> bool:

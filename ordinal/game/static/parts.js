@@ -28,6 +28,12 @@ export function largePrice(tag, price) {
   return el(tag, { style: `--length: ${text.length}` }, text);
 }
 
+/** The words that follow a contract's name once it has a result. */
+export function describeResult({ result, outcome }) {
+  const price = el("b", grouped(result));
+  return outcome ? [" ended with ", el("b", el("bdi", outcome)), ", so it paid ", price] : [" was worth ", price];
+}
+
 export function countOf(number, noun) {
   return `${grouped(number)} ${noun}${number === 1 ? "" : "s"}`;
 }

@@ -222,6 +222,7 @@ function playerHeader(live) {
 
 function aboutContract(contract, { game, holdings }) {
   const priceOf = ({ result, last_price }) => grouped(result ?? last_price) ?? "–";
+  const worth = (it) => it.outcome ? el("b", `${it.outcome}: pays ${priceOf(it)}`) : el("span.up", `Worth ${priceOf(it)}`);
   const tab = (it, index) => {
     const position = holdings.find(({ symbol }) => symbol === it.symbol)?.position;
     const attributes = { "data-action": "contract", value: index, "aria-pressed": String(it === contract) };
@@ -230,10 +231,12 @@ function aboutContract(contract, { game, holdings }) {
       "button",
       attributes,
       el("bdi", it.name),
-      it.result === null ? el("span", priceOf(it), held) : el("span.up", `Worth ${priceOf(it)}`),
+      it.result === null ? el("span", priceOf(it), held) : worth(it),
     );
   };
-  const last = el("span.muted", contract.result === null ? "Last price " : "True value ", el("b", priceOf(contract)));
+  const last = contract.outcome
+    ? el("span", worth(contract))
+    : el("span.muted", contract.result === null ? "Last price " : "True value ", el("b", priceOf(contract)));
   return [
     game.contracts.length > 1
       ? el("div.contract-tabs", { role: "group", "aria-label": "Contracts" }, game.contracts.map(tab))

@@ -30,6 +30,7 @@ export class PriceChart {
   /**
    * Show `prices`, which are pairs of seconds and a price, between the seconds `from` and `to`.
    * `marks` are the news, as {at, label}. `result` is the true value as decimal text, or null while it is secret.
+   * `outcome` is its name, if it has one.
    */
   show(view) {
     const text = JSON.stringify(view);
@@ -40,11 +41,11 @@ export class PriceChart {
   }
 
   /** Show a contract of the current round from its LiveMarket. */
-  showLive({ max_price, result }, { prices }, news) {
+  showLive({ max_price, result, outcome }, { prices }, news) {
     const marks = news.map(({ time }) => ({ at: Date.parse(time) / 1000 }));
     const from = prices[0]?.[0] ?? 0;
     const to = Math.max(from + (result === null ? MIN_LIVE_S : 1), ...prices.slice(-1).map(([at]) => at + 1));
-    this.show({ prices, marks, from, to, maxPrice: Number(max_price), result });
+    this.show({ prices, marks, from, to, maxPrice: Number(max_price), result, outcome });
   }
 
   #data() {
@@ -136,15 +137,16 @@ export class PriceChart {
   }
 
   #drawResult(plot, { colour, em, family }) {
-    const [{ ctx, bbox }, { result, prices }] = [plot, this.#view];
+    const [{ ctx, bbox }, { result, outcome, prices }] = [plot, this.#view];
     if (result === null || !prices.length) return;
-    const [y, text] = [plot.valToPos(Number(result), "y", true), `True value ${grouped(result)}`];
+    const y = plot.valToPos(Number(result), "y", true);
+    const text = outcome ? `${outcome}: pays ${grouped(result)}` : `True value ${grouped(result)}`;
     ctx.save();
     Object.assign(ctx, {
       font: `600 ${em}px ${family}`,
       textAlign: "left",
       textBaseline: "middle",
-      fillStyle: colour("up"),
+      fillStyle: colour(outcome ? "text" : "up"), // green would read as a yes
     });
     for (let x = 0; x < bbox.width - em / 2; x += em) ctx.fillRect(bbox.left + x, y - em / 12, 0.65 * em, em / 6);
     // The label goes on the side of the line that the first price is not on, if it has room there.

@@ -5,13 +5,11 @@ import { el, patch } from "../dom.js";
 import { grouped } from "../format.js";
 import { announce } from "../notices.js";
 import { notice, onAction, panel, profit, scroller, table } from "../widgets.js";
-import { countOf, isOver, listNames, minutesAndSeconds, playerName, sentence } from "./parts.js";
+import { describeResult, isOver, listNames, minutesAndSeconds, playerName, sentence } from "./parts.js";
 import { PriceChart } from "./price-chart.js";
 import { tradesButton } from "./trades.js";
 
-const FLAG_ADVICE = "These gains may be gifts, and one address may be one person. That is a reason to ask, and no proof.";
-
-const isFlagged = ({ flags, same_address }) => flags.length > 0 || same_address.length > 0;
+const FLAG_ADVICE = "A hint is a reason to look at the trades or to ask. It is no proof: honest players have luck too.";
 
 export class ResultsView {
   node = el("div.results");
@@ -19,6 +17,8 @@ export class ResultsView {
   #state = null;
   /** The game and round that the teacher has chosen, or null for the latest. */
   #chosen = { game: null, round: null };
+  /** The class may see this screen, so the flags appear only on request, and only until the game moves on. */
+  #areFlagsShown = false;
   #results = null;
   #requested = null;
   #charts = new AbortController();
@@ -35,6 +35,10 @@ export class ResultsView {
         this.#chosen.round = Number(number);
         this.#render();
       },
+      flags: () => {
+        this.#areFlagsShown = !this.#areFlagsShown;
+        this.#render();
+      },
       download: () => {
         const { game, title } = this.#results;
         const save = () => download("game/results.csv", { game }, `${title} - game ${game}.csv`);
@@ -48,6 +52,10 @@ export class ResultsView {
     const { game, players } = state;
     if (game.game !== this.#state?.game.game || game.round !== this.#state.game.round)
       this.#chosen = { game: null, round: null };
+    if (this.#areFlagsShown && describeStep(game) !== describeStep(this.#state.game)) {
+      this.#areFlagsShown = false;
+      this.#render();
+    }
     this.#state = state;
     const number = this.#chosen.game ?? game.game;
     const names = players.map(({ name, pnl }) => [name, isOver(game) && pnl].join()).sort();
@@ -84,14 +92,19 @@ export class ResultsView {
     );
     const save = el("button.primary", { "data-action": "download" }, "Download CSV");
     const hasTrades = game === this.#state.game.game; // those of an earlier game are not kept
-    const standings = [listFlags(players, hasTrades), scroller(resultTable(players, rounds, hasTrades))];
+    const flagsText = this.#areFlagsShown ? "Hide hints" : "Hints (not for the class)";
+    const tools = el("div.tools", el("button.secondary", { "data-action": "flags", value: "" }, flagsText), save);
+    const standings = [
+      this.#areFlagsShown && listFlags(players, hasTrades),
+      scroller(resultTable(players, rounds, round, hasTrades)),
+    ];
     const focused = this.node.querySelector("[data-action]:focus");
     patch(this.node);
     patch(
       this.node,
       gameChoice,
       panel("round-chart", "Price against true value", this.#describeRound(round), roundChoice),
-      panel("standings", `PnL in ${currency}`, standings, save),
+      panel("standings", `PnL in ${currency}`, standings, tools),
     );
     if (focused)
       this.node.querySelector(`[data-action="${focused.dataset.action}"][value="${focused.value}"]`)?.focus();
@@ -99,15 +112,15 @@ export class ResultsView {
 
   #describeRound({ elapsed_ms, contracts, news }) {
     const marks = news.map((item, index) => ({ at: item.elapsed_ms / 1000, label: String(index + 1) }));
-    const figure = ({ name, max_price, result, prices }) => {
+    const figure = ({ name, max_price, result, outcome, prices }) => {
       const chart = new PriceChart(this.#charts.signal, { hasTimeAxis: true });
       const points = prices.map((it) => [it.elapsed_ms / 1000, Number(it.price)]);
       const to = Math.max(1, elapsed_ms / 1000, ...marks.map(({ at }) => at));
-      chart.show({ prices: points, marks, from: 0, to, maxPrice: Number(max_price), result });
+      chart.show({ prices: points, marks, from: 0, to, maxPrice: Number(max_price), result, outcome });
       const last = prices.length > 0 && [", and last traded at ", el("b", grouped(prices.at(-1).price))];
       return el(
         "figure",
-        el("figcaption", el("bdi", name), " was worth ", el("b", grouped(result)), last, "."),
+        el("figcaption", el("bdi", name), describeResult({ result, outcome }), last, "."),
         el("div.chart-room", chart.node),
       );
     };
@@ -122,6 +135,10 @@ export class ResultsView {
   }
 }
 
+function describeStep({ game, round, phase }) {
+  return [game, round, phase].join();
+}
+
 function choices(action, noun, numbers, chosen) {
   const button = (value) =>
     el("button", { "data-action": action, value, "aria-pressed": String(value === chosen) }, `${noun} ${value}`);
@@ -132,32 +149,46 @@ function nameOf(player, hasTrades) {
   return hasTrades ? tradesButton(player) : playerName(player.name);
 }
 
+/** The players with the largest gains come first, and then those in the largest groups at one address. */
 function listFlags(players, hasTrades) {
-  const flagged = players.filter(isFlagged);
-  if (!flagged.length) return null;
+  const largestGain = ({ flags }) => Math.max(0, ...flags.map(({ amount }) => Number(amount)));
+  const flagged = players
+    .filter(({ flags, same_address }) => flags.length > 0 || same_address.length > 0)
+    .sort((a, b) => largestGain(b) - largestGain(a) || b.same_address.length - a.same_address.length);
+  if (!flagged.length) return el("div.flags", "Nothing suggests a gift, or that someone has joined twice.");
   const describe = ({ round, counterparties, amount }) => [
-    ` ${round === null ? "Over the game" : `In round ${round}`}, gained ${grouped(amount)} from `,
+    ` ${grouped(amount)} from `,
     counterparties.map((name, index) => [index > 0 && " and ", playerName(name)]),
-    ".",
+    ` ${round === null ? "over the game" : `in round ${round}`} may be a gift.`,
   ];
-  const sharing = (names) => names.length > 0 && [" Used the same address as ", listNames(names), "."];
+  const sharing = (names) => names.length > 0 && [" May be the same person as ", listNames(names), " (same address)."];
   const entry = (player) =>
     el("li", el("b", nameOf(player, hasTrades)), ":", player.flags.map(describe), sharing(player.same_address));
-  const summary = el("summary", `⚑ ${countOf(flagged.length, "player")} to ask about`);
-  return el("details.flags", { open: "" }, summary, el("ul", flagged.map(entry)), el("p.muted", FLAG_ADVICE));
+  return el("div.flags", el("p.muted", FLAG_ADVICE), el("ul", flagged.map(entry)));
 }
 
-function resultTable(players, rounds, hasTrades) {
+/** A player's private news in a round, each item with the number that it has in the chart. */
+function listPrivateNews(player, { round }) {
+  const item = ({ index, text, signal }) =>
+    el("span", { title: text }, el("span.news-number", index + 1), " ", el("b", el("bdi", signal)));
+  return el("div.private-news", player.rounds.find((it) => it.round === round)?.private_news.map(item));
+}
+
+function resultTable(players, rounds, chosen, hasTrades) {
   const inRound = (number) => (player) => {
     const score = player.rounds.find(({ round }) => round === number);
     return score && el("span", { title: `Rank ${score.rank}, volume ${grouped(score.volume)}` }, profit(score.pnl));
   };
-  const flag = (player) => isFlagged(player) && el("span.flag", { role: "img", "aria-label": "Flagged" }, "⚑");
+  const hasNews = players.some((it) => it.rounds.find(({ round }) => round === chosen.round)?.private_news.length);
+  const roundColumns = ({ round }) => [
+    ...(hasNews && round === chosen.round ? [["Was told", (player) => listPrivateNews(player, chosen), "told"]] : []),
+    [`Round ${round}`, inRound(round), "number"],
+  ];
   const columns = [
     ["Rank", ({ rank }) => rank, "muted"],
-    ["Name", (player) => el("div", nameOf(player, hasTrades), flag(player)), "names"],
+    ["Name", (player) => el("div", nameOf(player, hasTrades)), "names"],
     ["Total", ({ pnl }) => el("b", profit(pnl)), "number"],
-    ...rounds.map(({ round }) => [`Round ${round}`, inRound(round), "number"]),
+    ...rounds.flatMap(roundColumns),
     ["Volume", ({ volume }) => grouped(volume), "number.muted"],
   ];
   return table(columns, players, "ruled");

@@ -2,7 +2,8 @@
 
 import { get, memberToken, poll } from "../api.js";
 import { el, patch } from "../dom.js";
-import { LiveGame, LiveMarket, pollNews, selectNews } from "./live.js";
+import { grouped } from "../format.js";
+import { DEPTH, LiveGame, LiveMarket, pollNews, selectNews } from "./live.js";
 import {
   clock,
   connecting,
@@ -20,6 +21,7 @@ import {
 import { PriceChart } from "./price-chart.js";
 
 const INVITATION_MS = 5000; // the computer's address changes when it joins another network
+const BOOK_POLL_MS = 1000;
 const SHOWN_NEWS = 2;
 const main = document.querySelector("main");
 const { signal } = new AbortController();
@@ -41,31 +43,55 @@ memberToken.clear(); // a tab that has played before would get that player's pri
 const live = new LiveGame("game", render, signal);
 const allNews = pollNews(render, signal);
 
-/** One contract's name, price and chart. */
+/** One contract's name, price, chart and order book. */
 class MarketCard {
   #figures = el("div.figures");
+  #book = el("table.order-book", { "aria-label": "Order book" });
+  #polledBook = null;
 
   constructor(symbol, ending) {
     this.market = new LiveMarket(symbol, render, ending);
     this.chart = new PriceChart(ending);
-    this.node = el("section.market-card", this.#figures, el("div.chart-room", this.chart.node));
+    this.node = el("section.market-card", this.#figures, el("div.chart-room", this.chart.node), this.#book);
+    // Without a token, this screen gets no WebSocket while others at its address hold them all.
+    const load = async () => {
+      const book = this.market.book ? null : await get("book", { symbol, depth: DEPTH }, ending);
+      this.#polledBook = book?.stale ? null : book;
+    };
+    poll(load, () => (this.#polledBook = null), BOOK_POLL_MS, ending);
   }
 
   show(contract, news) {
-    const { name, description, last_price, result } = contract;
-    const book = live.isLive ? this.market.book : null;
+    const { name, description, last_price, result, outcome } = contract;
+    const book = live.isLive ? (this.market.book ?? this.#polledBook) : null;
     const figure = (kind, term, price) => el(`div.${kind}`, el("dt", term), largePrice("dd", price));
+    const answer = outcome
+      ? [
+          el("div.main", el("dt", "Result"), el("dd", { style: `--length: ${1.3 * outcome.length}` }, outcome)),
+          figure("final", "Pays", result),
+        ]
+      : figure("main.true-value", "True value", result);
     const prices =
       result === null
-        ? [
-            figure("main", "Price", book?.statistics?.last),
-            figure("bid", "Bid", book?.bids[0]?.price),
-            figure("ask", "Ask", book?.asks[0]?.price),
-          ]
-        : [figure("main.true-value", "True value", result), figure("final", "Last price", last_price)];
+        ? figure("main", "Price", book && (book.statistics?.last ?? last_price))
+        : [answer, figure("final", "Last price", last_price)];
     patch(this.#figures, el("h2", { dir: "auto" }, name), el("p", { dir: "auto" }, description), el("dl", prices));
+    this.#book.hidden = result !== null;
+    patch(this.#book, bookRows(book));
     this.chart.showLive(contract, this.market, news);
   }
+}
+
+/** The best bids and asks side by side. Empty levels keep their rows, so that nothing moves. */
+function bookRows(book) {
+  const row = (_, index) => {
+    const [bid, ask] = [book?.bids[index], book?.asks[index]];
+    const cell = (kind, value) => el(`td.${kind}`, grouped(value));
+    const bidCells = [cell("muted", bid?.quantity), cell("bid", bid?.price)];
+    return el("tr", bidCells, cell("ask", ask?.price), cell("muted", ask?.quantity));
+  };
+  const titles = ["Size", "Bid", "Ask", "Size"].map((title) => el("th", title));
+  return [el("thead", el("tr", titles)), el("tbody", Array.from({ length: DEPTH }, row))];
 }
 
 function showMarkets({ contracts }, news) {

@@ -1,4 +1,4 @@
-// The teacher's screen. The class may see it, so it shows no token, and no result of a round that is not over.
+// The teacher's screen. The class may see it, so it shows no token, no flag unless asked, and no result before its time.
 
 import { ApiError, get, operatorToken, poll, randomId, send } from "../api.js";
 import { closeButton, openDialog } from "../dialog.js";
@@ -15,6 +15,7 @@ import {
   connecting,
   copyable,
   countOf,
+  describeResult,
   listNames,
   newsContent,
   playerName,
@@ -280,8 +281,12 @@ function control(live, isReady) {
     const attributes = { "data-action": action, value, "aria-disabled": String(!isReady) };
     return el(index || needsPlayers ? "button.secondary" : "button.primary", attributes, text);
   };
-  const price = ({ name, last_price: last, result }) =>
-    el("span", el("bdi", name), result === null ? " last traded at " : " was worth ", el("b", grouped(result ?? last)));
+  const price = (it) =>
+    el(
+      "span",
+      el("bdi", it.name),
+      it.result === null ? [" last traded at ", el("b", grouped(it.last_price))] : describeResult(it),
+    );
   const prices = game.contracts.filter(({ last_price, result }) => (result ?? last_price) !== null).map(price);
   const offline =
     "The game does not respond. If you have stopped it, run the same command again: it continues where it was.";
@@ -315,18 +320,19 @@ function joinLine({ game, join_code }, invitation) {
   ];
 }
 
-/** A whole class may have one address. That shows only while joining is open, when one person could take all places. */
-function sharingLines({ game, players, shared_addresses }) {
-  const names = new Map(players.map(({ participant, name }) => [participant, name]));
+/**
+ * A whole class may have one address. That shows only while joining is open, when one person could take all places.
+ * The lines have no names, because the class may see them.
+ */
+function sharingLines({ game, shared_addresses }) {
   const line = ({ address, participants, is_unusual }) =>
     el(
       "div",
       { "data-key": address },
       el(
-        is_unusual ? "p.down" : "p.muted",
-        is_unusual
-          ? ["⚑ ", listNames(participants.map((it) => names.get(it))), " use one address, and may be one person."]
-          : `${countOf(participants.length, "player")} use one address, which is normal behind a router.`,
+        "p.muted",
+        `${countOf(participants.length, "player")} use one address`,
+        is_unusual ? ". Does each person have only one name?" : ", which is normal behind a router.",
       ),
       el("button.secondary", { "data-action": "duplicates", value: address }, "Keep only one"),
     );

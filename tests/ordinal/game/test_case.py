@@ -5,10 +5,11 @@ from decimal import Decimal
 from fractions import Fraction
 
 import pytest
+from msgspec.structs import replace
 
 from ordinal.errors import UsageError
 from ordinal.game.case import list_shipped_cases, load_case, parse_case
-from ordinal.game.draws import Draws, expect_result
+from ordinal.game.draws import Draws, estimate_result
 
 CASE = """
 title = "Jar"
@@ -119,8 +120,10 @@ def test_tips_are_as_accurate_as_they_say_and_reach_their_share() -> None:
 
 def test_expected_result_follows_the_public_signals() -> None:
     estimate, binary = load_case("estimate"), load_case("yes-or-no")
-    assert expect_result(estimate.contracts[0], []) == 50
-    assert expect_result(estimate.contracts[0], [(estimate.news[1], "85")]) == Fraction(73 + 80, 2)
-    assert expect_result(estimate.contracts[0], [(estimate.news[1], "40"), (estimate.news[2], "50")]) == Fraction(97, 2)
-    assert expect_result(binary.contracts[0], [(binary.news[2], "NO")]) == 30
-    assert expect_result(binary.contracts[0], [(binary.news[2], "NO"), (binary.news[2], "YES")]) == 50
+    jar, merger = estimate.contracts[0], binary.contracts[0]
+    assert estimate_result(jar, []) == (20, 50, 80)
+    assert estimate_result(jar, [(estimate.news[1], "85")]) == (73, Fraction(73 + 80, 2), 80)
+    assert estimate_result(jar, [(estimate.news[1], "40"), (estimate.news[2], "50")]) == (45, Fraction(97, 2), 52)
+    assert estimate_result(merger, [(binary.news[2], "NO")]) == (0, 30, 100)
+    assert estimate_result(merger, [(binary.news[2], "NO"), (binary.news[2], "YES")]) == (0, 50, 100)
+    assert estimate_result(merger, [(replace(binary.news[2], accuracy=100), "NO")]) == (0, 0, 0)

@@ -15,7 +15,9 @@ import pytest
 from ordinal import ApiError
 from ordinal.client.local_book import Book
 from ordinal.client.member import AsyncClient
+from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from ordinal.game.case import Bot, parse_case
+from ordinal.game.draws import Estimate
 from ordinal.game.house import HouseBot, Market
 from tests.kit.macos import needs_linux
 from tests.kit.program import assert_audit_passes, ordinal
@@ -128,6 +130,7 @@ def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
         game.call("game/joining", {"open": True})
         late, troll = game.join("=1+1"), game.join("Troll")
         wait_for(lambda: list_headlines(game, late.token), ["Only you know 31"])
+        assert b"know 31" not in game.request("game/results") + game.request("game/results.csv")
         trade(late, troll, "JAR-2", 10, "1")
         troll.client.buy("JAR-2", 1, "5")
         game.call(f"game/players/{troll.participant}/remove", b"")
@@ -139,13 +142,15 @@ def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
         assert game.call("game/player", token=token)["score"]["name"] == "李雷"
         assert describe(game.command("next-round", 2)) == (1, 2, "ended", "JAR-2", "31")
 
-        by_round = [f"round_{number}_{column}" for number in (1, 2) for column in ("pnl", "volume", "rank")]
-        flags = ["round 2: gained 300.00 from Troll", "round 1: gained 54.00 from 李雷"]
+        columns = "pnl", "volume", "rank", "private_news"
+        by_round = [f"round_{number}_{column}" for number in (1, 2) for column in columns]
+        first, second = "Only you know 73.5", "Only you know 31"
+        flags = ["may be a gift: 300.00 from Troll in round 2", "may be a gift: 54.00 from 李雷 in round 1"]
         first_game = [
             ["rank", "name", "pnl", "volume", *by_round, "flag"],
-            ["1", "'=1+1", "300.00", "10", "0.00", "0", "2", "300.00", "10", "1", flags[0]],
-            ["2", "Ada L.", "54.00", "4", "54.00", "4", "1", "0.00", "0", "2", flags[1]],
-            ["3", "李雷", "-54.00", "4", "-54.00", "4", "3", "0.00", "0", "2", ""],
+            ["1", "'=1+1", "300.00", "10", "0.00", "0", "2", "", "300.00", "10", "1", second, flags[0]],
+            ["2", "Ada L.", "54.00", "4", "54.00", "4", "1", first, "0.00", "0", "2", second, flags[1]],
+            ["3", "李雷", "-54.00", "4", "-54.00", "4", "3", first, "0.00", "0", "2", second, ""],
         ]
         assert read_csv(game) == first_game
         history = game.call("game/results")["rounds"][0]
@@ -281,6 +286,41 @@ def test_house_quotes_and_moves_its_price_with_the_trades(tmp_path: Path) -> Non
         assert read_csv(game)[1][-1] == ""
 
 
+@pytest.mark.long
+def test_house_follows_the_news_and_keeps_its_price_over_a_kill(tmp_path: Path) -> None:
+    case = CASE.replace("73.5, 31]", "100, 0]\noutcomes = { YES = 100, NO = 0 }").replace("error = 0", "accuracy = 60")
+    case = case.replace("3000", "4").replace('"Late news"', '"It is {signal}"\naccuracy = 99')
+    case = case.replace("rounds = 2", 'rounds = 2\nseed = "0123456789abcdef"')
+    with RunningGame(
+        tmp_path / "data", write_case(tmp_path, case + '[[bot]]\nkind = "maker"\nspread = 10\nsize = 5\n')
+    ) as game:
+        ada = game.join("Ada").client
+        game.command("start", 1)
+        ada.buy("JAR-1", 5, "55")  # rests until the house quotes
+        wait_for(lambda: list_prices(ada.get_book("JAR-1")), [94, 100])  # the old skew would make the bid 99.5
+        game.kill()
+        game.restart()
+        ada.sell("JAR-1", 5, "94")
+        wait_for(lambda: list_prices(ada.get_book("JAR-1")), [84, 94])
+
+
+@pytest.mark.long
+def test_interrupted_settlement_waits_until_safe_mode_is_left(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with RunningGame(data, write_case(tmp_path)) as game:
+        game.join("Ada")
+        game.command("start", 1)
+        game.venue.stop()
+        state = data / "game" / "state.json"
+        state.write_text(state.read_text().replace('"stage":"running"', '"stage":"closing"'))
+        save_request(data, SafeModeRequest("user:ana", "restored"))
+        game.restart()
+        assert describe(game.call("game")) == (1, 1, "running", "JAR-1", None)
+        done = ordinal("admin", str(data / "game.toml"), "leave-safe-mode", "--confirm", "--data", str(data))
+        assert done.returncode == 0, done.stderr
+        wait_for(lambda: describe(game.call("game")), (1, 1, "settled", "JAR-1", "73.5"))
+
+
 def call_from(game: RunningGame, device: int, path: str, body: object = None, token: str = "") -> Any:
     """Call a route from the address 127.0.0.`device`."""
     source = f"127.0.0.{device}", 0
@@ -321,7 +361,7 @@ def test_players_at_one_address_are_shown_removed_and_flagged(tmp_path: Path) ->
         game.call("game/remove-duplicates", {"address": "127.0.0.5"})
         game.command("end", 1)
         flags = {row[1]: row[-1] for row in read_csv(game)[1:]}
-        assert flags == {"Ada": "", "Eve": "", "Li": "", "Max": "same address as Mole"}
+        assert flags == {"Ada": "", "Eve": "", "Li": "", "Max": "may be the same person as Mole (same address)"}
 
 
 @pytest.mark.long
@@ -341,7 +381,7 @@ async def test_taker_that_has_missed_trades_only_near_the_expected_result(tmp_pa
     with RunningGame(tmp_path / "data", write_case(tmp_path)) as game:
         eve, token = game.join("Eve").client, game.join("Taker").token
         game.command("start", 1)
-        market = Market("JAR-1", parse_case(CASE).contracts[0], Fraction(50))
+        market = Market("JAR-1", parse_case(CASE).contracts[0], Estimate(Fraction(0), Fraction(50), Fraction(100)))
 
         class BaitedClient(AsyncClient):
             """Has Eve quote one point wide, and returns the book with her quotes. She may cancel them at once."""

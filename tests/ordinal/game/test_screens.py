@@ -206,7 +206,8 @@ async def play_first_round(teacher: Page, projector: Page, ada: Page, layla: Pag
 
     await expect_rows(teacher, ".named-trades tbody tr", f"{ARABIC} Ada Beans 1 at 9.5 *", "Ada Bot Beans 1 at 60.0 *")
     await expect(projector.locator(".news-item")).to_contain_text([public])
-    await expect(projector.locator(".figures dl").first).to_have_text("Price9.5Bid8.0Ask60.0")
+    await expect(projector.locator(".figures dl").first).to_have_text("Price9.5")
+    await expect(projector.locator(".order-book tbody tr").first.locator("td")).to_have_text(["5", "8.0", "60.0", "4"])
     for screen in (teacher, projector):
         assert "73.5" not in await screen.content()
 
@@ -242,7 +243,7 @@ async def bust_flagged_trade(teacher: Page) -> None:
     await press(teacher, "Bust")
     await expect_rows(teacher, ".player-trades tbody tr", later)
     await press(teacher, "Close")
-    await expect(teacher.locator(".standings tbody tr", has_text=ARABIC).locator("b")).to_have_text("+38.00")
+    await expect(teacher.locator(".standings tbody tr", has_text=ARABIC).locator("td > b")).to_have_text("+38.00")
 
 
 @pytest.mark.parametrize("proxy", ["nginx"], indirect=True)
@@ -271,14 +272,20 @@ async def test_two_rounds_with_a_kill_give_results_that_equal_the_fills(room: Cl
     await expect(layla.locator(".news-item").first).to_contain_text("You have counted 73.5")
     await take(ada, "buy", "Buy 1 at 60.0 Ask · 4 offered", "Bought 1 \N{MULTIPLICATION SIGN} Beans at 60.0")
     await press(teacher, "End round", "End round")
-    await expect(projector.locator(".true-value dd")).to_have_text(["73.5", "100"])
+    await expect(projector.locator(".main dd")).to_have_text(["73.5", "YES"])
     await play_second_round(teacher, ada, layla, bot)
 
     final = f"1 {ARABIC} +102.00", "2 Bot +55.00", "3 Ada \N{MINUS SIGN}157.00"
     for screen in (projector, ada):
         await expect_rows(screen, ".scores li", *final)
-    await expect(teacher.locator(".flags")).to_contain_text(f"{ARABIC}: In round 1, gained 64.00 from Ada.")
+    await expect(projector.locator(".figures dl").last).to_have_text("ResultNOPays0Last price40")
+    await expect(ada.locator(".contract-tabs")).to_contain_text("NO: pays 0")
+    await expect(teacher.locator("figcaption").last).to_contain_text("Rain ended with NO, so it paid 0")
+    await expect(teacher.locator(".flags")).to_have_count(0)
+    await press(teacher, "Hints (not for the class)")
+    await expect(teacher.locator(".flags")).to_contain_text(f"{ARABIC}: 102.00 from Ada and Bot over the game may be")
     await press(teacher, "Round 1")
+    await expect(teacher.locator(".private-news b")).to_have_text(["73.5"] * 3)
     await expect(teacher.locator("figcaption").first).to_have_text("Beans was worth 73.5, and last traded at 60.0.")
     await expect(teacher.locator(".news-key li").first).to_contain_text("Private: You have counted … beans")
     async with teacher.expect_download() as download:
@@ -367,6 +374,9 @@ async def test_forged_addresses_and_a_flood_gain_nothing_behind_a_proxy(room: Cl
         assert len(sockets) == 768
         await ada.goto(room.origin)
         await expect(ada.locator(".take.buy")).to_contain_text("No sellers")
+        await enter_limit(ada, "buy", "9", "Your order to buy 1 at 9.0 is waiting.")
+        projector = await room.open_device(f"{room.origin}/show")
+        await expect(projector.locator(".order-book .bid").first).to_have_text("9.0")
 
 
 async def test_player_is_told_of_rejects_and_of_what_the_teacher_does(room: Classroom) -> None:
