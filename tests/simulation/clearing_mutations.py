@@ -5,6 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from ordinal.admin import payments
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.ledger.service import view
 from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
@@ -204,6 +205,15 @@ def revoked_funds_are_free(_: World) -> Iterator[Replacement]:
     yield LedgerState, "find_unconfirmed", lambda *_, **__: 0
 
 
+def kill_switch_holds_no_payment(_: World) -> Iterator[Replacement]:
+    """Pay a result that falls due while the venue's kill switch is active."""
+
+    async def is_venue_killed(_: object) -> bool:
+        return False
+
+    yield payments, "is_venue_killed", is_venue_killed
+
+
 def max_position_ignored(_: World) -> Iterator[Replacement]:
     """Accept orders beyond `max_position`."""
     yield orders, "check_max_position", lambda *_: None
@@ -249,6 +259,7 @@ _FAILURES = {
     short_sale_not_reserved: "a settlement could take",
     revoked_funds_are_free: "wrong outcome",
     max_position_ignored: "beyond its max_position",
+    kill_switch_holds_no_payment: "paid under the kill switch",
 }
 CLEARING_MUTATIONS = {mutation.__name__: mutation for mutation in _FAILURES}
 EXPECTED_FAILURES = {mutation.__name__: text for mutation, text in _FAILURES.items()}

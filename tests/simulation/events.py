@@ -17,11 +17,19 @@ from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.credit import RevokeBudget
 from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.reference_data import (
+    CONFIG,
+    InstrumentDelisted,
+    PaymentHeld,
+    ResultAnnounced,
+    ResultWithdrawn,
+)
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.credit_lines import CheckedFill, list_checked_fills
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import read_fee
+from tests.simulation.checkers.results import list_planned
 from tests.simulation.checkers.takings import list_before_intervention
 from tests.simulation.colluders import COLLUDERS, Colluder
 from tests.simulation.hosting import CONTRACT
@@ -43,8 +51,27 @@ def name_events(evidence: Evidence) -> Iterator[str]:
         yield from _name_tape_events(evidence, partition)
     yield from _name_checked_fills(evidence)
     yield from _name_ledger_events(evidence)
+    yield from _name_results(evidence)
     if any(isinstance(member, Colluder) for member in evidence.members):
         yield from _name_collusion(evidence)
+
+
+def _name_results(evidence: Evidence) -> Iterator[str]:
+    last: object = None
+    for record, change in list_planned(evidence):
+        match change:
+            case PaymentHeld():
+                yield "held payment"
+            case ResultAnnounced() if isinstance(last, ResultAnnounced):
+                yield "postponed payment" if isinstance(last, PaymentHeld) else "replaced result"
+            case ResultWithdrawn():
+                yield "withdrawn result"
+            case InstrumentDelisted() if change.who != CONFIG:
+                yield "timed payment"
+                if evidence.held_from is not None and evidence.held_from <= record.stream_position:
+                    yield "payment after a kill switch"
+        if isinstance(change, ResultAnnounced | ResultWithdrawn):
+            last = change
 
 
 def _name_collusion(evidence: Evidence) -> Iterator[str]:

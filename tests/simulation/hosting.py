@@ -6,7 +6,7 @@ logic is reimplemented.
 """
 
 import asyncio
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import cache, partial
@@ -23,7 +23,7 @@ import ordinal.gateway.run_gateway
 import ordinal.gateway.sessions.credentials
 import ordinal.gateway.sessions.delivery.dispatcher
 import ordinal.gateway.transport.fix_connection
-from ordinal.admin import operator_peer
+from ordinal.admin import clock, halts, operator_peer, result_routes, result_rules
 from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Process, Venue
 from ordinal.exchange.decoding import driver
@@ -31,7 +31,16 @@ from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedErr
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.hosting import clock_driver, engine, run_committer, run_decoders, run_sequencer, service
+from ordinal.exchange.hosting import (
+    clock_driver,
+    engine,
+    pending_commands,
+    run_committer,
+    run_decoders,
+    run_sequencer,
+    service,
+    status_client,
+)
 from ordinal.exchange.hosting.process_config import AUDITOR, DECODER_SERVICE, LimitTable, ProcessConfig, Role
 from ordinal.exchange.hosting.service import Body, Service
 from ordinal.exchange.ledger.functions import sandbox
@@ -44,6 +53,7 @@ from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.telemetry.status import SequencerStatus
+from ordinal.exchange.telemetry.status_socket import StatusProtocol
 from ordinal.gateway.ledger_api import run_ledger
 from ordinal.supervisor import host
 from tests.exchange.matching import oracle
@@ -83,6 +93,8 @@ each logon. ACME-DC covers whole participants in both user partitions, and CRUX-
 """
 FEED_HEARTBEAT_NS = 200 * MILLISECOND
 """The interval that `feed_heartbeat_s = 1` stands for. A session's record can hold only whole seconds."""
+DELAY_SECOND_NS = 100 * MILLISECOND
+"""The time that each second of a result's delay stands for, so that results fall due while there are faults."""
 GATEWAY_TIMEOUT_TICKS = 5
 """Clock ticks after which a silent gateway counts as dead. Low enough to occur in a short run."""
 PAGE_OPERATIONS = 16
@@ -117,6 +129,37 @@ class _LedgerPort:
 
     async def close(self) -> None:
         self._process.ledger = None
+
+
+class _StatusReader(asyncio.Protocol):
+    """Collects a status document until the connection ends."""
+
+    def __init__(self) -> None:
+        self.document: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        self._data = b""
+
+    def data_received(self, data: bytes) -> None:
+        self._data += data
+
+    def connection_lost(self, error: Exception | None) -> None:
+        resolve(self.document, error or self._data)
+
+
+async def _serve_status(path: Path, *_: object) -> asyncio.Server:
+    """Serve the host's status without the figures of the real process."""
+    process = _current_process()
+    assert process.host is not None
+    return await asyncio.get_running_loop().create_unix_server(partial(StatusProtocol, process.host.status), str(path))
+
+
+async def _read_status(path: Path, timeout_s: float) -> bytes:
+    async with asyncio.timeout(timeout_s):
+        _, reader = await asyncio.get_running_loop().create_unix_connection(_StatusReader, str(path))
+        return await reader.document
+
+
+async def _call_without_thread(function: Callable[[], object]) -> object:
+    return function()
 
 
 _compile_once = cache(sandbox.Sandbox)
@@ -253,7 +296,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
     timed = (
         driver, clock_driver, ordinal.gateway.clock, ordinal.gateway.sessions.delivery.dispatcher, run_ledger, feed,
         ordinal.gateway.transport.fix_connection, ordinal.gateway.order_entry.cancel_on_disconnect, operator_peer,
-        service,
+        service, clock,
     )  # fmt: skip
     return [
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
@@ -266,7 +309,10 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         (run_ledger, "ApiServer", _LedgerPort),
         (run_committer, "Path", _SocketPath),
         (engine, "LocalClient", client),
-        (host, "serve_status", serve_nothing),
+        (host, "serve_status", _serve_status),
+        (status_client, "read_status", _read_status),
+        *((module, "call_with_timeout", _call_without_thread) for module in (halts, pending_commands)),
+        *((module, "SECOND_NS", DELAY_SECOND_NS) for module in (result_routes, result_rules)),
         (run_decoders, "serve_books", serve_nothing),
         (run_decoders, "ClockDriver", StoppableClock),
         (run_decoders, "DecoderDriver", Driver),

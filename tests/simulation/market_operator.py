@@ -122,6 +122,12 @@ def draw_settlement(rng: random.Random, settles_at: UtcNs | None) -> Change:
     return change
 
 
+def draw_result(rng: random.Random, contract: Instrument) -> tuple[str, int]:
+    """Draw the price and the delay of an announcement."""
+    price = rng.choice(_SETTLEMENT_PRICES)
+    return min(price, contract.max_price or price, key=Decimal), rng.choice((1, 2, 4))
+
+
 def drop_lines(name: str, state: VenueState) -> Wanted:
     """Limit a participant to its own funds."""
     participant = structs.replace(state.participants[name].participant, credit_check=True, credit_lines={})

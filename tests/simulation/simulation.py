@@ -37,6 +37,7 @@ from tests.simulation.checkers import (
     replicas,
     reports,
     requests,
+    results,
     submissions,
     takings,
     trades,
@@ -57,6 +58,8 @@ TERM_CHANGES = (0, 4, 10)
 """The same for changes of fees and credit."""
 ANNOUNCEMENTS = (0, 0, 1, 2)
 """The same for announcements of a result before its settlement."""
+TIMED_PAYMENT_PROBABILITY, SETTLEMENT_PROBABILITY = 0.3, 0.35
+"""The shares of the runs with interventions in which a monitor is to pay the contract, and the operator."""
 CLOSE_OUTS = (0, 20)
 """The same for attempts to close out a member, after one has lost its credit lines."""
 TRADING_AFTER_NS = 100 * MILLISECOND
@@ -71,6 +74,7 @@ CHECKERS = (
     positions,
     causes,
     submissions,
+    results,
     close_outs,
     collateral,
     takings,
@@ -165,6 +169,11 @@ def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
         client.quiet = True
     _advance(venue, CHAOS_NS + LONGEST_FAULT_NS)
     _run_until(venue, "the operator has finished", lambda: venue.is_operator_idle)
+    if venue.payers:
+        venue.queue(venue.desk.wait_for_payment)
+        _run_until(venue, "every result that is due is paid", lambda: venue.is_operator_idle)
+        venue.kill_payers()
+        venue.payers.clear()
     _run_until(venue, "every client has every answer", lambda: all(client.is_idle for client in clients))
     _stop_clocks(venue)
     while venue.is_converting:  # which takes clock ticks
@@ -194,7 +203,10 @@ def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
         world.later(overdrawn_at, venue.drop_credit_lines)
         for _ in range(attempts):
             world.later(rng.randrange(overdrawn_at, CHAOS_NS + TRADING_AFTER_NS), venue.close_out)
-    if rng.random() < 0.5:
+    ending = rng.random()
+    if ending < TIMED_PAYMENT_PROBABILITY:
+        _schedule_timed_payment(venue, faults)
+    elif ending < TIMED_PAYMENT_PROBABILITY + SETTLEMENT_PROBABILITY:
         settles_at = rng.randrange(CHAOS_NS // 2, CHAOS_NS - 200 * MILLISECOND)
         for _ in range(rng.choice(ANNOUNCEMENTS)):
             world.later(settles_at - rng.randrange(1, 200) * MILLISECOND, venue.announce)
@@ -203,6 +215,33 @@ def _schedule_operator(venue: SimulatedVenue, faults: Faults) -> None:
             world.later(time, venue.command_market, CONTRACT)
         if rng.random() < 0.7:
             world.later(settles_at, faults.crash_during_settlement)
+
+
+def _schedule_timed_payment(venue: SimulatedVenue, faults: Faults) -> None:
+    """Announce a result. At about the time of its payment, replace, withdraw or hold it, and kill processes."""
+    world, rng = venue.world, venue.world.rng
+    announced_at = rng.randrange(CHAOS_NS // 3, CHAOS_NS - 500 * MILLISECOND)
+
+    def draw_time() -> int:
+        return announced_at + rng.randrange(1, 500) * MILLISECOND
+
+    world.later(announced_at, venue.announce_payment)
+    for _ in range(rng.randrange(3)):
+        world.later(draw_time(), venue.announce_payment)
+    if rng.random() < 0.4:
+        world.later(withdrawn_at := draw_time(), venue.queue, venue.desk.withdraw)
+        world.later(withdrawn_at + 100 * MILLISECOND, venue.command_market, CONTRACT)
+    if rng.random() < 0.6:
+        killed_at = draw_time() - 200 * MILLISECOND
+        lifted_at = killed_at + rng.randrange(20, 700) * MILLISECOND
+        world.later(killed_at, venue.queue, venue.desk.kill)
+        world.later(lifted_at, venue.queue, venue.desk.unkill)
+        if rng.random() < 0.5:
+            world.later(lifted_at + rng.randrange(30 * MILLISECOND), venue.kill_operator)
+    for _ in range(rng.randrange(3)):
+        world.later(draw_time(), venue.kill_payers)
+    if rng.random() < 0.5:
+        world.later(announced_at, faults.crash_during_settlement)
 
 
 def _stop_clocks(venue: SimulatedVenue) -> None:
@@ -223,6 +262,7 @@ def _collect_evidence(venue: SimulatedVenue) -> Evidence:
         ledger_users=venue.ledger_users,
         view=ledger._view.state,
         subscriber=venue.subscriber,
+        held_from=venue.desk.held_from,
         members=venue.members,
         drop_copies=venue.drop_copies,
     )

@@ -55,7 +55,8 @@ EVENTS = (
     "collateralized fill on the book", "collateralized fill in an auction", "collateralized market order",
     "collateralized replace", "collateralized amendment", "collateralized payout", "fill that releases collateral",
     "reject for POSITION_LIMIT", "reject for PRICE_ABOVE_MAXIMUM", "reject for CREDIT_CHECK_REQUIRED",
-    "reject for CONTRACT_CLOSED", "announced result", "reject for SAFE_MODE",
+    "reject for CONTRACT_CLOSED", "announced result", "reject for SAFE_MODE", "timed payment", "held payment",
+    "postponed payment", "replaced result", "withdrawn result", "payment after a kill switch",
 )  # fmt: skip
 RARE_EVENTS = (
     "checked stop buy",

@@ -14,7 +14,9 @@ from typing import Any
 
 from msgspec import structs
 
+from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.operator_peer import operator_peer
+from ordinal.admin.result_rules import list_due, restart_delay
 from ordinal.admin.start import publish_reference_data
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.venue import Venue
@@ -30,7 +32,7 @@ from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.entities import TradingHours
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, SessionReset
-from ordinal.exchange.records.trading.reference_data import CONFIG, SafeModeSet
+from ordinal.exchange.records.trading.reference_data import CONFIG, RefdataRecord, SafeModeSet
 from ordinal.exchange.streams.local.storage.disk import Disk
 from tests.kit.configs import SEPARATE
 from tests.simulation.colluders import COLLUDERS, Cashier, Colluder, Plot, check_colluders
@@ -52,6 +54,7 @@ from tests.simulation.market_operator import (
     draw_change,
     draw_close_out,
     draw_commands,
+    draw_result,
     draw_schedule,
     draw_settlement,
     draw_terms,
@@ -60,6 +63,7 @@ from tests.simulation.market_operator import (
 from tests.simulation.members import Member
 from tests.simulation.network import Network
 from tests.simulation.observer import Settled, observe
+from tests.simulation.results import FAR_FUTURE, Payer, ResultDesk
 from tests.simulation.subscriber import Subscriber
 from tests.simulation.world import MILLISECOND, SimulatedProcess, World, start
 
@@ -79,7 +83,6 @@ DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
 """Alternative pairs of (extra committers, settle level)."""
 COLLUSION_PROBABILITY = 0.4
 """The share of runs in which two participants collude. In half of those, the operator only changes phases."""
-_FAR_FUTURE = 2**62
 
 
 class SimulatedVenue:
@@ -109,6 +112,10 @@ class SimulatedVenue:
         """Whether the operator and the treasury do things that can create debts."""
         terms = draw_terms(rng, check_colluders(self._venue) if has_plot else self._venue)
         self._operator_tasks.append(partial(_prepare, terms, draw_schedule(rng)))
+        (self._contract,) = (each for each in terms.instruments if each.symbol == CONTRACT)
+        self.desk = ResultDesk(self._venue)
+        self.payers: dict[Machine, SimulatedProcess | None] = {}
+        """The process that makes timed payments on each machine that has one."""
         self.symbols = {entry.symbol: entry.partition for entry in self._venue.instruments}
         self._contracts = [each.symbol for each in terms.instruments if each.max_price is not None]
         """Those that are collateralized."""
@@ -193,8 +200,7 @@ class SimulatedVenue:
 
     def reset_numbers(self, session: str) -> None:
         """Queue an operator reset of a session's sequence numbers."""
-        self._operator_tasks.append(partial(_reset_numbers, self._venue, session))
-        self._start_operator()
+        self.queue(partial(_reset_numbers, self._venue, session))
 
     def command_market(self, symbol: str = "") -> None:
         """Queue operator commands that change phases and amend trades in one symbol partition."""
@@ -202,8 +208,7 @@ class SimulatedVenue:
         partition = self.symbols[symbol]
         commands = draw_commands(self.world.rng, symbol, [*self.settled.get(partition, {}).values()])
         if commands := [each for each in commands if self.intervenes or not isinstance(each, AmendTrade)]:
-            self._operator_tasks.append(partial(_send_commands, self._venue, partition, commands))
-            self._start_operator()
+            self.queue(partial(_send_commands, self._venue, partition, commands))
 
     def drop_credit_lines(self) -> None:
         """Queue a change that overdraws a member, if one has a negative balance."""
@@ -217,8 +222,7 @@ class SimulatedVenue:
     def close_out(self) -> None:
         """Queue a close-out of a member that the ledger service shows as overdrawn."""
         if self.ledger is not None and self.ledger._view.state.overdrawn:
-            self._operator_tasks.append(self._close_out)
-            self._start_operator()
+            self.queue(self._close_out)
 
     async def _close_out(self) -> None:
         """Do not wait for the ledger, and sometimes send the command twice, so that the matcher gets stale ones."""
@@ -238,17 +242,45 @@ class SimulatedVenue:
         self._queue_change(draw_settlement(self.world.rng, None))
 
     def announce(self) -> None:
-        """Queue the announcement of the contract's result. No monitor runs, so it is paid only by `settle`."""
-        self._queue_change(draw_settlement(self.world.rng, _FAR_FUTURE))
+        """Queue the announcement of the contract's result, for a time that never comes."""
+        self._queue_change(draw_settlement(self.world.rng, FAR_FUTURE))
+
+    def announce_payment(self) -> None:
+        """Queue the announcement of a result that is to be paid soon, and start one or two payers for the first."""
+        if not self.payers:
+            self.payers = dict.fromkeys(self.world.rng.sample(self.machines, self.world.rng.choice((1, 2))))
+            self._restart_payers()
+        self.queue(partial(self.desk.announce, *draw_result(self.world.rng, self._contract)))
+
+    def _restart_payers(self) -> None:
+        for machine, process in self.payers.items():
+            if process is None or not process.alive:
+                payer = self.payers[machine] = machine.process("payer")
+                start(payer, lambda: Payer(self._venue).run(), lambda task: task.result())
+        if self.payers:
+            self.world.later(self.world.rng.randrange(50, 400) * MILLISECOND, self._restart_payers)
+
+    def kill_payers(self) -> None:
+        """Send SIGKILL to the payers. Those that stay in `payers` are restarted."""
+        for process in filter(None, self.payers.values()):
+            process.die()
+
+    def kill_operator(self) -> None:
+        """Send SIGKILL to the operator's command, which is then repeated."""
+        self.machines[0].processes["operator"].die()
+        self.world.later(self.world.rng.randrange(5, 400) * MILLISECOND, self._start_operator)
+
+    def queue(self, task: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Let the operator run a task after its earlier ones. It is repeated if the venue cannot be reached."""
+        self._operator_tasks.append(task)
+        self._start_operator()
 
     def set_safe_mode(self, active: bool) -> None:
         """Queue the beginning or the end of safe mode."""
-        self._operator_tasks.append(partial(_set_safe_mode, self._venue, active))
-        self._start_operator()
+        self.queue(partial(_set_safe_mode, self._venue, active))
 
     def _queue_change(self, change: Change) -> None:
-        self._operator_tasks.append(partial(_apply_change, self._venue, change))
-        self._start_operator()
+        self.queue(partial(_apply_change, self._venue, change))
 
     @property
     def is_converting(self) -> bool:
@@ -411,12 +443,17 @@ async def _apply_change(venue: Venue, change: Change) -> None:
 
 
 async def _set_safe_mode(venue: Venue, active: bool) -> None:
+    """Commit what the product's commands do. The reason is the venue time of the command, for the checker."""
     while True:
         writer = VenueWriter(venue, DATA)
         with suppress(CheckFailedError):
             async with operator_peer(venue, DATA) as peer:
-                await writer.claim(peer)
-                await writer.commit(peer, [SafeModeSet(active)])
+                state = await writer.claim(peer)
+                records: list[RefdataRecord] = [SafeModeSet(active, why=str(await fetch_venue_time(venue, DATA)))]
+                if state.safe_mode is not None and not active:
+                    now = await estimate_venue_time(venue, DATA)
+                    records[:0] = (restart_delay(state, result, now) for result in list_due(state, now))
+                await writer.commit(peer, records)
                 await writer.reconcile(peer)
                 return
         await asyncio.sleep(0.05)

@@ -63,6 +63,7 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     ResultAnnounced,
+    ResultWithdrawn,
     SafeModeSet,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
@@ -226,6 +227,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if isinstance(request, ResultAnnounced):
             self.announced.add(request.symbol)
             return self.follow_closing(request.symbol)
+        if isinstance(request, ResultWithdrawn):
+            return self.withdraw_result(request.symbol)
         if isinstance(request, SafeModeSet):
             return self.set_safe_mode(request.active)
         if isinstance(request, ClOrdIdsMoved):
@@ -334,6 +337,13 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return False
         closes_at = instrument.options.closing_time
         return symbol in self.announced or (closes_at is not None and closes_at <= time)
+
+    def withdraw_result(self, symbol: str) -> list[Any]:
+        self.announced.discard(symbol)
+        tape, instrument = self.follow_closing(symbol), self.instruments.get(symbol)
+        if instrument is None or instrument.delisted or instrument.has_ended or instrument.halted:
+            return tape
+        return [*tape, self.publish_phase(instrument, TradingPhase.HALTED)]
 
     def follow_closing(self, symbol: str | None) -> list[Any]:
         instrument = self.instruments.get(symbol)

@@ -41,7 +41,7 @@ class Evidence:
     `records` holds every partition in full. `extents` gives, for each position, the log offset at which its block ends
     and the synced offset when that block was sealed. `settled` holds the records that the observer received, by
     partition and position. `decoders` lists the replicas running at the end as (partition, position, decoder).
-    `view` is the final state of the ledger service.
+    `view` is the final state of the ledger service. `held_from` is that of the ResultDesk.
     """
 
     records: Mapping[str, Sequence[Record]]
@@ -53,6 +53,7 @@ class Evidence:
     ledger_users: Sequence[LedgerUser]
     view: LedgerState
     subscriber: Subscriber
+    held_from: int | None
 
     def symbol_partitions(self) -> list[str]:
         """Return the names of the symbol partitions."""

@@ -14,6 +14,7 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentSet,
     ResultAnnounced,
+    ResultWithdrawn,
     SafeModeSet,
     decode_reference_data,
 )
@@ -56,6 +57,8 @@ def _check_tape(evidence: Evidence, partition: str) -> tuple[_Standing, dict[str
     for _, record in evidence.list_events(partition):
         if isinstance(record, ResultAnnounced):
             announced.add(record.symbol)
+        elif isinstance(record, ResultWithdrawn):
+            announced.discard(record.symbol)
         elif isinstance(record, InstrumentStateChanged):
             phases[record.symbol] = record.phase
             uncross_prices.pop(record.symbol, None)
