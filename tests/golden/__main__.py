@@ -10,7 +10,7 @@ from ordinal.exchange.records.trading.rules import Rules
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.laws.clearing_programs import clearing_program, freeze_program
-from tests.laws.contract_programs import close_out_program, contract_program, rewording_program
+from tests.laws.contract_programs import close_out_program, contract_program, result_program, rewording_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
 from tests.laws.partitions import SequencedPartition
@@ -51,6 +51,7 @@ def generate_inputs() -> Inputs:
         "functions": [record for record in function_program(SEED, 160) if record.stream != "transactions"],
         "freeze": freeze_program(),
         "rewording": rewording_program(),
+        "results": result_program(),
         "full-page": orders,
         "listings": listing_program(SEED, 120),
         "rulebook": rulebook_program(RULEBOOK_SEED, 56),

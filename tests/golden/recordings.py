@@ -39,6 +39,8 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-close-outs": ("close-outs", partial(Matcher, "sym-1")),
     "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
     "matcher-rewording": ("rewording", partial(Matcher, "sym-1")),
+    "matcher-results": ("results", partial(Matcher, "sym-1")),
+    "marketdata-results": ("results", partial(MarketDataDecoder, "sym-1")),
     "matcher-listings": ("listings", partial(Matcher, "sym-1")),
     "projection-moves": ("moves", _projection(ProjectionEntry("sym-1", "sym-1", "records", "trade"))[1]),
     "matcher-script": ("script", partial(Matcher, "sym-1")),

@@ -16,9 +16,15 @@ from ordinal.exchange.records.ledger.operations import (
     Withdrawal,
 )
 from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.operator_commands import CloseOut, ResetBudgets
+from ordinal.exchange.records.trading.operator_commands import CloseOut, InstrumentResumed, ResetBudgets
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
-from ordinal.exchange.records.trading.reference_data import LimitSet, ResultAnnounced
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentDelisted,
+    LimitSet,
+    PaymentHeld,
+    ResultAnnounced,
+    ResultWithdrawn,
+)
 from ordinal.exchange.records.trading.rules import RULES, Rules
 from tests.exchange.ledger.risk.contract_venue import (
     CONTRACTS,
@@ -75,6 +81,27 @@ def rewording_program() -> list[Record]:
         partition.put("orders/ACME/ACME-1", encode(bid))
         partition.put("refdata", encode(instrument_set("RAIN", cash_settled=True)))
     return [record for record in partition.records if record.stream != "tape"]
+
+
+def result_program() -> list[Record]:
+    """Return the partition of a contract whose result is held, postponed and withdrawn, and after more trading paid."""
+    partition, due = SequencedPartition(), 1_750_001_000 * 10**9
+    partition.put("refdata", encode(LimitSet(RULES, Rules.RELEASE_1_2)))
+    partition.put("refdata", encode(participant_set("ACME")))
+    partition.put("refdata", encode(instrument_set("RAIN", cash_settled=True)))
+    postponed = ResultAnnounced("RAIN", "1", due + 3_600 * 10**9)
+    for number, (stream, step) in enumerate((
+        ("refdata", ResultAnnounced("RAIN", "1", due)),
+        ("refdata", PaymentHeld("RAIN", "1", due)),
+        ("refdata", postponed),
+        ("refdata", ResultWithdrawn("RAIN", "1", postponed.settles_at)),
+        ("operator", InstrumentResumed("RAIN", "ana", "")),
+        ("refdata", InstrumentDelisted("RAIN", settlement_price="0")),
+    ), 1):  # fmt: skip
+        bid = NewOrder(1, number, b"", f"C{number}", OrderAttributes(None, "RAIN", BUY, LIMIT, DAY, 1, 40), UNITS)
+        partition.put("orders/ACME/ACME-1", encode(bid))
+        partition.put(stream, encode(step))
+    return partition.records
 
 
 @cache

@@ -8,6 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
+from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
 from tests.simulation.disk import AMPLE_BYTES, SYNC_RANGE_NS, Storage
 from tests.simulation.flipped_bits import FlippedBits
@@ -50,6 +51,16 @@ class Faults:
             self._crash_sequencer([name for name in self._venue.find(*CLEARING_ROLES) if self._rng.random() < 0.6])
         else:
             self._world.later(20 * MILLISECOND, self.crash_during_settlement)
+
+    def interrupt_unkill(self, was_active: bool = False) -> None:
+        """Wait until the matchers have lifted the venue's kill switch, then kill the command before it can do more."""
+        matchers = (it.decoder for it in self._venue.drivers() if isinstance(it.decoder, Matcher))
+        is_active = any(matcher.kill_switches for matcher in matchers)
+        if was_active and not is_active:
+            self.hits["killed", "operator"] += 1
+            self._venue.kill_operator()
+        else:
+            self._world.later(MILLISECOND, self.interrupt_unkill, is_active)
 
     def _inject(self) -> None:
         if not self.healed:

@@ -232,12 +232,15 @@ def _schedule_timed_payment(venue: SimulatedVenue, faults: Faults) -> None:
         world.later(withdrawn_at := draw_time(), venue.queue, venue.desk.withdraw)
         world.later(withdrawn_at + 100 * MILLISECOND, venue.command_market, CONTRACT)
     if rng.random() < 0.6:
-        killed_at = draw_time() - 200 * MILLISECOND
-        lifted_at = killed_at + rng.randrange(20, 700) * MILLISECOND
+        killed_at = announced_at + rng.randrange(-100, 250) * MILLISECOND
+        lifted_at = killed_at + rng.randrange(100, 800) * MILLISECOND
         world.later(killed_at, venue.queue, venue.desk.kill)
         world.later(lifted_at, venue.queue, venue.desk.unkill)
         if rng.random() < 0.5:
-            world.later(lifted_at + rng.randrange(30 * MILLISECOND), venue.kill_operator)
+            world.later(killed_at, faults.interrupt_unkill)
+        if rng.random() < 0.3:  # no payer lives long enough to record the hold
+            for time in range(killed_at, lifted_at, 200 * MILLISECOND):
+                world.later(time, venue.kill_payers)
     for _ in range(rng.randrange(3)):
         world.later(draw_time(), venue.kill_payers)
     if rng.random() < 0.5:

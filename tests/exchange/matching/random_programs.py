@@ -53,7 +53,14 @@ from ordinal.exchange.records.trading.order_entry import (
     order_stream,
 )
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced, SafeModeSet
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentDelisted,
+    LimitSet,
+    PaymentHeld,
+    ResultAnnounced,
+    ResultWithdrawn,
+    SafeModeSet,
+)
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.exchange.matching.oracle_books import (
@@ -695,7 +702,9 @@ class RandomProgram:
             ids = self.choice.sample(ids, 8)
             return 0, "moved-orders", ClOrdIdsMoved(symbol, "sym-2", "ACME", tuple(ids[:5]), tuple(ids[5:]))
         if draw == 5 and self.has_closings and self.one_in(3):
-            return 0, "refdata", ResultAnnounced(symbol, "0.5", self.now + SECOND)
+            return 0, "refdata", (ResultAnnounced, PaymentHeld)[self.position % 2](symbol, "0.5", self.now + SECOND)
+        if draw == 6 and symbol in self.slow.announced:
+            return 0, "refdata", ResultWithdrawn(symbol, "0.5", self.now)
         if draw == 3:
             return 0, "refdata", InstrumentDelisted(symbol, moved_to="sym-2")
         if draw == 4:
