@@ -52,15 +52,20 @@ class Faults:
         else:
             self._world.later(20 * MILLISECOND, self.crash_during_settlement)
 
-    def interrupt_unkill(self, was_active: bool = False) -> None:
-        """Wait until the matchers have lifted the venue's kill switch, then kill the command before it can do more."""
-        matchers = (it.decoder for it in self._venue.drivers() if isinstance(it.decoder, Matcher))
-        is_active = any(matcher.kill_switches for matcher in matchers)
+    def interrupt_unkill(self, kills_payers: bool, was_active: bool = False) -> None:
+        """Wait until a matcher has lifted the venue's kill switch, then kill the command before it can do more.
+
+        With `kills_payers`, no payer runs during the hold, so none records it.
+        """
+        matchers = [it.decoder for it in self._venue.drivers() if isinstance(it.decoder, Matcher)]
+        is_active = bool(matchers) and all(matcher.kill_switches for matcher in matchers)
+        if is_active and kills_payers:
+            self._venue.kill_payers()
         if was_active and not is_active:
             self.hits["killed", "operator"] += 1
             self._venue.kill_operator()
         else:
-            self._world.later(MILLISECOND, self.interrupt_unkill, is_active)
+            self._world.later(MILLISECOND, self.interrupt_unkill, kills_payers, is_active)
 
     def _inject(self) -> None:
         if not self.healed:

@@ -40,6 +40,7 @@ class ResultDesk:
     def __init__(self, venue: Venue) -> None:
         self.held_from: int | None = None
         self._venue = venue
+        self._killed_at = 0.0
 
     async def announce(self, price: str, after_s: int) -> None:
         """Announce the contract's result, or replace it. The overdraft preview would read real files."""
@@ -56,10 +57,11 @@ class ResultDesk:
         writer = VenueWriter(self._venue, DATA)
         async with operator_peer(self._venue, DATA) as peer:
             await writer.log.update(peer)
-        self.held_from = writer.log.end
+        self.held_from, self._killed_at = writer.log.end, asyncio.get_running_loop().time()
 
-    async def unkill(self) -> None:
-        """Lift the kill switch. The reason is the venue time of the command, for the checker."""
+    async def unkill(self, hold_s: float) -> None:
+        """Lift the kill switch once it has lasted `hold_s`. The reason is the venue time, for the checker."""
+        await asyncio.sleep(self._killed_at + hold_s - asyncio.get_running_loop().time())
         given_at = await fetch_venue_time(self._venue, DATA)
         await self._send(lambda admin: admin.set_kill_switch("venue", active=False, why=str(given_at)))
 

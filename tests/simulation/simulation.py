@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from ordinal.exchange.streams.api import LogError
@@ -228,19 +229,16 @@ def _schedule_timed_payment(venue: SimulatedVenue, faults: Faults) -> None:
     world.later(announced_at, venue.announce_payment)
     for _ in range(rng.randrange(3)):
         world.later(draw_time(), venue.announce_payment)
-    if rng.random() < 0.4:
+    if rng.random() < 0.3:
         world.later(withdrawn_at := draw_time(), venue.queue, venue.desk.withdraw)
         world.later(withdrawn_at + 100 * MILLISECOND, venue.command_market, CONTRACT)
     if rng.random() < 0.6:
         killed_at = announced_at + rng.randrange(-100, 250) * MILLISECOND
-        lifted_at = killed_at + rng.randrange(100, 800) * MILLISECOND
+        hold_ns = rng.choice((50, 500, 800)) * MILLISECOND
         world.later(killed_at, venue.queue, venue.desk.kill)
-        world.later(lifted_at, venue.queue, venue.desk.unkill)
-        if rng.random() < 0.5:
-            world.later(killed_at, faults.interrupt_unkill)
-        if rng.random() < 0.3:  # no payer lives long enough to record the hold
-            for time in range(killed_at, lifted_at, 200 * MILLISECOND):
-                world.later(time, venue.kill_payers)
+        world.later(killed_at + hold_ns, venue.queue, partial(venue.desk.unkill, hold_ns / SECOND))
+        if rng.random() < 0.4:
+            world.later(killed_at, faults.interrupt_unkill, rng.random() < 0.5)
     for _ in range(rng.randrange(3)):
         world.later(draw_time(), venue.kill_payers)
     if rng.random() < 0.5:
