@@ -112,6 +112,8 @@ async def restart_delays_afterwards(context: Context) -> AsyncIterator[list[str]
     """
     lines: list[str] = []
     async with _claim_if_announced(context) as peer:
+        if peer is not None:
+            await _record_hold(context, peer)
         yield lines
         if not context.writer.log.state.announced or context.writer.log.state.safe_mode is not None:
             return
@@ -126,6 +128,17 @@ async def restart_delays_afterwards(context: Context) -> AsyncIterator[list[str]
             lines.append(f"a monitor will give the held payments their new delay, because of: {reason_of(error)}")
         else:
             lines += _shorten([*map(describe_payment, context.writer.log.state.announced.values())])
+
+
+async def _record_hold(context: Context, peer: OperatorPeer) -> None:
+    """Record the due payments as held, which no monitor may have done yet.
+
+    If the command dies just after it has lifted the kill switch, a monitor would otherwise pay them at once.
+    """
+    with suppress(*_FAILURES):
+        async with asyncio.timeout(_CLAIM_S):
+            now = await estimate_venue_time(context.venue, context.data_dir)
+            await context.writer.commit(peer, plan_due_results(context.writer.log.state, now, is_held=True))
 
 
 @asynccontextmanager
