@@ -138,7 +138,8 @@ async def _record_hold(context: Context, peer: OperatorPeer) -> None:
     with suppress(*_FAILURES):
         async with asyncio.timeout(_CLAIM_S):
             now = await estimate_venue_time(context.venue, context.data_dir)
-            await context.writer.commit(peer, plan_due_results(context.writer.log.state, now, is_held=True))
+            held = plan_due_results(context.writer.log.state, now, is_held=True, up_since=now)
+            await context.writer.commit(peer, held)
 
 
 @asynccontextmanager

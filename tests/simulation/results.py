@@ -24,7 +24,6 @@ from ordinal.monitor.monitor import Monitor
 from tests.simulation.hosting import CONTRACT, DATA
 from tests.simulation.world import SECOND
 
-FAR_FUTURE = 2**62
 _ANNOUNCER = "user:announcer"
 _POLL_S = 0.1
 _HORIZON_NS = 15 * SECOND
@@ -44,7 +43,9 @@ class ResultDesk:
 
     async def announce(self, price: str, after_s: int) -> None:
         """Announce the contract's result, or replace it. The overdraft preview would read real files."""
-        await self._send(lambda admin: admin.settle(CONTRACT, price, after_s=after_s, allow_overdraft=True))
+        await self._send(
+            lambda admin: admin.settle(CONTRACT, price, after_s=after_s, allow_overdraft=True, confirm=True)
+        )
 
     async def withdraw(self) -> None:
         """Withdraw the result, unless there is none or it has been paid."""
@@ -84,16 +85,17 @@ class ResultDesk:
             except ApiError as error:
                 if error.code in ("conflict", "rejected"):
                     return error.message
+                assert error.code not in ("invalid_request", "confirmation_required"), error
             await asyncio.sleep(_POLL_S)
 
 
 class Payer:
-    """The part of a monitor that pays. It takes every result to be due and not held, so the service must check both."""
-
-    venue_time = FAR_FUTURE
+    """The part of a monitor that pays. It never sees a hold, as if its polls were stale, so the service must check."""
 
     def __init__(self, venue: Venue) -> None:
         self.entities = VenueState()
+        self.venue_time = 0
+        self._venue = venue
         self._service = OperatorService(Deployment(venue, DATA))
         self._committed = asyncio.Event()
 
@@ -110,6 +112,7 @@ class Payer:
         while True:
             with suppress(CommandError):
                 self.entities = await self._service.read_state()
+                self.venue_time = await fetch_venue_time(self._venue, DATA)
             if log.end != end:
                 end = log.end
                 self._committed.set()

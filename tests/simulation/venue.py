@@ -63,7 +63,7 @@ from tests.simulation.market_operator import (
 from tests.simulation.members import Member
 from tests.simulation.network import Network
 from tests.simulation.observer import Settled, observe
-from tests.simulation.results import FAR_FUTURE, Payer, ResultDesk
+from tests.simulation.results import Payer, ResultDesk
 from tests.simulation.subscriber import Subscriber
 from tests.simulation.world import MILLISECOND, SimulatedProcess, World, start
 
@@ -83,6 +83,7 @@ DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
 """Alternative pairs of (extra committers, settle level)."""
 COLLUSION_PROBABILITY = 0.4
 """The share of runs in which two participants collude. In half of those, the operator only changes phases."""
+_FAR_FUTURE = 2**62
 
 
 class SimulatedVenue:
@@ -243,7 +244,7 @@ class SimulatedVenue:
 
     def announce(self) -> None:
         """Queue the announcement of the contract's result, for a time that never comes."""
-        self._queue_change(draw_settlement(self.world.rng, FAR_FUTURE))
+        self._queue_change(draw_settlement(self.world.rng, _FAR_FUTURE))
 
     def announce_payment(self) -> None:
         """Queue the announcement of a result that is to be paid soon, and start one or two payers for the first."""
