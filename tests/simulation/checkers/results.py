@@ -23,6 +23,7 @@ from ordinal.exchange.records.trading.reference_data import (
     ResultWithdrawn,
     SafeModeSet,
 )
+from ordinal.exchange.records.trading.terms import NO_TERMS
 from ordinal.exchange.records.trading.trade_tape import TermsSet
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import CONTRACT
@@ -91,7 +92,7 @@ def _check_kill_switch(evidence: Evidence, payment: Record, result: ResultAnnoun
 
 def _check_tape(evidence: Evidence, result: ResultAnnounced | None, paid: str | None) -> None:
     tape = (record for partition in evidence.symbol_partitions() for _, record in evidence.tape(partition))
-    *_, terms = (it.terms for it in tape if isinstance(it, TermsSet) and it.symbol == CONTRACT)
+    *_, terms = NO_TERMS, *(it.terms for it in tape if isinstance(it, TermsSet) and it.symbol == CONTRACT)
     announced = (None, None) if result is None else (result.price, result.settles_at)
     assert (terms.announced_price, terms.settles_at) == announced, f"the tape has {terms}, not {result}"
     assert (terms.settlement_price is None) == (paid is None), f"the tape has {terms}, but the payment is {paid}"
