@@ -25,6 +25,7 @@ from ordinal.gateway.order_entry.field_parsers import (
 from ordinal.sandbox.orders.instruments import Description, Use, parse_name
 from ordinal.sandbox.orders.quotes import QUOTE_SIZE, build_order, build_withdrawal
 from ordinal.sandbox.venue import SandboxVenue
+from ordinal.sandbox.wire import from_wire_text
 
 _FEED_WAIT_S, _POLL_S = 2.0, 0.002
 _Price = Annotated[str, matching(r"[0-9]{1,9}(\.[0-9]{1,9})?", "a price above 0, such as 1.0832"), ACCEPTS_INTEGER]
@@ -60,7 +61,7 @@ async def enter_orders(venue: SandboxVenue, orders: list[str]) -> None:
         try:
             ticks, lots = _count_ticks(price, units), UnitParser(*units[2:], QUANTITY_REJECTIONS)[quantity]
         except InvalidTermError as error:
-            rejects.append(f"{text}: {error.reject_reason.name} ({error.detail})")
+            rejects.append(f"{text}: {error.reject_reason.name} ({from_wire_text(error.detail)})")
             continue
         if reject := await _publish(venue, [build_order(symbol, side, lots, ticks, units, is_quote=False)]):
             rejects.append(f"{text}: {reject}")

@@ -150,9 +150,7 @@ class Sandbox:
     async def _stop(self) -> None:
         async with self._changing:
             self._is_open.clear()
-            await asyncio.gather(
-                *self._closing,
-            )
+            await asyncio.gather(*self._closing)
             if self._listener is not None:
                 await self._listener.close()
             await self._venue.close()

@@ -36,6 +36,7 @@ from ordinal.sandbox.proxy.faults import Fault
 from ordinal.sandbox.proxy.proxy import Proxy
 from ordinal.sandbox.rules.rules import Step
 from ordinal.sandbox.rules.steps import FIX_ONLY, StepError, explain_fix_only
+from ordinal.sandbox.wire import from_wire_text
 from ordinal.web.member_api.gateways import Gateways, Link
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.reports import MemberReports, Positions, ReportStream, UserPartitionReader
@@ -160,7 +161,7 @@ class SandboxMembers(Members):
         if step.do == "delay":
             self.proxy.find_faults(token).add(read_table(Fault, {"fault": step.do, "seconds": step.seconds}))
         else:
-            self.disconnect(token, step.text)
+            self.disconnect(token, step.text and from_wire_text(step.text))
 
     def disconnect(self, token: str, text: str | None = None) -> None:
         """Close a token's WebSockets, and the connections of its requests that have no reply yet."""

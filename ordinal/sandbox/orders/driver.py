@@ -55,7 +55,7 @@ from ordinal.sandbox.rules.steps import (
     explain_fix_only,
     list_changes,
 )
-from ordinal.sandbox.wire import Frame, index_fields
+from ordinal.sandbox.wire import Frame, from_wire_text, index_fields
 
 MAX_WAITING_RULES = 10_000
 """Maximum requests whose rules wait for a later step. A further order is rejected."""
@@ -538,4 +538,4 @@ def _adapt_to_token(steps: Sequence[Step]) -> Sequence[Step]:
 def _explain_reject(reject: CommandRejected) -> StepError:
     if reject.reject_reason in (RejectReason.UNKNOWN_ORDER, RejectReason.ORDER_ENDED):
         return OrderEndedError("the order is not open")
-    return StepError(format_request_reject(reject.reject_reason, reject.detail))
+    return StepError(format_request_reject(reject.reject_reason, from_wire_text(reject.detail)))

@@ -179,6 +179,8 @@ class Instruments:
         if own := self._ordered.get(named) or self.find(named, Use.ORDER):
             yield own.symbol
         yield from (listing.symbol for listing in self._siblings.get(named.symbol, ()) if listing.is_default)
+        if (in_utf_8 := decode_text(named.symbol).encode()) != named.symbol:  # a quote's symbol is never Latin-1
+            yield from self.list_price_sources(named._replace(symbol=in_utf_8))
 
     def list_siblings(self, listing: Listing) -> Sequence[Listing]:
         """Return the instruments that have the same symbol for the clients, oldest first."""

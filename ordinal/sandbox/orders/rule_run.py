@@ -53,7 +53,7 @@ from ordinal.sandbox.rules.rules import ACCEPT, KINDS, Settings, Step
 from ordinal.sandbox.rules.steps import OrderEndedError, StepError, explain_fix_only, fill_in_tags, has_placeholders
 from ordinal.sandbox.rules.templates import format_now, parse_template
 from ordinal.sandbox.run_ids import new_id
-from ordinal.sandbox.wire import Frame, encode_all, find_unreadable_tag, index_fields, to_fix_4_4
+from ordinal.sandbox.wire import Frame, decode_text, encode_all, find_unreadable_tag, index_fields, to_fix_4_4
 
 MAX_MESSAGE_BYTES = 60_000
 """Maximum size of a message that a step sends."""
@@ -268,7 +268,7 @@ class RuleRun:
             exec_id = request.fields[Tag.EXEC_ID]
             self._named_fill = self._named_fill or find_fill(order.state, exec_id)
             if self._named_fill is None:
-                shown = exec_id.decode("latin-1")
+                shown = decode_text(exec_id)
                 raise StepError(f"no fill of the order has the ExecID(17) {shown}; send that of its last report")
             return replace(step, fill=self._named_fill)
         if not has_placeholders(step):

@@ -120,8 +120,8 @@ class NextLogons:
         """Note a Logon that the gateway is about to get."""
         self._offered[session] = attempt
 
-    def on_withheld(self, client: Identity, logon: Frame, current: Numbers) -> None:
-        """Note a Logon whose client has not waited for the reply. It has used a number, but still expects the same."""
+    def on_delayed(self, client: Identity, logon: Frame, current: Numbers) -> None:
+        """Note a Logon that may never get its reply. If it is a client's first, the client goes on expecting 1."""
         if read_number(logon) == 1 and (current.next_in or 1) == 1:
             self._store(client, Forecast(1))
 

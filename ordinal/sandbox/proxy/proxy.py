@@ -91,7 +91,9 @@ from ordinal.sandbox.wire import (
     VENUE_COMP_ID,
     Frame,
     adapt_inbound,
+    decode_text,
     find_logon_stand_ins,
+    from_wire_text,
     index_fields,
     is_well_formed,
     keep_header,
@@ -389,11 +391,9 @@ class Relay:
         if not await self._open_session(self.identity.sender_comp_id):
             self._proxy.log.add(self.session, ChunkKind.IN, data)
             return False
-        self._answer = plan_logon(
-            self._proxy.driver.rules.find_steps(index_fields([*logon.fields, (Tag.BEGIN_STRING, logon.begin_string)]))
-        )
+        fields = index_fields([*logon.fields, (Tag.BEGIN_STRING, logon.begin_string)])
+        self._answer = plan_logon(self._proxy.driver.rules.find_steps(fields))
         if self._answer.delay_s and not await self._delay_logon(first, inbound):
-            self._proxy.next_logons.on_withheld(self.identity, logon, self._proxy.find_current_numbers(self.session))
             self._proxy.add_event(self.session, "disconnected: the client has not waited for the reply to its Logon")
             return False
         await self._offer_logon(logon)
@@ -404,6 +404,8 @@ class Relay:
 
         No sequence number is used meanwhile, and a reset does not wait for the end of the delay.
         """
+        current = self._proxy.find_current_numbers(self.session)
+        self._proxy.next_logons.on_delayed(self.identity, self.client.logon, current)
         self.is_logging_on, due = False, self._loop.time() + self._answer.delay_s
         while True:
             for data in pieces[self._logged_ahead :]:
@@ -473,7 +475,7 @@ class Relay:
             self._is_disconnected = True
             self._has_report.set()
         rejected = reversed(self._proxy.gateway.ports[self._purpose].rejected_logons.recent)
-        rejections = (logon.reason for logon in rejected if logon.peer == self._own_address)
+        rejections = (from_wire_text(logon.reason) for logon in rejected if logon.peer == self._own_address)
         self._proxy.add_event(self.session, f"disconnected: {next(rejections, 'the connection has closed')}")
 
     async def _read_frames(self, source: socket.socket) -> AsyncIterator[list[bytes]]:
@@ -603,7 +605,7 @@ class Relay:
             self._watched |= {symbol: named.qualifiers for named, symbol in symbols.items()}
         if omitted:
             request = frame.find(Tag.MD_REQ_ID), b", ".join(map(b"=".join, omitted))
-            self._proxy.add_event(self.session, (b"request %b is served without %b" % request).decode("latin-1"))
+            self._proxy.add_event(self.session, decode_text(b"request %b is served without %b" % request))
         return adapted
 
     async def _open_instruments(self, frames: list[Frame]) -> list[Symbols]:

@@ -77,7 +77,7 @@ class WireLog:
 
     def add_event(self, session: str, text: str) -> None:
         """Log an event."""
-        self.add(session, ChunkKind.EVENT, text.encode("latin-1", "replace"))
+        self.add(session, ChunkKind.EVENT, text.encode(errors="replace"))
 
     def select(self, after: int, session: str, search: str) -> list[MessageLogEntry]:
         """Return the entries with a number above `after`, of one session and with a text, unless these are empty."""

@@ -97,11 +97,12 @@ _NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM, 
 
 _NUMBER = r"[0-9]{1,12}(\.[0-9]{1,9})?"
 PRINTABLE = r"[^\x00-\x1f\x7f]{0,512}"
+"""It allows 0x80 to 0x9F, because it also checks the bytes of UTF-8 text."""
 Seconds = Annotated[str, matching(_NUMBER, f"seconds, 0 to {MAX_DELAY_S}, such as 0.5"), ACCEPTS_INTEGER]
 _Pattern = Annotated[str, Meta(max_length=256, description='text in quotes, in which * and ? are wildcards: "VOD*"')]
 _Condition = Annotated[
     str,
-    matching(rf"([<>]=? *)?{_NUMBER}", 'a number, or a comparison in quotes such as ">= 1000"'),
+    matching(rf"([<>]=? *)?-?{_NUMBER}", 'a number, or a comparison in quotes such as ">= 1000"'),
     ACCEPTS_INTEGER,
 ]
 _MessageType = Annotated[str, matching(rf"{'|'.join(_MSG_TYPES)}|[A-Za-z0-9]{{1,2}}|U[A-Za-z0-9]{{2,7}}|\*")]

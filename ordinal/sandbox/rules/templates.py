@@ -22,7 +22,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
 from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
 from ordinal.sandbox.run_ids import new_id
-from ordinal.sandbox.wire import Frame, split_fields
+from ordinal.sandbox.wire import Frame, decode_text, split_fields
 from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
 LookUp = Callable[[bytes, Fields], bytes | None]
@@ -72,20 +72,20 @@ class Template:
     """Messages whose fields are separated by `|`, SOH or a line break, or a FIX log. Raises TemplateError.
 
     Each MsgType(35) starts a message. Of a log with several messages, only those count that a broker sent to its
-    client, apart from session-level ones.
+    client, apart from session-level ones. `text` has one character for each byte; see `to_wire_text`.
     """
 
     def __init__(self, text: str) -> None:
         self.refers_to_request = False
-        logged = [
-            _split(match[2], match[1]) for line in text.split("\n") if (match := _LOGGED.search(line.strip(whitespace)))
-        ]
+        # A plain strip() would also take 0x85 and 0xA0, which can be the last byte of a UTF-8 character.
+        lines = [line.strip(whitespace) for line in text.split("\n")]
+        logged = [_split(match[2], match[1]) for match in map(_LOGGED.search, lines) if match]
         self._is_logged = bool(logged)
         if logged:
             fields = [field for message in _select_logged(logged) for field in message]
         else:
             separator = "\x01" if "\x01" in text else "|"
-            fields = _split(separator.join(line.strip(whitespace) for line in text.split("\n")), separator)
+            fields = _split(separator.join(lines), separator)
         omitted = _OF_LOGGED_SESSION if logged else _WRITTEN_BY_SANDBOX
         fields = [field for field in fields if field[0] not in omitted]
         self._parts = self._parse(iter(fields), depth=0)
@@ -107,7 +107,7 @@ class Template:
                     self.refers_to_request |= check_placeholders(value)
                 parts.append((tag, value))
             else:
-                shown = tag[:40].decode("latin-1")
+                shown = decode_text(tag)[:40]
                 raise TemplateError(f'"{shown}" is not a field; allowed: TAG=VALUE, {{group TAG}}, {{each TAG}}')
         if depth:
             raise TemplateError("an {each} has no end; add the field {end}")
@@ -138,10 +138,7 @@ parse_template = lru_cache(maxsize=256)(Template)
 
 
 def _split(text: str, separator: str) -> list[Field]:
-    try:
-        data = text.replace(separator, "\x01").encode("latin-1")
-    except UnicodeError as error:
-        raise TemplateError("the message has a character that Latin-1 lacks; remove it") from error
+    data = text.replace(separator, "\x01").encode("latin-1")
     return [field for field in split_fields(data + b"\x01") if field != (b"", b"")]
 
 

@@ -186,13 +186,13 @@ def test_a_client_outlasts_a_restart_and_a_reset(venue: TemporaryVenue, bot: Cli
 
 
 async def test_faults_close_connections_and_delay_events(shared_sandbox: RunningSandbox, venue: TemporaryVenue) -> None:
-    venue.set_rules([{"nth": 1, "steps": ["accept", {"do": "logout", "text": "Bye"}, "fill"]}])
+    venue.set_rules([{"nth": 1, "steps": ["accept", {"do": "logout", "text": "Adiós"}, "fill"]}])
     async with aiohttp.ClientSession() as http, http.ws_connect(f"{venue.url}/api/v1/member/stream") as socket:
         await socket.send_json({"type": "authenticate", "token": "BOT"})  # the token's first use
         assert (await socket.receive_json())["participant"] == "BOT"
         with venue.open_client("BOT") as bot:
             await asyncio.to_thread(bot.buy, "BTC/USD", 1, 1)
-            assert [it.json().get("event") or it.json()["message"] async for it in socket] == ["accepted", "Bye"]
+            assert [it.json().get("event") or it.json()["message"] async for it in socket] == ["accepted", "Adiós"]
     with venue.open_client("BOT") as bot:
         venue.inject("BOT", RejectOrder(2), Disconnect(1))
         bot.buy("BTC/USD", 1, 1)

@@ -288,3 +288,7 @@ async def test_reset_ends_a_withheld_logon_and_runs_no_rule_for_a_session_that_s
     sandbox.venue.wait_for_message("A", session="LATE")
     sandbox.call("POST", "/reset", {"keep_sessions": True, "rules": rule('"logout"', "A")})
     assert (await waiting.until_closed(), numbers(await staying.heartbeat("kept"))) == ([], [2])
+    sandbox.set_rules("")
+    waiting = await connect(sandbox, "LATE", 2)
+    await waiting.send(logon(waiting))
+    assert rows(await waiting.frames(1), 35, 34) == ["A 1"]

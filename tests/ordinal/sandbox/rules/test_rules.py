@@ -21,7 +21,7 @@ def select(rules: Rules, message: str = ORDER) -> list[str]:
         ('session = "OMS-?"', True), ('session = "oms-1"', False), ('symbol = "VOD*"', True), ('side = "sell"', True),
         ('side = "buy"', False), ("quantity = 100", True), ('quantity = "> 100"', False), ("price = 9.5", True),
         ('price = "<=9.49"', False), ('tags = { 9001 = "*", 54 = 5 }', True), ('tags = { 9002 = "*" }', False),
-        ('message = "cancel"', False),
+        ('message = "cancel"', False), ('price = "> -1"', True), ("price = -9.5", False),
     ],
 )  # fmt: skip
 def test_condition(condition: str, is_match: bool) -> None:
