@@ -10,6 +10,7 @@ from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.max_notional import list_too_large
 from ordinal.exchange.matching.order_book import BookSide, Order
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING, MARKET
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -63,7 +64,10 @@ def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, exec
     book, waiting = instrument.book, instrument.waiting
     outcome, has_two_parties = _find_outcome(instrument), False
     may_lack_funds = market.credit and instrument.max_price is None  # otherwise they have reserved their worst case
-    while outcome is not None and may_lack_funds and _cancel_unfunded(market, instrument, outcome.price, live):
+    while outcome is not None and (
+        _cancel_too_large(market, instrument, outcome.price, live)
+        or (may_lack_funds and _cancel_unfunded(market, instrument, outcome.price, live))
+    ):
         outcome = _find_outcome(instrument)
     if outcome is not None:
         price, volume, _ = outcome
@@ -85,6 +89,14 @@ def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, exec
 def is_crossed(instrument: TradedInstrument) -> bool:
     """Return whether an uncross would trade."""
     return _find_outcome(instrument) is not None
+
+
+def _cancel_too_large(market: Market, instrument: TradedInstrument, price: int, live: LiveOrders) -> bool:
+    """Cancel the market buys that exceed their `max_notional` at `price`. Return whether there were any."""
+    too_large = list_too_large(market, instrument.waiting.market_buys.orders(), price)
+    for order in too_large:
+        live.cancel(order, CancelReason.NOTIONAL_TOO_LARGE)
+    return bool(too_large)
 
 
 def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, live: LiveOrders) -> bool:

@@ -24,13 +24,11 @@ from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import MARKET, find_minimum
 from ordinal.exchange.matching.quotas import VISITS_PER_RECORD
 from ordinal.exchange.records.amounts import pack_amount, to_exact
-from ordinal.exchange.records.trading.entities import RATE_DECIMALS, Units
-from ordinal.exchange.records.trading.fees import Fee, compute_fee
+from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.fees import Fee, SymmetricRate, apply_rate, compute_fee
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import TradeAmended, TradeHalf
-
-_WHOLE: int = 10**RATE_DECIMALS
 
 
 def charge_fees(
@@ -48,12 +46,16 @@ def charge_fees(
     else:
         taker_rate = market.fees.find(taker.participant, instrument)[1]
     terms = price, lots, instrument.units, instrument.quote_asset, instrument.quote_scale
-    maker_fee = compute_fee(maker_rate, *terms) if maker_rate else None
-    taker_fee = compute_fee(taker_rate, *terms) if taker_rate else None
+    if instrument.has_symmetric_fees:
+        assert instrument.max_price is not None
+        maker_fee = compute_fee(SymmetricRate(maker_rate, instrument.max_price), *terms) if maker_rate else None
+        taker_fee = compute_fee(SymmetricRate(taker_rate, instrument.max_price), *terms) if taker_rate else None
+    else:
+        maker_fee = compute_fee(maker_rate, *terms) if maker_rate else None
+        taker_fee = compute_fee(taker_rate, *terms) if taker_rate else None
     if market.rules < Rules.RELEASE_1_1:
-        value = _find_value(instrument.units, price, lots)
-        maker_fee = _carry_as_release_1_0(market, maker, maker_fee, value, is_live=True)
-        return maker_fee, _carry_as_release_1_0(market, taker, taker_fee, value, is_live=is_auction)
+        maker_fee = _carry_as_release_1_0(market, maker, maker_fee, price, lots, is_live=True)
+        return maker_fee, _carry_as_release_1_0(market, taker, taker_fee, price, lots, is_live=is_auction)
     if maker_fee is not None:
         maker_fee = _collect(market, maker, taker, maker_fee, price, lots)
     if taker_fee is not None:
@@ -69,14 +71,12 @@ def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[Trade
     """Make the carried sums follow a bust or correction. `old_halves` have the fees that the ledger now refunds."""
     if market.rules < Rules.RELEASE_1_1:
         return
-    old_value = _find_value(amended.units, amended.old_price, amended.old_quantity)
-    new_value = _find_value(amended.units, amended.price, amended.quantity)
     for old, new in zip(old_halves, (amended.maker, amended.taker), strict=True):
         if old.fee is None or new.fee is None:
             continue
-        change = -_find_unreported(old.fee, old_value)
+        change = -_find_unreported(old.fee, amended.old_price, amended.old_quantity, amended.units)
         if amended.quantity:
-            change += _find_unreported(new.fee, new_value)
+            change += _find_unreported(new.fee, amended.price, amended.quantity, amended.units)
         key = old.participant, old.fee.asset
         market.fees.carried[key] = pack_amount(int(market.fees.carried.get(key, 0)) + change)
 
@@ -98,19 +98,18 @@ def _find_value(units: Units, price: int, lots: int) -> int:
     return to_exact(price * tick * lots * lot, tick_decimals + lot_decimals)
 
 
-def _find_unreported(fee: Fee, value: int) -> int:
-    """Return the exact fee for a fill of this exact value, minus the reported one."""
-    exact = value * abs(fee.rate) // _WHOLE
-    return (exact if fee.rate > 0 else -exact) - to_exact(int(fee.amount), fee.decimals)
+def _find_unreported(fee: Fee, price: int, lots: int, units: Units) -> int:
+    """Return the exact fee for a fill, minus the reported one."""
+    return apply_rate(fee.rate, price, lots, units) - to_exact(int(fee.amount), fee.decimals)
 
 
 def _collect(market: Market, order: Order, other: Order, fee: Fee, price: int, lots: int) -> Fee:
     """Add a fee's fraction to the carried sum. Return the fee with the whole units of the sum that the fill can pay."""
     key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
     instrument = market.instruments[order.attributes.symbol]
-    value = _find_value(instrument.units, price, lots)
-    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, value)
-    if carried >= unit and fee.rate > 0:
+    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, price, lots, instrument.units)
+    if carried >= unit and not fee.is_rebate:
+        value = _find_value(instrument.units, price, lots)
         if instrument.max_price is not None and order.participant in market.credit:
             is_self_trade = other.participant == order.participant  # both orders would count the same spare funds
             funds = 0 if is_self_trade else _find_spare_cash(market, order, price, lots, int(fee.amount) * unit)
@@ -133,7 +132,7 @@ def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> 
         return fee
     unit = to_exact(1, fee.decimals)
     available = int(fee.amount) + (0 if other_fee is None else int(other_fee.amount))
-    if fee.rate > 0:
+    if not fee.is_rebate:
         available = min(available, int(fee.amount))  # a fee does not become a rebate
     units = min(-carried // unit, available)
     if units <= 0:
@@ -176,10 +175,14 @@ def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: i
     return spare if spare >= 0 else collateral.find_spare(order, price, lots, fee, NO_CLAIM)
 
 
-def _carry_as_release_1_0(market: Market, order: Order, fee: Fee | None, value: int, is_live: bool) -> Fee | None:
+def _carry_as_release_1_0(
+    market: Market, order: Order, fee: Fee | None, price: int, lots: int, is_live: bool
+) -> Fee | None:
     """Carry only a fee that has been rounded to 0, and charge at most one unit of the sum. Old logs need this rule."""
-    if fee is None or fee.rate < 0 or fee.amount:
+    if fee is None or fee.is_rebate or fee.amount:
         return fee
+    units = market.instruments[order.attributes.symbol].units
+    value = _find_value(units, price, lots)
     funds, leeway = market.funds, value
     if order.attributes.side is Side.BUY and order.participant in market.credit:
         leeway = funds.find_budget(order.participant, order.attributes).unused
@@ -188,7 +191,7 @@ def _carry_as_release_1_0(market: Market, order: Order, fee: Fee | None, value: 
         elif not is_live:
             leeway -= value + funds.find_cost(order.participant, order.attributes, order.price, order.leaves)
     key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
-    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, value)
+    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, price, lots, units)
     is_due = carried >= unit and leeway >= unit
     market.fees.carried[key] = pack_amount(carried - unit if is_due else carried)
     return structs.replace(fee, amount=1) if is_due else fee

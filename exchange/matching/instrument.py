@@ -66,6 +66,7 @@ class TradedInstrument:
         "has_auction_orders",
         "has_ended",
         "has_stops",
+        "has_symmetric_fees",
         "highest_price",
         "last_trade_price",
         "lot_quantity",
@@ -79,6 +80,7 @@ class TradedInstrument:
         "price_band",
         "prices_start",
         "protection",
+        "protection_bps",
         "quote_asset",
         "quote_scale",
         "reference_price",
@@ -96,6 +98,7 @@ class TradedInstrument:
         self.quote_scale = DEFAULT_QUOTE_SCALE
         self.fee_rates = NO_RATES
         """The maker's and the taker's rate, unless a participant has its own."""
+        self.has_symmetric_fees = False
         self.units = units
         self.max_order_qty = max_order_qty
         """In lots."""
@@ -122,6 +125,8 @@ class TradedInstrument:
         """The position from which trades count for `band_center`."""
         self.protection: int | None = None
         """The distance of price protection, in ticks."""
+        self.protection_bps: int | None = None
+        """Or that distance in basis points: of `max_price` if there is one, and else of the order's starting price."""
         self.reference_price: int | None = None
         """The configured reference price, in ticks."""
         self.volatility_auction_s: int | None = None
@@ -158,6 +163,7 @@ class TradedInstrument:
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.min_notional, self.fee_rates = listing.min_value, listing.fee_rates
         self.protection, self.reference_price = listing.protection_ticks, listing.reference_ticks
+        self.protection_bps, self.has_symmetric_fees = listing.protection_bps, listing.fee_basis == "symmetric"
         self.book.bids.is_changed = True  # the reference price affects the indicative price
         self.price_band, self.volatility_auction_s = listing.price_band_bps, listing.volatility_auction_s
         if self.price_band is None or self.band_center is None:
@@ -220,8 +226,13 @@ def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) 
 
 
 def _protect(price: int | None, side: Side, instrument: TradedInstrument) -> int | None:
-    if price is None or instrument.protection is None:
+    if price is None:
+        return None
+    distance = instrument.protection
+    if instrument.protection_bps is not None:
+        distance = (instrument.max_price or price) * instrument.protection_bps // BASIS_POINTS or 1
+    if distance is None:
         return None
     if side is Side.BUY:
-        return min(instrument.max_price or MAX_INT, price + instrument.protection)
-    return max(1, price - instrument.protection)
+        return min(instrument.max_price or MAX_INT, price + distance)
+    return max(1, price - distance)

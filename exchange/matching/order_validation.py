@@ -224,37 +224,22 @@ def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument
     best = None
     if instrument.phase is TradingPhase.CONTINUOUS and not waits:
         best = instrument.sides[attributes.side][1].best()
-    price = _find_price(attributes, instrument, best)
+    price = find_likely_price(attributes, instrument, best)
     if best is not None and attributes.side is Side.BUY:  # a buy at a very high limit would trade at the offers
         price = min(price, best)
     peak = find_peak(attributes)
-    value = _find_value(instrument, price, peak)
+    value = find_value(instrument, price, peak)
     if not price or to_exact(*value) >= to_exact(*instrument.min_notional):
         return None
-    subject = "MaxFloor " if peak < attributes.quantity else ""
-    return Reject(RejectReason.NOTIONAL_TOO_SMALL, subject + _describe(instrument, value, instrument.min_notional))
+    subject = "MaxFloor value" if peak < attributes.quantity else "value"
+    amounts = describe_amounts(instrument, value, instrument.min_notional)
+    return Reject(RejectReason.NOTIONAL_TOO_SMALL, f"{subject} {amounts}")
 
 
 def find_peak(attributes: OrderAttributes) -> int:
     """Return the most lots that an order can display."""
     max_floor = 0 if attributes.options is None else attributes.options.max_floor
     return max_floor if 0 < max_floor < attributes.quantity else attributes.quantity
-
-
-def check_max_notional(
-    limits: ParticipantLimits, attributes: OrderAttributes, instrument: TradedInstrument
-) -> Reject | None:
-    """Return a reject if the value of the order's total quantity exceeds the maximum, otherwise None."""
-    if limits.max_notional is None:
-        return None
-    best = instrument.sides[attributes.side][1].best()
-    price = _find_price(attributes, instrument, best)
-    if best is not None and attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
-        price = max(price, best)
-    value = _find_value(instrument, price, attributes.quantity)
-    if to_exact(*value) <= to_exact(*limits.max_notional):
-        return None
-    return Reject(RejectReason.NOTIONAL_TOO_LARGE, _describe(instrument, value, limits.max_notional))
 
 
 def can_stay_open(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
@@ -265,22 +250,23 @@ def can_stay_open(attributes: OrderAttributes, instrument: TradedInstrument) -> 
     return not is_market_order and attributes.time_in_force not in IMMEDIATE
 
 
-def _find_price(attributes: OrderAttributes, instrument: TradedInstrument, best_opposite: int | None) -> int:
+def find_likely_price(attributes: OrderAttributes, instrument: TradedInstrument, best_opposite: int | None) -> int:
     """Return the price in ticks at which an order is valued, or 0 if there is none."""
     if attributes.order_type == STOP and attributes.options is not None:
         return attributes.options.stop_price
     return attributes.price or best_opposite or instrument.last_trade_price or instrument.reference_price or 0
 
 
-def _find_value(instrument: TradedInstrument, price: int, lots: int) -> tuple[int, int]:
+def find_value(instrument: TradedInstrument, price: int, lots: int) -> tuple[int, int]:
     """Return price times quantity in the quote asset, as (mantissa, decimals)."""
     tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
     return price * tick_mantissa * lots * lot_mantissa, tick_decimals + lot_decimals
 
 
-def _describe(instrument: TradedInstrument, value: tuple[int, int], limit: tuple[int, int]) -> str:
+def describe_amounts(instrument: TradedInstrument, value: tuple[int, int], limit: tuple[int, int]) -> str:
+    """Format an amount of the quote asset and its limit, each given as (mantissa, decimals), for a reject."""
     texts = (f"{decimal_text(*amount).decode()} {instrument.quote_asset}" for amount in (value, limit))
-    return "value {}, limit {}".format(*texts)
+    return "{}, limit {}".format(*texts)
 
 
 def build_reject(reason: RejectReason, instrument: TradedInstrument, quantity: int | None, price: int | None) -> Reject:

@@ -93,6 +93,8 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     terms: Terms = NO_TERMS
     open_interest: str | None = None
     has_ended: bool = False
+    protection_bps: int | None = None
+    has_symmetric_fees: bool = False
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -263,6 +265,8 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         terms=instrument.terms,
         open_interest=instrument.open_interest,
         has_ended=instrument.has_ended,
+        protection_bps=instrument.protection_bps,
+        has_symmetric_fees=instrument.has_symmetric_fees,
     )
 
 
@@ -288,6 +292,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     market.positions.changed[state.symbol] = None
     market.track_closing_time(instrument)
     instrument.protection, instrument.reference_price = state.protection, state.reference_price
+    instrument.protection_bps, instrument.has_symmetric_fees = state.protection_bps, state.has_symmetric_fees
     instrument.volatility_auction_s = state.volatility_auction_s
     for encoded in msgspec.msgpack.decode(state.orders, type=list[msgspec.Raw]):
         order = _restore_order(market, _decode_order(encoded), share_name)

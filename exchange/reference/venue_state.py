@@ -3,13 +3,14 @@
 from collections.abc import Iterable
 
 from ordinal.exchange.records.ledger.operations import DefineAsset
-from ordinal.exchange.records.trading.entities import Asset, Calendar, Instrument, Token
+from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Asset, Calendar, Instrument, Token
 from ordinal.exchange.records.trading.phases import UTC
 from ordinal.exchange.records.trading.plans import PlanCommitted, PlanRecord
 from ordinal.exchange.records.trading.reference_data import (
     AccountSet,
     AssetSet,
     CalendarSet,
+    InstrumentDefaultsSet,
     InstrumentDelisted,
     InstrumentSet,
     JoiningClosed,
@@ -57,6 +58,7 @@ class VenueState:
         """The listed contracts whose latest result was withdrawn."""
         self.last_settings: dict[str, Instrument] = {}
         """Every listed or delisted instrument."""
+        self.instrument_defaults = NO_INSTRUMENT_DEFAULTS
         self.revised: set[str] = set()
         """The symbols that were changed, delisted or moved since their first listing."""
         self.identifiers: dict[tuple[str, str], str] = {}
@@ -130,6 +132,8 @@ class VenueState:
                 self.delisted[record.symbol] = record
             case ResultAnnounced() | PaymentDelaySet() | ResultWithdrawn():
                 self._set_result(record)
+            case InstrumentDefaultsSet():
+                self.instrument_defaults = record.defaults
             case ParticipantSet():
                 self._set_participant(record)
             case AccountSet():

@@ -75,6 +75,8 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     "the order reaches beyond the price band, and may not cause a volatility auction\x01",
     CancelReason.THROUGH_BAND: "378=8\x0158=THROUGH_BAND: "
     "the order was met at a price outside the price band, and no volatility auction could start\x01",
+    CancelReason.NOTIONAL_TOO_LARGE: "378=8\x0158=NOTIONAL_TOO_LARGE: "
+    "at the present prices, the order would cost more than the participant's maximum\x01",
     CancelReason.INSUFFICIENT_CREDIT: "378=8\x0158=INSUFFICIENT_CREDIT: the funds do not cover the rest\x01",
     CancelReason.INSUFFICIENT_CREDIT_IN_PARTITION: "378=8\x0158=INSUFFICIENT_CREDIT_IN_PARTITION: "
     "the funds in this partition did not cover the rest; any others were in another partition or in the ledger, "

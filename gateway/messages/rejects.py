@@ -430,7 +430,8 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         3,
         OTHER,
         "the order's value exceeds the participant's maximum",
-        "Reduce the quantity, or ask the operator to raise `max_notional`.",
+        "Reduce the quantity, set a tighter limit price, cancel other orders that close the same position, or ask the "
+        "operator to raise `max_notional`.",
     ),
     RejectReason.TOO_MANY_OPEN_ORDERS: RejectMapping(
         3,

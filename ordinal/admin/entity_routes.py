@@ -179,11 +179,15 @@ async def _plan(context: Context, peer: OperatorPeer, wanted: Wanted, why: str) 
 
 
 def _check_lowered_delays(context: Context, instruments: Iterable[Instrument]) -> None:
-    """Raise ApiError if anyone but an administrator lowers a `min_settlement_delay_s`, even by omitting it."""
+    """Raise ApiError if anyone but an administrator lowers a `min_settlement_delay_s`, even by omitting it.
+
+    A new contract starts from the venue's default.
+    """
+    state = context.writer.log.state
     for new in instruments:
-        old = context.writer.log.state.last_settings.get(new.symbol)
-        before, after = old and old.min_settlement_delay_s, new.min_settlement_delay_s or 0
-        if before and after < before:
+        old = state.last_settings.get(new.symbol) or state.instrument_defaults
+        before, after = old.min_settlement_delay_s, new.min_settlement_delay_s or 0
+        if new.cash_settled and before and after < before:
             key = f"instrument[{new.symbol}].min_settlement_delay_s"
             context.require_role("administrator", f"{key}: lowering it from {before} to {after}")
 
@@ -260,8 +264,9 @@ def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> 
     if absent := [name for name in names if name not in body.table]:
         raise InvalidKeysError(not_allowed("replace", name, "keys of the body, separated by commas") for name in absent)
     kept = {name: value for name, value in msgspec.to_builtins(old).items() if name not in names}
-    # A patch names every key that it changes, so there is nothing to confirm.
-    return _read_entity(context, model, body._replace(table=merge_patch(model, kept, body.table)))[0]
+    # A patch names every key that it changes, so there is nothing to confirm. Its nulls must not become defaults.
+    removed = {name: None for name, key in list_keys(model).items() if key.default is None}
+    return _read_entity(context, model, body._replace(table=removed | merge_patch(model, kept, body.table)))[0]
 
 
 def _reject_taken(context: Context, only_new: bool, key: str, problem: str) -> None:
@@ -313,6 +318,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
 
     A new tick, lot or partition needs a halt, and cancels the orders. A delisted instrument is listed again, halted.
     A contract's new description or name needs `confirm` if it has positions or open orders.
+    A new instrument gets the venue's `instrument_defaults` for the keys that are omitted or null.
     """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with claim_venue(context) as peer:
@@ -322,11 +328,13 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
             problem = "was delisted, and members may hold it; choose a new symbol, or relist it with `instrument add`"
             _reject_taken(context, parameters.only_new, f"instrument[{symbol}]", problem)
             outcome = f"{symbol} listed again, halted"
-        instrument, unconfirmed = _read_entity(context, Instrument, request)
+        reader = _create_reader(context)
+        instrument, unconfirmed = _read_entity(context, Instrument, request, reader)
         wanted = Wanted(Entities(instruments=(instrument,)))
         unconfirmed += [] if request.confirm else await _check_rewordings(context, peer, (instrument,))
-        planning = _plan(context, peer, wanted, request.why)
-        return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+        plan = await _plan_confirmed(_plan(context, peer, wanted, request.why), unconfirmed)
+        plan.notes += reader.notes
+        return await carry_out(context, peer, plan, outcome)
 
 
 async def patch_instrument(context: Context, parameters: _PatchInstrument, body: Keys) -> Result:
@@ -639,7 +647,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
         f"instrument[{symbol}]: cancels {counts.get(symbol, 'its resting orders')}"
         for symbol, _, _ in plan.interruptions
     )
-    notes += unpruned + plan.notes
+    notes += unpruned + plan.notes + reader.notes
     if body.dry_run:
         notes.append("dry run: nothing was changed")
     elif location:
@@ -692,8 +700,9 @@ async def _count_resting(context: Context, plan: Plan) -> dict[str, str]:
 
 def _read_entities(context: Context, body: Apply) -> tuple[Entities, UpdateReader]:
     """Return the entities of an apply, and the reader that knows what they omit. Raises InvalidKeysError."""
-    reader = _create_reader(context)
+    reader, defaults = _create_reader(context), body.instrument_defaults
     entities = Entities(
+        instrument_defaults=None if defaults is UNSET else reader.read_instrument_defaults(defaults, body.merge),
         calendar=None if body.calendar is None else reader.read_calendar(body.calendar, body.merge),
         instruments=reader.read(Instrument, body.instrument, body.merge),
         participants=reader.read(Participant, body.participant, body.merge),

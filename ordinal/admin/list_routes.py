@@ -1,6 +1,7 @@
 """The routes of the operator API that only read. Docstrings appear in the OpenAPI document."""
 
 import asyncio
+from collections.abc import Iterable
 from typing import Annotated, TypeVar
 
 from msgspec import UNSET, Meta
@@ -37,13 +38,15 @@ from ordinal.client.admin_messages import (
 )
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.trading.entities import Instrument, Participant
+from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Instrument, Participant
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.sessions.journal_reader import read_numbers
 
 _Entry = TypeVar("_Entry", InstrumentEntry, ParticipantEntry)
 _SessionEntry = TypeVar("_SessionEntry", SessionSettings, SessionEntry)
+_RELEASE_1_2_KEYS = ("min_settlement_delay_s", "fee_basis")
+"""The keys of an instrument that clients of release 1.1 reject."""
 
 
 class _OrdersQuery(Request, frozen=True):
@@ -63,14 +66,19 @@ async def dump_config(context: Context, parameters: Request) -> VenueEntities:
     """Return the venue's entities, without passwords and tokens. Applying them changes nothing."""
     state = await context.read_state()
     held = Entities.of(state)
-    calendar = state.calendar.calendar
-    return VenueEntities(held.instruments, held.participants, held.accounts, held.sessions, held.assets, calendar)
+    tables = held.instruments, held.participants, held.accounts, held.sessions, held.assets
+    defaults = None if state.instrument_defaults == NO_INSTRUMENT_DEFAULTS else state.instrument_defaults
+    return VenueEntities(*tables, state.calendar.calendar, defaults)
 
 
 def _create_entry(model: type[_Entry], entity: Instrument | Participant) -> _Entry:
     """Return the entry of a list. Its JSON omits the new keys that are unused, because clients of 1.0 reject them."""
     entry = model(**asdict(entity))
-    for name in (*RELEASE_1_1_KEYS[type(entity)], "min_settlement_delay_s"):
+    return _omit_nulls(entry, (*RELEASE_1_1_KEYS[type(entity)], *_RELEASE_1_2_KEYS))
+
+
+def _omit_nulls(entry: _Entry, names: Iterable[str]) -> _Entry:
+    for name in names:
         if getattr(entry, name, UNSET) is None:
             force_setattr(entry, name, UNSET)  # only now, because the entry's own checks expect None
     return entry
@@ -100,7 +108,8 @@ async def list_participants(context: Context, parameters: Search) -> Participant
 
 async def get_instrument_settings(context: Context, parameters: BySymbol) -> InstrumentEntry:
     """Return all settings of a listed instrument, as a PUT takes them."""
-    return InstrumentEntry(**asdict(find_instrument(await context.read_state(), parameters.symbol)))
+    instrument = find_instrument(await context.read_state(), parameters.symbol)
+    return _omit_nulls(InstrumentEntry(**asdict(instrument)), _RELEASE_1_2_KEYS)
 
 
 async def get_participant(context: Context, parameters: ByName) -> ParticipantEntry:

@@ -27,6 +27,7 @@ from ordinal.exchange.records.trading.entities import (
     Asset,
     Calendar,
     Instrument,
+    InstrumentDefaults,
     Participant,
     Session,
     Token,
@@ -39,6 +40,7 @@ from ordinal.exchange.records.trading.reference_data import (
     AccountSet,
     AssetSet,
     CalendarSet,
+    InstrumentDefaultsSet,
     InstrumentDelisted,
     InstrumentSet,
     LimitSet,
@@ -173,6 +175,8 @@ class _Planner:
             self._set_calendar(entities.calendar, now)
         if self._facts.has_ledger:
             self._set_assets()
+        if entities.instrument_defaults is not None:
+            self._set_instrument_defaults(entities.instrument_defaults)
         for instrument in entities.instruments:
             self._set_instrument(instrument, now)
         if entities.participants:
@@ -253,6 +257,11 @@ class _Planner:
             if name not in self._state.assets:
                 self._add(AssetSet(Asset(name=name, scale=scale)), [Change(f"asset[{name}]", "added")])
 
+    def _set_instrument_defaults(self, new: InstrumentDefaults) -> None:
+        if changes := _describe("instrument_defaults", self._state.instrument_defaults, new):
+            self._require_rules(Rules.RELEASE_1_2, "instrument_defaults")
+            self._add(InstrumentDefaultsSet(new), changes)
+
     def _set_instrument(self, new: Instrument, now: UtcSeconds) -> None:
         key, old = f"instrument[{new.symbol}]", self._state.last_settings.get(new.symbol)
         record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
@@ -261,6 +270,10 @@ class _Planner:
                 self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
         if new.min_settlement_delay_s is not None:
             self._require_rules(Rules.RELEASE_1_2, f"{key}.min_settlement_delay_s")
+        if new.protection_bps is not None:
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.price_protection")
+        if new.fee_basis is not None:
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.fee_basis")
         self._plan.notes += _describe_closing(old, new, now)
         if old is None:
             self._add(record, [Change(key, "added")])

@@ -14,6 +14,7 @@ from ordinal.exchange.records.trading.entities import (
     Asset,
     Calendar,
     Instrument,
+    InstrumentDefaults,
     Participant,
     Session,
     Token,
@@ -78,6 +79,15 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
         "min_settlement_delay_s": _is_positive,
         "maker_fee": _is_charge,
         "taker_fee": _is_charge,
+        "fee_basis": _always,  # members would pay other fees than they were told
+    },
+    InstrumentDefaults: {
+        "price_protection": _always,
+        "maker_fee": _is_charge,
+        "taker_fee": _is_charge,
+        "fee_basis": _always,
+        "max_position": _always,
+        "min_settlement_delay_s": _is_positive,
     },
     Participant: {
         "credit_check": _always,
@@ -124,6 +134,7 @@ OTHER_KEYS: Mapping[type[Table], tuple[str, ...]] = {
         "symbol", "name", "identifiers", "partition", "tick", "lot", "largest_order", "base", "quote", "cash_settled",
         "max_price", "description",
     ),
+    InstrumentDefaults: (),
     Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard", "display_name"),
     Session: (
         "comp_id", "participant", "purpose", "home_partition", "disconnect_grace_s", "orders_at_logon", "dialect",

@@ -1,6 +1,7 @@
 """What a start publishes: the config's entities the first time, and later only limits and new credentials."""
 
 import time
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from ordinal.admin.token_references import shares_by_default
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.demo_credentials import check_stored_credentials
 from ordinal.config.entity_checks import Entities, check_entities, list_names
+from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.config.loader import check_self_contained
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors
@@ -22,7 +24,8 @@ from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.authors import Author, Origin
 from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS
-from ordinal.exchange.records.trading.entities import Token
+from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Token
+from ordinal.exchange.records.trading.reference_data import RefdataRecord
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
@@ -79,7 +82,7 @@ async def publish_reference_data(
         if earlier_safe_mode is not None and any(earlier_safe_mode in each for each in published.records.values()):
             await tell_members(peer, writer, earlier_safe_mode)
     log.info("reference data published", records=sum(map(len, published.records.values())))
-    if warns and (differences := _list_differences(venue, writer.log.state)):
+    if warns and (differences := list_differences(venue, writer.log.state)):
         more = len(differences) - _LISTED_DIFFERENCES
         shown = "; ".join(differences[:_LISTED_DIFFERENCES]) + (f"; and {more} more" if more > 0 else "")
         remedy = f"`ordinal apply {venue.file}` gives the venue the file's values; to complete the file, "
@@ -101,8 +104,10 @@ def _check_all_are_checked(venue: Venue, state: VenueState) -> None:
 
 
 def select_from_config(venue: Venue, state: VenueState) -> Wanted:
-    """Return the config's entities and password hashes, except for the instruments that were delisted."""
-    instruments = tuple(each for each in venue.instruments if each.symbol not in state.delisted)
+    """Return the config's entities and password hashes, except for delisted instruments. Raises InvalidKeysError."""
+    listed = (each for each in venue.instruments if each.symbol not in state.delisted)
+    defaults = venue.instrument_defaults or state.instrument_defaults
+    instruments = complete_instruments(listed, defaults, state.last_settings)
     return Wanted(replace(venue.entities, instruments=instruments), venue.password_hashes)
 
 
@@ -139,9 +144,10 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
     )
 
 
-def _list_differences(venue: Venue, state: VenueState) -> list[str]:
-    wanted = select_from_config(venue, state)
+def list_differences(venue: Venue, state: VenueState) -> list[str]:
+    """Return how the config and the credentials file differ from the venue."""
     try:
+        wanted = select_from_config(venue, state)
         differences = [*map(str, plan_changes(state, wanted, venue.facts, int(time.time())).changes)]
     except InvalidKeysError as error:
         differences = [f"{problem.key}: {problem.message}" for problem in error.problems]
@@ -153,4 +159,27 @@ def _list_differences(venue: Venue, state: VenueState) -> list[str]:
         for key, it in _complete_tokens(venue, state).items()
         if valid.get(key) != it
     )
-    return differences + [f"{key} is not in the file" for key in list_absent(state, wanted.entities)]
+    return differences + [f"{key} is not in the file" for key in _list_dropped(venue, state)]
+
+
+def _list_dropped(venue: Venue, state: VenueState) -> list[str]:
+    """Return the keys of what the file lacks although it is expected to have it.
+
+    That is what a start has taken from the file, the defaults, and every FIX session, whose password still works.
+    Instruments, participants and accounts that commands have added or changed need not be in the file.
+    """
+    tables: dict[str, Mapping[str, RefdataRecord]] = {
+        "instrument": state.instruments,
+        "participant": state.participants,
+        "account": state.accounts,
+    }
+    by_command = {
+        f"{table}[{name}]"
+        for table, records in tables.items()
+        for name, record in records.items()
+        if Author.decode(record.who).origin is not Origin.CONFIG
+    }
+    dropped = [key for key in list_absent(state, venue.entities) if key not in by_command]
+    if venue.instrument_defaults is None and state.instrument_defaults != NO_INSTRUMENT_DEFAULTS:
+        dropped.append("instrument_defaults")
+    return dropped

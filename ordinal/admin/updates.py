@@ -1,7 +1,7 @@
 """Reads the tables of a request against the venue's state: as replacements, or as merge patches (decision 158)."""
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import msgspec
 
@@ -9,8 +9,18 @@ from ordinal.admin.plan import format_setting
 from ordinal.admin.risk_controls import find_loosened
 from ordinal.client.admin_messages import Keys
 from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
+from ordinal.config.instrument_defaults import add_defaults, select_defaults
 from ordinal.exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table
-from ordinal.exchange.records.trading.entities import Account, Asset, Calendar, Instrument, Participant, Session, Token
+from ordinal.exchange.records.trading.entities import (
+    Account,
+    Asset,
+    Calendar,
+    Instrument,
+    InstrumentDefaults,
+    Participant,
+    Session,
+    Token,
+)
 from ordinal.exchange.reference.venue_state import VenueState
 
 _Table = TypeVar("_Table", bound=Table)
@@ -43,11 +53,14 @@ class UpdateReader:
 
     `problems` collects what is invalid, and `loosened` the risk controls that the tables loosen without naming them.
     `dropped_lines` has the assets of the credit lines that checked participants lose in that way, by participant.
+    `notes` tell which defaults new instruments have got.
     """
 
     def __init__(self, state: VenueState, facts: VenueFacts) -> None:
         self._state = state
         self._facts = facts
+        self._instrument_defaults = state.instrument_defaults
+        self.notes: list[str] = []
         self.problems: list[Problem] = []
         self.loosened: list[Problem] = []
         self.dropped_lines: dict[str, list[str]] = {}
@@ -84,12 +97,33 @@ class UpdateReader:
         self.loosened[first:] = _move_schedule(self.loosened[first:])
         return calendar
 
+    def read_instrument_defaults(self, table: Keys, merges: bool) -> InstrumentDefaults | None:
+        """Return the defaults if they are valid. They apply to the instruments that are read afterwards."""
+        defaults = self.read_one(InstrumentDefaults, "instrument_defaults", self._instrument_defaults, table, merges)
+        self._instrument_defaults = defaults or self._instrument_defaults
+        return defaults
+
+    def _add_defaults(self, key: str, old: Instrument | None, new: Instrument, table: Keys) -> Instrument:
+        selected = select_defaults(self._instrument_defaults, new, old, table)
+        if old is None and selected:
+            values = ", ".join(f"{name} = {format_setting(value)}" for name, value in selected.items())
+            self.notes.append(f"{new.symbol} has the venue's defaults: {values}")
+        for name, value in selected.items():
+            if old is not None and (before := getattr(old, name)) != value:
+                change = f"from {format_setting(before)} to the venue's default {format_setting(value)}"
+                self.loosened.append(
+                    Problem(f"{key}.{name}", f"omitted, which would change it {change}; {_REMEDY}", True)
+                )
+        return add_defaults(new, selected)
+
     def _read(self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool) -> _Table:
         values = merge_patch(model, {} if old is None else msgspec.to_builtins(old), table) if merges else table
         if model is Participant:
             facts = self._facts
             values = add_participant_defaults(values, facts.requires_credit_check, facts.self_trade_prevention)
         new = read_table(model, values)
+        if isinstance(new, Instrument) and isinstance(old, Instrument | None):
+            new = cast(_Table, self._add_defaults(key, old, new, table))
         if old is not None and old != new:
             stated = _omit_nulls(table) if merges else table
             for name, before, after in find_loosened(old, new, stated, self._state):

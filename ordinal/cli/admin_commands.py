@@ -48,6 +48,7 @@ from ordinal.exchange.records.trading.entities import (
     DEFAULT_SYMBOL_PARTITION,
     DEFAULT_USER_PARTITION,
     MAX_SETTLEMENT_DELAY_S,
+    FeeBasis,
     Instrument,
     Participant,
     Session,
@@ -114,7 +115,7 @@ async def add_instrument(
     largest_order: Annotated[str, typer.Option(help="Largest order quantity, in the units of OrderQty(38).")],
     partition: Annotated[str, typer.Option(help="The symbol partition it trades in.")] = DEFAULT_SYMBOL_PARTITION,
     price_band: Annotated[str | None, typer.Option(help="Percent around the last trade. Default: none.")] = None,
-    price_protection: Annotated[str | None, typer.Option(help="Price range of market and stop orders.")] = None,
+    price_protection: Annotated[str | None, typer.Option(help="Range of market and stop orders: 0.50, 5%.")] = None,
     reference_price: Annotated[str | None, typer.Option(help="Reference for auctions until the first trade.")] = None,
     volatility_auction_s: Annotated[int | None, typer.Option(help="Length of an auction at the price band.")] = None,
     min_notional: Annotated[str | None, typer.Option(help="Smallest value of an order, in the quote asset.")] = None,
@@ -125,6 +126,7 @@ async def add_instrument(
         str | None, typer.Option(help="Percent of a resting order's fill; negative: a rebate.")
     ] = None,
     taker_fee: Annotated[str | None, typer.Option(help="Percent of an incoming order's fill.")] = None,
+    fee_basis: Annotated[FeeBasis | None, typer.Option(help="What a contract's fee rates apply to.")] = None,
     cash_settled: Annotated[bool, typer.Option("--cash-settled", help="A contract that ends with `settle`.")] = False,
     max_price: Annotated[
         str | None, typer.Option(help="The most that a contract can pay. Sellers then give collateral.")
@@ -138,14 +140,17 @@ async def add_instrument(
     confirm: Confirm = False,
     why: Why = "",
 ) -> Result:
-    """Add an instrument in the scheduled phase. A delisted instrument is listed again, halted."""
+    """Add an instrument in the scheduled phase. A delisted instrument is listed again, halted.
+
+    A new instrument gets the venue's instrument_defaults for the options that you omit.
+    """
     table = {
         "symbol": symbol, "partition": partition, "tick": tick, "lot": lot, "largest_order": largest_order,
         "price_band": price_band, "base": base, "quote": quote, "price_protection": price_protection,
         "reference_price": reference_price, "volatility_auction_s": volatility_auction_s, "min_notional": min_notional,
         "name": name, "maker_fee": maker_fee, "taker_fee": taker_fee, "cash_settled": cash_settled,
         "max_price": max_price, "max_position": max_position, "description": description, "closes_at": closes_at,
-        "min_settlement_delay_s": min_settlement_delay_s,
+        "min_settlement_delay_s": min_settlement_delay_s, "fee_basis": fee_basis,
     }  # fmt: skip
     instrument = _read_table(Instrument, f"instrument[{symbol}]", table)
     is_delisted = symbol in (await admin.list_instruments()).delisted

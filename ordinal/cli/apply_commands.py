@@ -37,7 +37,7 @@ from ordinal.exchange.records.trading.entities import Account, Instrument, Parti
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.files import make_output_private, warn_if_readable
 
-_ENTITY_TABLES = ("asset", "instrument", "participant", "account", "session")
+_ENTITY_TABLES = ("asset", "instrument_defaults", "instrument", "participant", "account", "session")
 _CALENDAR_KEYS = ("day_end", "time_zone", "session_reset")
 _CSV_TABLES: Mapping[str, type[Table]] = {
     "symbol": Instrument,
@@ -256,7 +256,7 @@ def dump(config: Config, data: Data = None, port_base: PortBase = None, url: Url
     )
     deployment = {name: it for name, it in text.items() if name not in (*_ENTITY_TABLES, "venue", "schedule")}
     tables = {"venue": settings | calendar, **({"schedule": schedule} if schedule else {}), **deployment}
-    tables |= {name: list(held[name]) for name in _ENTITY_TABLES if held[name]}
+    tables |= {name: [*it] if isinstance(it, tuple) else it for name in _ENTITY_TABLES if (it := held.get(name))}
     if "bots" in tables:
         make_output_private()
     print("\n".join(_format_table("", tables)).strip())

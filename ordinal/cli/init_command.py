@@ -45,6 +45,9 @@ scale = 2                               # decimal places
 name = "BTC"
 scale = 8
 
+[instrument_defaults]                   # for every instrument that states no other value, however it is added
+price_protection = "5%"                 # how far a market order trades from the best price, or a stop from its own
+
 [[instrument]]
 symbol = "BTC/USD"
 tick = "0.01"                           # the price step, in USD
@@ -98,6 +101,13 @@ self_trade_prevention = "cancel_newest" # no member trades with itself
 name = "USD"
 scale = 2                               # decimal places
 
+[instrument_defaults]                   # for every contract that states no other value, however it is added
+max_position = 10000                    # of each member, long or short
+taker_fee = "1"                         # in percent
+fee_basis = "symmetric"                 # of price x (max_price - price) / max_price, so both outcomes pay alike
+price_protection = "10%"                # of max_price: a stop at 0.50 sells down to 0.40, and no further
+min_settlement_delay_s = 600            # a result is paid at least this long after you announce it
+
 [[instrument]]
 symbol = "RAIN"
 description = "Pays 1 USD if the airport's weather station reports rain on Saturday, and otherwise 0."
@@ -106,9 +116,6 @@ max_price = "1"                         # the most that it pays, which a seller 
 tick = "0.01"
 lot = "1"
 largest_order = 1000
-max_position = 10000                    # of each member, long or short
-taker_fee = "1"                         # in percent of a trade's value
-min_settlement_delay_s = 600            # a result is paid at least this long after you announce it
 # closes_at = 2030-06-01T00:00:00Z      # set this to a time before the result can be known
 """
 

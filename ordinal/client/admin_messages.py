@@ -4,7 +4,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Annotated, Any, Literal, NamedTuple
 
-from msgspec import Meta, Struct, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from ordinal.api.schemas import Request, matching
 from ordinal.exchange.records.trading.entities import (
@@ -14,6 +14,7 @@ from ordinal.exchange.records.trading.entities import (
     Calendar,
     DecimalText,
     Instrument,
+    InstrumentDefaults,
     Participant,
     Session,
     Token,
@@ -231,6 +232,7 @@ class Apply(Command, frozen=True, kw_only=True):
     session: list[Keys] = field(default_factory=list)
     asset: list[Keys] = field(default_factory=list)
     calendar: Keys | None = None
+    instrument_defaults: Keys | UnsetType = UNSET
     password_hashes: dict[str, str] = field(default_factory=dict)
     dry_run: bool = False
     prune: bool = False
@@ -285,7 +287,7 @@ class Joining(Struct, frozen=True):
     participant: Keys | None = None
 
 
-class VenueEntities(Struct, frozen=True):
+class VenueEntities(Struct, frozen=True, omit_defaults=True):
     """The venue's entities as the tables of a config file, without the keys that have their defaults."""
 
     instrument: tuple[Instrument, ...]
@@ -294,6 +296,7 @@ class VenueEntities(Struct, frozen=True):
     session: tuple[Session, ...]
     asset: tuple[Asset, ...]
     calendar: Calendar
+    instrument_defaults: InstrumentDefaults | None = None
 
 
 class InstrumentEntry(Instrument, frozen=True, kw_only=True, omit_defaults=False):

@@ -18,6 +18,7 @@ from ordinal.exchange.records.trading.entities import (
     Asset,
     Calendar,
     Instrument,
+    InstrumentDefaults,
     Participant,
     Session,
     Token,
@@ -46,7 +47,7 @@ _LISTED_NAMES = 20
 
 @dataclass(frozen=True, slots=True)
 class Entities:
-    """Some of a venue's entities, or all of them. `calendar` is None if it is not among them."""
+    """Some of a venue's entities, or all of them. `calendar` and `instrument_defaults` may be absent."""
 
     instruments: tuple[Instrument, ...] = ()
     participants: tuple[Participant, ...] = ()
@@ -55,6 +56,7 @@ class Entities:
     assets: tuple[Asset, ...] = ()
     tokens: tuple[Token, ...] = ()
     calendar: Calendar | None = None
+    instrument_defaults: InstrumentDefaults | None = None
 
     @classmethod
     def of(cls, state: VenueState) -> "Entities":
@@ -67,6 +69,7 @@ class Entities:
             tuple(record.asset for record in state.assets.values()),
             tuple(record.token for record in state.tokens.values()),
             state.calendar.calendar,
+            state.instrument_defaults,
         )
 
 
@@ -217,6 +220,8 @@ def _check_rebates(state: VenueState, given: Entities) -> Iterator[Problem]:
     """Check that every rebate is covered by the taker's fee, except a named maker's subsidy (decision 150)."""
     for each in given.instruments:
         yield from _check_rates(f"instrument[{each.symbol}].maker_fee", each.maker_fee, each.taker_fee, _NAME_MAKERS)
+    if (defaults := given.instrument_defaults) is not None:
+        yield from _check_rates("instrument_defaults.maker_fee", defaults.maker_fee, defaults.taker_fee, _NAME_MAKERS)
     listed = {symbol: record.instrument for symbol, record in state.instruments.items()} if given.participants else {}
     listed |= {each.symbol: each for each in given.instruments}
     others = {name: record.participant for name, record in state.participants.items()} if given.instruments else {}

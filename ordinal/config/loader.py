@@ -30,6 +30,7 @@ from ordinal.config.checks import (
 )
 from ordinal.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
 from ordinal.config.entity_checks import add_participant_defaults, check_entities
+from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.config.layouts import add_layout
 from ordinal.config.limits import check_limits, read_limits
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
@@ -63,6 +64,7 @@ from ordinal.exchange.records.trading.entities import (
     Asset,
     Calendar,
     Instrument,
+    InstrumentDefaults,
     Participant,
     Session,
     Token,
@@ -216,7 +218,7 @@ def parse_toml(file: Path) -> dict[str, Any]:
 
 TABLES = (
     "venue", "durability", "limits", "partition", "process", "instrument", "participant", "account", "session",
-    "projection", "tls", "asset", "bots", "jetstream", "node", "schedule",
+    "projection", "tls", "asset", "bots", "jetstream", "node", "schedule", "instrument_defaults",
 )  # fmt: skip
 _Model = TypeVar("_Model", bound=Table)
 
@@ -232,6 +234,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
     partitions = _read_named(PartitionTable, text, "partition", errors)
     processes = _read_named(ProcessTable, text, "process", errors)
     instruments = _read_array(Instrument, text, "instrument", "symbol", errors)
+    defaults = _read_instrument_defaults(text, instruments, errors)
     assets = _read_array(Asset, text, "asset", "name", errors)
     participants = _read_array(Participant, apply_venue_defaults(text), "participant", "name", errors)
     accounts = _read_array(Account, text, "account", "name", errors)
@@ -272,6 +275,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
         message_log=venue.message_log,
         require_credit_check=venue.require_credit_check,
         self_trade_prevention=venue.self_trade_prevention,
+        instrument_defaults=defaults,
         tls=tls,
         assets=assets,
         http_hosts=venue.http_hosts,
@@ -284,6 +288,20 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
         jetstream=jetstream,
         nodes=nodes,
     )
+
+
+def _read_instrument_defaults(
+    text: Mapping[str, Any], instruments: Iterable[Instrument], errors: ConfigErrors
+) -> InstrumentDefaults | None:
+    """Parse `[instrument_defaults]`, if the file has it, and check that its values fit the instruments."""
+    key = "instrument_defaults"
+    defaults = _read_table(InstrumentDefaults, text[key], key, errors) if key in text else None
+    if defaults is not None:
+        try:
+            complete_instruments(instruments, defaults, {})
+        except InvalidKeysError as error:
+            errors.extend(error.problems)
+    return defaults
 
 
 def apply_venue_defaults(text: Mapping[str, Any]) -> Mapping[str, Any]:

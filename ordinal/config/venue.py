@@ -7,6 +7,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from ordinal.config.entity_checks import Entities, VenueFacts
+from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.config.ports import PURPOSES
 from ordinal.config.tables import BotInstrumentTable, BotsTable, JetStreamTable, NodeTable, PartitionTable
 from ordinal.exchange.decoding.decoder import DecoderSpec
@@ -17,7 +18,16 @@ from ordinal.exchange.ledger.risk import RiskDecoder
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind
 from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.trading import market_data
-from ordinal.exchange.records.trading.entities import Account, Asset, Calendar, Instrument, Participant, Session
+from ordinal.exchange.records.trading.entities import (
+    NO_INSTRUMENT_DEFAULTS,
+    Account,
+    Asset,
+    Calendar,
+    Instrument,
+    InstrumentDefaults,
+    Participant,
+    Session,
+)
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.gateway.http.tokens import Tokens
@@ -93,6 +103,8 @@ class Venue:
     message_log: bool = True
     require_credit_check: bool = False
     self_trade_prevention: str | None = None
+    instrument_defaults: InstrumentDefaults | None = None
+    """None if the file has no such table. `instruments` do not include these values."""
     bots: BotsTable | None = None
     bot_instruments: tuple[BotInstrumentTable, ...] = ()
     jetstream: JetStreamTable | None = None
@@ -103,9 +115,15 @@ class Venue:
 
     @property
     def entities(self) -> Entities:
-        """The entities that the file describes, which may differ from those of the venue's log."""
+        """The entities that the file gives a new venue. Those of the venue's log may differ."""
         return Entities(
-            self.instruments, self.participants, self.accounts, self.sessions, self.assets, calendar=self.calendar
+            complete_instruments(self.instruments, self.instrument_defaults or NO_INSTRUMENT_DEFAULTS, {}),
+            self.participants,
+            self.accounts,
+            self.sessions,
+            self.assets,
+            calendar=self.calendar,
+            instrument_defaults=self.instrument_defaults,
         )
 
     @property

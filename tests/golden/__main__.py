@@ -10,7 +10,13 @@ from ordinal.exchange.records.trading.rules import Rules
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.laws.clearing_programs import clearing_program, freeze_program
-from tests.laws.contract_programs import close_out_program, contract_program, result_program, rewording_program
+from tests.laws.contract_programs import (
+    close_out_program,
+    contract_program,
+    order_cost_program,
+    result_program,
+    rewording_program,
+)
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
 from tests.laws.partitions import SequencedPartition
@@ -65,6 +71,7 @@ def generate_inputs() -> Inputs:
         "credit-sym-1": credit_program("sym-1", SEED, 160),
         "credit-clearing": credit_program("clearing", SEED, 160),
         "contracts-sym-1": contract_program("sym-1", SEED, 160),
+        "order-costs": order_cost_program(),
         "contracts-clearing": [it for it in contract_program("clearing", SEED, 160) if it.stream != "transactions"],
         "clearing": [record for record in clearing_program(SEED, LENGTH) if record.stream != "transactions"],
     }

@@ -37,6 +37,8 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     **{spec.kind: ("sym-1", partial(spec.factory, "sym-1")) for spec in DECODERS if spec.reads("sym-1")},
     "matcher-safe-mode": ("safe-mode", partial(Matcher, "sym-1")),
     "matcher-close-outs": ("close-outs", partial(Matcher, "sym-1")),
+    "matcher-order-costs": ("order-costs", partial(Matcher, "sym-1")),
+    "partitioner-order-costs": ("order-costs", partial(UserPartitioner, "sym-1")),
     "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
     "matcher-rewording": ("rewording", partial(Matcher, "sym-1")),
     "matcher-results": ("results", partial(Matcher, "sym-1")),

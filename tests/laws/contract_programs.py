@@ -104,6 +104,25 @@ def result_program() -> list[Record]:
     return partition.records
 
 
+def order_cost_program() -> list[Record]:
+    """Return a symbol partition with symmetric fees, price protection in percent, and rejects for `max_notional`."""
+    venue = ContractVenue()
+    venue.list_contract("RAIN", maker_fee="-1.5", taker_fee="7.3", fee_basis="symmetric", price_protection="10%")
+    for member in ("DUNE", "ECHO"):
+        venue.submit(Deposit(member, "USD", 10_000))
+    venue.set_participant("DUNE", credit_check=True, max_notional="5")
+    for member, side, lots, price in (
+        ("ECHO", SELL, 9, 20), ("ECHO", SELL, 9, 30), ("ECHO", SELL, 9, 31), ("DUNE", BUY, 19, None),
+        ("DUNE", BUY, 12, None), ("DUNE", SELL, 18, 1), ("DUNE", SELL, 17, 1), ("DUNE", SELL, 12, 1),
+    ):  # fmt: skip
+        venue.run()
+        venue.send(member, side, lots, price)
+    venue.run()
+    venue.amend(venue.list_trades()[0], price="0.90", quantity=None)
+    venue.run()
+    return list(venue.logs["sym-1"].records)
+
+
 @cache
 def _run_venue(seed: int, length: int) -> ContractVenue:
     choice, venue = random.Random(seed), ContractVenue()

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from ordinal import AsyncClient, Client, RejectError
-from ordinal.client import Instrument, Session, Token, connect_admin
+from ordinal.client import ApiError, Instrument, Session, Token, connect_admin
 from tests.kit.fix_client import values
 from tests.kit.guide import Guide, Terminal
 from tests.kit.program import ORDINAL, ordinal
@@ -99,6 +99,27 @@ def test_guide_leads_from_the_first_deposit_to_the_last_withdrawal(venue: Runnin
     assert guide.list_untested() == []
 
 
+async def test_later_contracts_get_the_defaults_and_only_an_administrator_may_lower_the_delay(
+    venue: RunningVenue, tmp_path: Path
+) -> None:
+    secret = re.findall(r"ordinal_\S+", venue.output("admin", "token", "add", "desk", "--role", "market_operator"))[0]
+    terms: dict[str, Any] = {"tick": "1", "lot": "1", "largest_order": "100", "max_price": "100", "cash_settled": True}
+    async with connect_admin(f"http://127.0.0.1:{venue.http_port}", secret) as staff:
+        with pytest.raises(ApiError, match="min_settlement_delay_s: lowering it from 600 to 0"):
+            await staff.set_instrument(Instrument(symbol="SNOW", min_settlement_delay_s=0, **terms))
+        await staff.set_instrument(Instrument(symbol="SNOW", **terms))
+        await staff.change_instrument("SNOW", {"taker_fee": None})
+        config = tmp_path / "venue.toml"
+        dump = ordinal("config", "dump", cwd=tmp_path).stdout
+        config.write_text(dump.replace('taker_fee = "1"', 'taker_fee = "2"', 1))
+        assert venue.report("apply")["changes"] == ['instrument_defaults.taker_fee: "1" -> "2"']
+        await staff.set_instrument(Instrument(symbol="HAIL", **terms))
+        listed = (await staff.list_instruments()).instruments
+    assert [(it.symbol, it.taker_fee) for it in listed] == [("RAIN", "1"), ("SNOW", None), ("HAIL", "2")]
+    settings = {(it.price_protection, it.fee_basis, it.max_position, it.min_settlement_delay_s) for it in listed}
+    assert settings == {("10%", "symmetric", "10000", 600)}
+
+
 @contextmanager
 def ingesting(venue: RunningVenue, directory: Path) -> Iterator[None]:
     (directory / "books.toml").write_text(INGESTION.format(port=venue.drop_copy_port, password=PASSWORD))
@@ -116,7 +137,7 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
     url = f"http://127.0.0.1:{venue.http_port}"
     secret = re.findall(r"ordinal_\S+", venue.output("admin", "token", "add", "desk", "--role", "administrator"))[0]
     async with connect_admin(url, secret) as staff:
-        terms = {"tick": "0.01", "lot": "1", "largest_order": "100", "max_price": "1", "taker_fee": "1"}
+        terms = {"tick": "0.01", "lot": "1", "largest_order": "100", "max_price": "1"}
         await staff.set_instrument(Instrument(symbol="SNOW", cash_settled=True, min_settlement_delay_s=1, **terms))
         tokens = []
         for name in ("cy", "di"):
@@ -137,7 +158,7 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
         venue.output("admin", "bust", values(reports, 527)[-1])
         reports.append((await entry.until("|150=H|"))[-1])
         await until_equal(lambda: read_contract(venue, "SNOW", "open_interest"), ["70"])
-        await until_equal(lambda: read_cash(venue, "cy"), ("124.45", "70.00"))
+        await until_equal(lambda: read_cash(venue, "cy"), ("124.69", "70.00"))
 
         venue.output("admin", "instrument", "settle", "SNOW", "--price", "0", "--after", "3600")
         await until_equal(lambda: read_contract(venue, "SNOW", "announced_price"), ["0"])
@@ -151,7 +172,7 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
 
     # The ExecID, quantity, price and fee of the three fills and the bust.
     exec_ids = values(reports, 17)
-    terms_of_fills = [("100", "0.40", "0.40"), ("30", "0.50", "0.15"), ("20", "0.45", "0.09")]
+    terms_of_fills = [("100", "0.40", "0.24"), ("30", "0.50", "0.07"), ("20", "0.45", "0.05")]
     fills = [(exec_id, *it) for exec_id, it in zip(exec_ids, terms_of_fills, strict=False)]
     copies = await drop_copy.until("CONTRACT_SETTLED")
     copied = [frame for frame in copies if re.search(r"\|150=[FH]\|", frame)]
@@ -166,9 +187,9 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
     paid = events[-1].settlement
     assert paid is not None and (paid.position, paid.price, paid.payment) == (-70, 1, -70)
 
-    # 100 + 40 - 15 - 0.55 in fees - 70, and the opposite without fees.
+    # 100 + 40 - 15 - 0.31 in fees - 70, and the opposite without fees.
     assert [read_cash(venue, name) for name in ("cy", "di", "@fees")] == [
-        ("54.45", "0.00"), ("145.00", "0.00"), ("0.55", "0.00"),
+        ("54.69", "0.00"), ("145.00", "0.00"), ("0.31", "0.00"),
     ]  # fmt: skip
 
     venue.output("export", "--participant", "cy", "--all", "--out", str(tmp_path))
@@ -185,7 +206,7 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
         return done.returncode or [tuple(row[key] for key in keys) for row in json.loads(done.stdout)]
 
     with ingesting(venue, tmp_path):
-        await until_equal(read_books, [("cy", "SNOW", "0", "-45", "0.55")])
+        await until_equal(read_books, [("cy", "SNOW", "0", "-45", "0.31")])
         reconciled = ordinal("dropcopy", "reconcile", "books.toml", str(trade_file), "--dry-run", cwd=tmp_path)
     assert (reconciled.returncode, reconciled.stdout) == (0, "0 to book, 5 matched, 0 in conflict, 0 not in the file\n")
     for client in (entry, drop_copy):

@@ -50,6 +50,7 @@ _TAKER_FEES = ("0.1", "0.777", "30")
 _SETTLEMENT_PRICES = ("0", "9.99375", "10.5", "60")
 _MAX_PRICES = ("10.10", "20", "130")
 """Members trade at 10.00, so with the first a buyer's price and fee can exceed it. Colluders trade at up to 120.00."""
+_MAX_NOTIONALS = (None, None, None, "50.10", "100")
 COLLATERAL_PROBABILITY = 0.75
 """The share of the runs with terms in which contracts are collateralized."""
 
@@ -72,6 +73,7 @@ def draw_terms(rng: random.Random, venue: Venue) -> Venue:
         structs.replace(
             each,
             credit_check=each.credit_check or rng.random() < (0.95 if contracts else 0.3),
+            max_notional=rng.choice(_MAX_NOTIONALS),
             opening_balances={QUOTE: rng.choice(("0.01", "300"))},
             **_draw_lines(rng, [it for it in symbols if it not in contracts]) | _draw_overrides(rng, symbols),
         )
@@ -88,13 +90,15 @@ def _draw_instrument(rng: random.Random, instrument: Instrument, is_collateraliz
     max_position = rng.choice((None, None, "20", "40"))
     if is_collateralized and rng.random() < 0.25:
         keys["closes_at"] = _CLOSES_AT
-    return structs.replace(instrument, max_position=max_position, **keys | _draw_rates(rng))
+    if rng.random() < 0.3:
+        keys["price_protection"] = "0.25%"
+    return structs.replace(instrument, max_position=max_position, **keys | _draw_rates(rng, is_collateralized))
 
 
 def draw_change(rng: random.Random, symbols: Sequence[str], collateralized: Sequence[str]) -> Change:
     """Draw an instrument's rates and description, or a participant's rates, credit lines or credit check."""
     symbol, name = rng.choice(symbols), rng.choice(TRADERS)
-    rates, switch = _draw_rates(rng), {"credit_check": rng.random() < 0.6}
+    rates, switch = _draw_rates(rng, symbol in collateralized), {"credit_check": rng.random() < 0.6}
     lines = rng.choice((_draw_lines(rng, [it for it in symbols if it not in collateralized]), {"credit_lines": {}}))
     settings = rng.choice((None, switch, switch, lines, lines, _draw_overrides(rng, symbols)))
 
@@ -160,8 +164,9 @@ def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries)
         return None
 
 
-def _draw_rates(rng: random.Random) -> dict[str, Any]:
-    return {"maker_fee": rng.choice(_MAKER_FEES), "taker_fee": rng.choice(_TAKER_FEES)}
+def _draw_rates(rng: random.Random, is_collateralized: bool) -> dict[str, Any]:
+    basis = rng.choice((None, "symmetric")) if is_collateralized else None
+    return {"maker_fee": rng.choice(_MAKER_FEES), "taker_fee": rng.choice(_TAKER_FEES), "fee_basis": basis}
 
 
 def _draw_overrides(rng: random.Random, symbols: Sequence[str]) -> dict[str, Any]:

@@ -259,7 +259,7 @@ class AmendmentHandler:
 
 
 def _add_fee(half: TradeHalf, latest: TradeHalf, price: int, lots: int, units: Units) -> TradeHalf:
-    """Give one side of a correction its fee at the rate of the fill, and one side of a bust the fee to reverse."""
+    """Give one side of a correction its fee at the fill's rate and basis, and one side of a bust the fee to reverse."""
     if (fee := latest.fee) is None or not lots:
         return structs.replace(half, fee=fee)
     return structs.replace(half, fee=compute_fee(fee.rate, price, lots, units, fee.asset, fee.decimals))

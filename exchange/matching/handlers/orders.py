@@ -15,6 +15,7 @@ from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
+from ordinal.exchange.matching.max_notional import check_max_notional
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import (
     DAY,
@@ -32,7 +33,6 @@ from ordinal.exchange.matching.order_validation import (
     NO_OPTIONS,
     build_reject,
     can_stay_open,
-    check_max_notional,
     check_max_price,
     check_min_notional,
     check_min_qty,
@@ -386,7 +386,7 @@ class OrderHandler:
             return reject
         max_open_orders = self._market.max_open_orders
         if self._market.limits and (limits := self._market.limits.get(source.participant)):
-            if reject := check_max_notional(limits, attributes, instrument):
+            if reject := check_max_notional(self._market, source.participant, attributes):
                 return reject
             max_open_orders = limits.max_open_orders or max_open_orders
         assert source.ids is not None
@@ -460,9 +460,8 @@ class OrderHandler:
             applies = (is_reduced and order.cum_qty < attributes.quantity) or not order.keeps_priority(attributes)
             if applies and not self._closes_position(order.participant, attributes, attributes.quantity - old.quantity):
                 return reject
-        limits = self._market.limits.get(order.participant)
-        reject = None if limits is None else check_max_notional(limits, attributes, instrument)
-        if reject is not None and not order.keeps_priority(attributes):
+        is_limited = order.participant in self._market.limits and not order.keeps_priority(attributes)
+        if is_limited and (reject := check_max_notional(self._market, order.participant, attributes, order)):
             return reject
         if instrument.max_position is not None and (added_lots := attributes.quantity - order.attributes.quantity) > 0:
             return self._check_position(order.participant, attributes, added_lots)

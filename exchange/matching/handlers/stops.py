@@ -12,6 +12,7 @@ from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.max_notional import list_too_large
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import LIMIT, MARKET, STOP, find_minimum
 from ordinal.exchange.matching.order_validation import validate_halt_and_band
@@ -91,10 +92,12 @@ class StopHandler:
         order_type = MARKET if order.attributes.order_type == STOP else LIMIT
         order.attributes = structs.replace(order.attributes, order_type=order_type)
         self._tape.write_triggered(order)
-        if instrument.auction is not None or validate_halt_and_band(order.attributes.price, instrument) is None:
-            self._executor.execute(order)
-        else:
+        if instrument.auction is None and validate_halt_and_band(order.attributes.price, instrument) is not None:
             self._live.cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
+        elif instrument.auction is None and list_too_large(self._market, [order]):
+            self._live.cancel_remainder(order, CancelReason.NOTIONAL_TOO_LARGE)
+        else:
+            self._executor.execute(order)
 
 
 def _scans_orders(market: Market, order: Order, instrument: TradedInstrument) -> bool:

@@ -87,6 +87,13 @@ _Percent = Annotated[
         'percent in quotes such as "10" or "2.5", below 10000, with two decimals at most',
     ),
 ]
+_Protection = Annotated[
+    str,
+    matching(
+        r"(0|[1-9][0-9]{0,8})(\.[0-9]{1,9})?|(0|[1-9][0-9]?)(\.[0-9]{1,2})?%",
+        'a price distance in quotes such as "0.50", or a percentage below 100 such as "5%", with two decimals at most',
+    ),
+]
 _RATE = r"-?([1-4]?[0-9](\.[0-9]{1,6})?|50)"
 _Rate = Annotated[
     str,
@@ -126,6 +133,8 @@ _Owner = Annotated[str, matching(_NAME, "the name of a participant")]
 _Seconds = Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400")]
 _Delay = Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S, description=f"seconds, 0 to {MAX_SETTLEMENT_DELAY_S}")]
 
+FeeBasis = Literal["value", "symmetric"]
+"""What fee rates apply to: a trade's value, or that times (max_price - price) / max_price."""
 Purpose = Literal["order_entry", "drop_copy", "market_data"]
 """The FIX port that a session uses."""
 TokenRole = Literal["viewer", "market_operator", "treasury", "administrator", "trader", "onboarding"]
@@ -165,7 +174,7 @@ class Instrument(Table, frozen=True, kw_only=True):
     price_band: _Percent | None = None
     base: Symbol | None = None
     quote: Symbol | None = None
-    price_protection: DecimalText | None = None
+    price_protection: _Protection | None = None
     reference_price: DecimalText | None = None
     volatility_auction_s: Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")] | None = None
     min_notional: _Notional | None = None
@@ -177,15 +186,21 @@ class Instrument(Table, frozen=True, kw_only=True):
     description: _Description | None = None
     closes_at: _Moment | None = None
     min_settlement_delay_s: _Delay | None = None
+    fee_basis: FeeBasis | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("tick", "lot", "price_band"):
             if (value := getattr(self, key)) is not None and not parse_decimal(value)[0]:
                 yield Problem(key, "zero; allowed: a decimal above zero in quotes")
         yield from self.check_quantity("largest_order", self.largest_order, MAX_INT)
-        for key in ("price_protection", "reference_price", "max_price"):
+        if self.price_protection is not None and not (self.protection_ticks or self.protection_bps):
+            allowed = f'a positive multiple of the tick size {self.tick}, or a percentage above zero such as "5%"'
+            yield not_allowed("price_protection", self.price_protection, allowed)
+        for key in ("reference_price", "max_price"):
             if (price := getattr(self, key)) is not None and not _count_steps(price, self.tick):
                 yield not_allowed(key, price, f"a positive multiple of the tick size {self.tick}")
+        if self.fee_basis == "symmetric" and self.max_price is None:
+            yield Problem("fee_basis", '"symmetric" needs max_price; set that, or remove the key')
         if self.volatility_auction_s is not None and self.price_band is None:
             yield Problem("volatility_auction_s", "unused without price_band; add a price band or remove the key")
         yield from _check_notional("min_notional", self.min_notional)
@@ -231,8 +246,15 @@ class Instrument(Table, frozen=True, kw_only=True):
 
     @property
     def protection_ticks(self) -> int | None:
-        """The price protection, in ticks."""
-        return None if self.price_protection is None else _count_steps(self.price_protection, self.tick)
+        """The price protection in ticks, unless it is a percentage."""
+        text = self.price_protection
+        return None if text is None or text.endswith("%") else _count_steps(text, self.tick)
+
+    @property
+    def protection_bps(self) -> int | None:
+        """The price protection in basis points, if it is a percentage."""
+        text = self.price_protection
+        return _count_steps(text.removesuffix("%"), "0.01") if text is not None and text.endswith("%") else None
 
     @property
     def reference_ticks(self) -> int | None:
@@ -275,6 +297,28 @@ class Instrument(Table, frozen=True, kw_only=True):
     def quote_asset(self) -> str:
         """The asset that the buyer pays, in which prices are quoted."""
         return self.quote or (pair["quote"] if (pair := _PAIR.fullmatch(self.symbol)) else DEFAULT_QUOTE_ASSET)
+
+
+class InstrumentDefaults(Table, frozen=True, kw_only=True):
+    """The values that a new instrument gets for the keys that its table omits: the config's `[instrument_defaults]`.
+
+    Only a contract gets `min_settlement_delay_s`, and only one with `max_price` gets `fee_basis`.
+    """
+
+    price_protection: _Protection | None = None
+    maker_fee: _Rate | None = None
+    taker_fee: _Rate | None = None
+    fee_basis: FeeBasis | None = None
+    max_position: Quantity | None = None
+    min_settlement_delay_s: _Delay | None = None
+
+    def find_problems(self) -> Iterator[Problem]:
+        for key in ("price_protection", "max_position"):
+            if (value := getattr(self, key)) is not None and not parse_decimal(value.removesuffix("%"))[0]:
+                yield Problem(key, "zero; allowed: a value above zero")
+
+
+NO_INSTRUMENT_DEFAULTS = InstrumentDefaults()
 
 
 class Asset(Table, frozen=True, kw_only=True):

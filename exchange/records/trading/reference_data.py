@@ -21,6 +21,7 @@ from ordinal.exchange.records.trading.entities import (
     Calendar,
     DecimalText,
     Instrument,
+    InstrumentDefaults,
     Participant,
     Session,
     Token,
@@ -126,6 +127,14 @@ class ResultWithdrawn(Payload, frozen=True, tag=Kind.RESULT_WITHDRAWN.value):
     symbol: _Text
     price: DecimalText
     settles_at: _Positive
+    who: str = CONFIG
+    why: str = ""
+
+
+class InstrumentDefaultsSet(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFAULTS_SET.value):
+    """Replaces the defaults of the instruments that are added later. Only the plan log has it."""
+
+    defaults: InstrumentDefaults
     who: str = CONFIG
     why: str = ""
 
@@ -303,6 +312,7 @@ class SafeModeSet(Payload, frozen=True, tag=Kind.SAFE_MODE_SET.value):
 
 RefdataRecord = (
     InstrumentSet
+    | InstrumentDefaultsSet
     | InstrumentDelisted
     | ResultAnnounced
     | PaymentHeld

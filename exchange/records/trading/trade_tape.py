@@ -66,6 +66,8 @@ class CancelReason(IntEnum):
     """The order would have caused a volatility auction, which it may not."""
     THROUGH_BAND = 13
     """A resting bid above the price band or offer below it met an order, and no volatility auction could start."""
+    NOTIONAL_TOO_LARGE = 14
+    """A buy without a price bound exceeded its participant's `max_notional` at its trigger or at the uncross."""
     INSUFFICIENT_CREDIT = 33
     """A credit-checked participant's funds cover no more of a market order, or no longer cover an open order."""
     INSUFFICIENT_CREDIT_IN_PARTITION = 34

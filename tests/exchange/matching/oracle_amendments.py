@@ -10,7 +10,6 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import TradeAmended
 from tests.exchange.matching.oracle_books import CANCELED, FILLED, SlowOrder, SlowTrade
 from tests.exchange.matching.oracle_credit import SlowCredit, reprice
-from tests.exchange.matching.oracle_limits import value
 
 
 class SlowAmendments(SlowCredit):
@@ -62,8 +61,8 @@ class SlowAmendments(SlowCredit):
         fees = [fee and (reprice(fee, record.units, price, lots) if lots else fee) for fee in old_fees]
         for order, old_fee, fee in zip(trade.orders, old_fees, fees, strict=True):
             if fee:
-                self.carry_amendment(order.participant, old_fee, value(record.units, *old), -1)
-                self.carry_amendment(order.participant, fee, value(record.units, price, lots), 1 if lots else 0)
+                self.carry_amendment(order.participant, old_fee, (record.units, *old), -1)
+                self.carry_amendment(order.participant, fee, (record.units, price, lots), 1 if lots else 0)
         halves = (structs.replace(order.half(), fee=fee) for order, fee in zip(trade.orders, fees, strict=True))
         return TradeAmended(
             *self.head(), *trade.key, record.transact_time, *reference, record.is_auction, record.units,

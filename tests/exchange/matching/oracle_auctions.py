@@ -137,9 +137,10 @@ class SlowAuctions(SlowTrading):
             instrument.band_trades = []
         if phase == CONTINUOUS or (phase == CLOSED and instrument.phase in AUCTIONS):
             while (price := self.indicate(instrument)[0]) and (
-                unfunded := self.cancel_unfunded(self.list_market_buys(instrument), price)
+                canceled := self.cancel_too_large(instrument, price)
+                or self.cancel_unfunded(self.list_market_buys(instrument), price)
             ):
-                tape += unfunded
+                tape += canceled
             tape += self.uncross(instrument)
             tape += self.cancel_remainders(instrument, (AT_THE_OPENING, AT_THE_CLOSE), MARKET)
         elif phase in AUCTIONS:
@@ -195,6 +196,10 @@ class SlowAuctions(SlowTrading):
             return at(min(sellers_left))
         low, high = (max(buyers_left), min(sellers_left)) if least else (kept[0][0], kept[-1][0])
         return at((low + high) // 2 if reference is None else sorted((low, reference, high))[1])
+
+    def cancel_too_large(self, instrument: SlowInstrument, price: int) -> list[Any]:
+        too_large = self.list_too_large(self.list_market_buys(instrument), price)
+        return [self.mark_canceled(order, UNSOLICITED, CancelReason.NOTIONAL_TOO_LARGE) for order in too_large]
 
     def uncross(self, instrument: SlowInstrument) -> list[Any]:
         price, volume, _ = self.indicate(instrument)

@@ -16,7 +16,7 @@ from msgspec import structs
 from ordinal.exchange.matching.quotas import VISITS_PER_RECORD
 from ordinal.exchange.records.trading.credit import GrantBudget, RevokeBudget
 from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.fees import Fee
+from ordinal.exchange.records.trading.fees import Fee, SymmetricRate
 from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, SelfTradeMode
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
@@ -117,11 +117,16 @@ class SlowCredit(SlowLimits):
         rates = {
             role: max(0, self.rate(it, "maker")) if is_auction else self.rate(it, role) for role, it in orders.items()
         }
+        instrument = self.instruments[maker.symbol]
+        stated: dict[str, Any] = {role: int(rate * WHOLE_RATE) for role, rate in rates.items()}
+        if instrument.options.fee_basis == "symmetric":
+            stated = {role: SymmetricRate(rate, instrument.max_price) for role, rate in stated.items()}
         paid: dict[str, Fraction] = {}
         is_self_trade = maker.participant == taker.participant
         for role, order in orders.items():
-            rounded = int(worth * rates[role] / unit) * unit
-            carried = self.carried_fees[order.participant, asset] + worth * rates[role] - rounded
+            exact = exact_fee(stated[role], maker.units, price, lots)
+            rounded = int(exact / unit) * unit
+            carried = self.carried_fees[order.participant, asset] + exact - rounded
             if not self.is_collateralized(order):
                 leeway = self.leeway(order, worth, rounded)
             else:
@@ -137,9 +142,7 @@ class SlowCredit(SlowLimits):
             paid[role] -= returned * unit
             self.carried_fees[order.participant, asset] += returned * unit
         for role, order in orders.items():
-            fee = (
-                Fee(pack(int(paid[role] / unit)), scale, asset, int(rates[role] * WHOLE_RATE)) if rates[role] else None
-            )
+            fee = Fee(pack(int(paid[role] / unit)), scale, asset, stated[role]) if rates[role] else None
             record = structs.replace(record, **{role: structs.replace(getattr(record, role), fee=fee)})
             if self.is_collateralized(order):
                 self.budget_of(order).amount += (0 if is_self_trade else self.freed_by(order, price, lots)) - max(
@@ -182,9 +185,9 @@ class SlowCredit(SlowLimits):
         spare = change + self.unused_with(Interest(order, price, order.leaves))
         return spare if spare >= 0 else change + self.unused(order.participant, self.spent_asset(order))
 
-    def carry_amendment(self, participant: str, fee: Fee, worth: Fraction, sign: int) -> None:
+    def carry_amendment(self, participant: str, fee: Fee, terms: tuple[Units, int, int], sign: int) -> None:
         """Add to the carried sum what the fee of a corrected trade leaves out, or take that of its old terms away."""
-        exact = worth * Fraction(fee.rate, WHOLE_RATE)
+        exact = exact_fee(fee.rate, *terms)
         self.carried_fees[participant, fee.asset] += sign * (exact - Fraction(int(fee.amount), 10**fee.decimals))
 
     # Collateral
@@ -487,9 +490,15 @@ def principal(order: SlowOrder, price: int, lots: int) -> Fraction:
     return value(order.units, price, lots) if order.side == BUY else quantity_of(order.units, lots)
 
 
+def exact_fee(rate: int | SymmetricRate, units: Units, price: int, lots: int) -> Fraction:
+    """Return a fee to the precision with which its fraction is carried."""
+    share = Fraction(rate) if isinstance(rate, int) else rate.rate * max(0, 1 - Fraction(price, rate.max_price))
+    return Fraction(int(value(units, price, lots) * share / WHOLE_RATE * EXACT), EXACT)
+
+
 def reprice(fee: Fee, units: Units, price: int, lots: int) -> Fee:
     """Return a fee at the same rate for these terms, rounded towards zero."""
-    amount = int(value(units, price, lots) * Fraction(fee.rate, WHOLE_RATE) * 10**fee.decimals)
+    amount = int(exact_fee(fee.rate, units, price, lots) * 10**fee.decimals)
     return structs.replace(fee, amount=pack(amount))
 
 

@@ -1,6 +1,6 @@
 """The reference matcher's positions, its price bounds, and the limits of instruments and participants."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from fractions import Fraction
 from typing import Any
@@ -65,10 +65,13 @@ class SlowLimits(SlowBooks):
     def protect(self, order: SlowOrder, price: int) -> int | None:
         """Return the bound that price protection sets for an order that starts at a price."""
         instrument = self.instruments[order.symbol]
-        if not (protection := instrument.options.protection_ticks):
+        if (text := instrument.options.price_protection) is None:
             return None
+        protection = instrument.options.protection_ticks
+        if text.endswith("%"):
+            protection = max(1, int(Fraction(text[:-1]) / 100 * (instrument.max_price or price)))
         bound = max(1, price - sign(order.side) * protection)
-        return min(bound, instrument.max_price or bound)
+        return min(bound, instrument.max_price or 2**63 - 1)
 
     def price_bound(self, order: SlowOrder) -> int | None:
         """Return the worst price at which an order without a limit price may trade."""
@@ -108,20 +111,83 @@ class SlowLimits(SlowBooks):
 
     def validate_limits(self, order: SlowOrder, is_new: bool) -> Iterator[RejectReason]:
         """Check a new order, one that has waited for funds, or the state that a replace would give to an order."""
-        limits, instrument = self.limits.get(order.participant), self.instruments[order.symbol]
-        if limits and limits.max_notional is not None:
-            makers = self.opposite(order)
-            price = order.price or order.terms.stop_price or (makers and makers[0].limit) or instrument.reference_price
-            if makers and order.side != BUY:
-                price = max(price, makers[0].limit)
-            mantissa, decimals = limits.max_value
-            if value(order.units, price or 0, order.quantity) * 10**decimals > mantissa:
-                yield RejectReason.NOTIONAL_TOO_LARGE
+        limits = self.limits.get(order.participant)
+        if limits and limits.max_notional is not None and self.is_too_large(order):
+            yield RejectReason.NOTIONAL_TOO_LARGE
         if limits and limits.max_open_orders is not None and is_new:
             is_immediate = order.order_type == MARKET or order.time_in_force in (IMMEDIATE_OR_CANCEL, FILL_OR_KILL)
             live = [each for each in self.orders if each.participant == order.participant and each.leaves]
             if (self.waits(order) or not is_immediate) and len(live) >= limits.max_open_orders:
                 yield RejectReason.TOO_MANY_OPEN_ORDERS
+
+    def exceeds(self, order: SlowOrder, price: int, lots: int) -> bool:
+        """Return whether `lots` at a price are worth more than the `max_notional` of an order's participant."""
+        limit = self.limits[order.participant].max_notional
+        return limit is not None and value(order.units, price, lots) > Fraction(limit)
+
+    def is_too_large(self, order: SlowOrder) -> bool:
+        """Check `max_notional` for a new order, or for the state that a replace would give to an order."""
+        instrument, makers = self.instruments[order.symbol], self.opposite(order)
+        likely = order.price or order.terms.stop_price * (order.order_type == STOP) or (makers and makers[0].limit)
+        likely = likely or instrument.reference_price or 0
+        if makers and order.side != BUY:
+            likely = max(likely, makers[0].limit)
+        is_live = any(it.position == order.position for it in self.open_orders(order.participant))
+        sweeps = order.order_type == MARKET and not self.waits(order) and not is_live
+        if (sweeps and not makers) or (order.side != BUY and not instrument.max_price):
+            return self.exceeds(order, likely, order.quantity)
+        if sweeps:
+            worst = self.find_reach(order, self.price_bound(order))
+        elif order.order_type == STOP:
+            worst = self.protect(order, order.terms.stop_price)
+        else:
+            worst = order.limit or order.stop_bound
+        cost = max(self.lot_cost(order, worst), 0 if instrument.max_price else likely)
+        if not self.exceeds(order, cost, order.quantity):
+            return False
+        is_closing = not self.exceeds(order, cost, self.count_opening(order))
+        return self.exceeds(order, likely, order.quantity) or not is_closing
+
+    def lot_cost(self, order: SlowOrder, price: int | None) -> int:
+        highest = self.instruments[order.symbol].max_price
+        return (price or highest or 0) if order.side == BUY else highest - (price or 0)
+
+    def find_reach(self, order: SlowOrder, bound: int | None) -> int | None:
+        """Return the worst price at which a market order can trade now."""
+        instrument, needed, prices = self.instruments[order.symbol], order.quantity, []
+        if self.prevention_of(order) == SelfTradeMode.CANCEL_OLDEST:
+            own = [it for it in self.open_orders(order.participant) if it.symbol == order.symbol]
+            needed += sum(it.leaves for it in own if book_of(it) != book_of(order))
+        for maker in self.opposite(order):
+            if needed > 0 and order.accepts_price(maker.price, bound):
+                needed -= maker.leaves
+                prices.append(maker.price)
+        band = instrument.band if instrument.options.volatility_auction_s else None
+        if band and any(price not in band for price in prices):
+            return bound or (None if instrument.max_price else band[-1])
+        return prices[-1] if prices else None
+
+    def count_opening(self, order: SlowOrder, claimed: int = 0) -> int:
+        """Return the lots of an order that open a position, after the open orders that are too large have closed it."""
+        for other in self.open_orders(order.participant):
+            if book_of(other) == book_of(order) and other.position != order.position:
+                cost = self.lot_cost(other, other.limit or other.stop_bound)
+                claimed += other.leaves * self.exceeds(other, cost, other.quantity)
+        held = sign(order.side) * self.position_in(order.symbol, order.participant) // quantity_of(order.units, 1)
+        return max(0, order.leaves - held + claimed) if held > claimed else order.quantity
+
+    def list_too_large(self, orders: list[SlowOrder], auction_price: int | None = None) -> list[SlowOrder]:
+        """Check again the buys that had no worst price."""
+        too_large, claimed = [], Counter[str]()
+        for order in orders:
+            if order.side != BUY or order.limit or order.stop_bound or self.instruments[order.symbol].max_price:
+                continue
+            price = auction_price or self.find_reach(order, None) or 0
+            if self.exceeds(order, price, self.count_opening(order, claimed[order.participant])):
+                too_large.append(order)
+            elif self.exceeds(order, price, order.quantity):
+                claimed[order.participant] += order.leaves
+        return too_large
 
     def validate_max_price(self, order: SlowOrder) -> Iterator[RejectReason]:
         highest = self.instruments[order.symbol].max_price

@@ -275,6 +275,8 @@ class SlowTrading(SlowCredit):
         triggered = OrderTriggered(*self.report(order))
         if order.price is not None and instrument.rejects_price(order.price):
             return [triggered, self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND)]
+        if instrument.phase == TradingPhase.CONTINUOUS and self.list_too_large([order]):
+            return [triggered, self.mark_canceled(order, UNSOLICITED, CancelReason.NOTIONAL_TOO_LARGE)]
         return [triggered, *self.execute(order)]
 
     def release_stops(self, participant: str, max_wait: int) -> list[Any]:

@@ -149,7 +149,7 @@ class RandomProgram:
         self.is_short_of_cash = self.steps[self.change_budget] > 0 and self.one_in(2)
         """Whether buyers get little cash and send many market orders, also in auctions."""
         if self.is_short_of_cash:
-            self.steps[self.plan_auction] = self.steps[self.plan_stop] = 3
+            self.steps[self.plan_auction] = self.steps[self.plan_stop] = 6
         self.planned: list[Step] = []
         """Inputs that come next, with others in between."""
         self.fencing_token = self.instance_id = 1
@@ -165,6 +165,7 @@ class RandomProgram:
         self.has_closings = self.steps[self.change_listing] > 2
         """A closed instrument trades again only after another change, so this needs many of those."""
         self.has_position_limits = self.one_in(3)
+        self.steps[self.plan_dear_stop] = 0 if self.is_short_of_cash else self.steps[self.set_participant]
         if self.max_prices or self.has_position_limits:
             self.steps[self.carry_positions] = 2
 
@@ -614,7 +615,7 @@ class RandomProgram:
 
     def plan_stop(self) -> Step:
         """Trigger a stop buy in a book that may be dearer than its budget covers."""
-        price, lots, position = self.price(SELL) + 3, self.choice.randrange(1, 9), self.position
+        price, lots, position = min(self.price(SELL), 1_000) + 3, self.choice.randrange(1, 9), self.position
         options = OrderOptions(stop_price=price)
         stop = new_order(SEQ_INDEX, position, f"T{position}", None, "ALFA", BUY, STOP, DAY, lots, None, options)
         sells = [
@@ -623,12 +624,31 @@ class RandomProgram:
         ]
         buy = new_order(SEQ_INDEX, position, f"B{position}", None, "ALFA", BUY, LIMIT, IOC, 9, price)
         amount = str(price * lots * EXACT // 50)
+        fresh_book: list[Step] = [
+            (0, "refdata", InstrumentDelisted("ALFA")),
+            (0, "refdata", instrument_set("ALFA", UNITS, LARGEST_ORDER)),
+            (0, "operator", InstrumentResumed("ALFA", "jane", "")),
+            (0, "refdata", participant_set("CRUX")),
+        ]
         self.planned = [
-            (0, "credit", GrantBudget("BOLT", "USD", "sym-1", position, amount, SCALES["USD"], True)),
+            *(fresh_book if not self.max_prices and self.one_in(2) else ()),
+            self.request_step("BOLT-1", stop),
+            (0, "credit", GrantBudget("BOLT", "USD", "sym-1", position + 1, amount, SCALES["USD"], True)),
             (0, "credit", RecallBudget("BOLT", "USD", "sym-1", position)),
             *(self.request_step("CRUX-1", order) for order in (*sells, buy)),
         ]
-        return self.request_step("BOLT-1", stop)
+        return 0, "refdata", participant_set("BOLT", credit_check=True)
+
+    def plan_dear_stop(self) -> Step:
+        """Give a participant a `max_notional` that covers a stop buy only at its stop price, and trigger that."""
+        self.plan_stop()
+        stop = next(it.attributes for _, _, it in self.planned if isinstance(it, NewOrder))
+        limit = stop.options.stop_price * stop.quantity
+        return (
+            0,
+            "refdata",
+            participant_set("BOLT", credit_check=bool(self.max_prices), max_notional=f"{limit / 100:.2f}"),
+        )
 
     def plan_short_sale(self) -> Step:
         """Sell more of a contract than the cash covers, take away the cash of a bid, and end the check of a bidder."""
@@ -667,6 +687,10 @@ class RandomProgram:
         terms = {"cash_settled": True, "max_price": self.max_prices[symbol]} if symbol in self.max_prices else {}
         if self.has_position_limits:
             terms["max_position"] = self.choice.choice((None, "12", "30", "60"))
+        if symbol in self.max_prices:
+            terms["fee_basis"] = self.choice.choice((None, "symmetric"))
+        if self.one_in(4):
+            terms["price_protection"] = self.choice.choice(("0.5%", "3%"))
         return fees | terms | self.draw_price_options()
 
     def draw_price_options(self) -> dict[str, Any]:
@@ -689,8 +713,8 @@ class RandomProgram:
         options = self.draw_instrument_options(symbol)
         if self.has_closings and self.one_in(2):
             options["closes_at"] = time_text(self.now + self.choice.choice((-1, 1, 3, 10, 86_400)) * SECOND)
-        if self.position % 4 == 0:
-            options["description"] = "Reworded"
+        if self.position % 2 == 0:
+            options["description"] = f"Wording {self.position}"
         return instrument_set(symbol, units, self.choice.choice((12, LARGEST_ORDER)), halted=self.one_in(3), **options)
 
     def change_listing(self) -> Step:

@@ -36,7 +36,7 @@ STEPS = int(os.environ.get("ORACLE_STEPS", "8000"))
 SEED = int(os.environ.get("ORACLE_SEED", "0"))
 PROGRAM_STEPS = 400
 SEEDS = range(SEED, SEED + STEPS // PROGRAM_STEPS)
-SPARE_PROGRAMS = 40
+SPARE_PROGRAMS = 100
 """Further programs, which run only until every expected outcome has occurred."""
 BOUNDS = [
     (module, name, getattr(module, name), getattr(oracle_trading, name))

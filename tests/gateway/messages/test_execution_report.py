@@ -158,6 +158,9 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.THROUGH_BAND), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}378=8|"
      "58=THROUGH_BAND: the order was met at a price outside the price band, and no volatility auction could start|"),
+    (amend(UNSOLICITED, reason=CancelReason.NOTIONAL_TOO_LARGE), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}378=8|"
+     "58=NOTIONAL_TOO_LARGE: at the present prices, the order would cost more than the participant's maximum|"),
     (amend(UNSOLICITED, reason=CancelReason.THROTTLED), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=THROTTLED: the participant has exceeded records_per_s|"),

@@ -8,7 +8,15 @@ import pytest
 from ordinal.admin.risk_controls import CONTROLS, OTHER_KEYS, OWN_RATES
 from ordinal.admin.updates import NAME_KEYS, UpdateReader
 from ordinal.exchange.records.tables import Table, list_keys, read_table
-from ordinal.exchange.records.trading.entities import Calendar, Instrument, Participant, Session, Token, TradingHours
+from ordinal.exchange.records.trading.entities import (
+    Calendar,
+    Instrument,
+    InstrumentDefaults,
+    Participant,
+    Session,
+    Token,
+    TradingHours,
+)
 from ordinal.exchange.records.trading.phases import UTC
 from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
@@ -66,7 +74,7 @@ def find_loosened(model: type[Table], old: dict[str, Any], new: dict[str, Any], 
     return [problem.key.rpartition("].")[2] for problem in reader.loosened]
 
 
-@pytest.mark.parametrize("model", [*NAME_KEYS, Calendar, TradingHours])
+@pytest.mark.parametrize("model", [*NAME_KEYS, Calendar, TradingHours, InstrumentDefaults])
 def test_every_key_is_classified_and_every_control_is_documented(model: type[Table]) -> None:
     controls = [*CONTROLS.get(model, ()), *(OWN_RATES if model is Participant else ())]
     assert sorted([*controls, *OTHER_KEYS[model]]) == sorted(list_keys(model))

@@ -125,7 +125,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
         ([("[durability]", "[durabilty]")], [
             "venue.toml: durabilty: no such table; allowed: "
             "venue, durability, limits, partition, process, instrument, participant, account, session, projection, "
-            "tls, asset, bots, jetstream, node, schedule",
+            "tls, asset, bots, jetstream, node, schedule, instrument_defaults",
         ]),
         ([('tick = "0.01"', "tick = 0.01")], [
             'venue.toml: instrument[ALFA].tick: 0.01 is not allowed; '

@@ -1,4 +1,4 @@
-"""Checks that the tape states each fee at the rate that was in force at the fill, and that no fraction is lost.
+"""Checks that the tape states each fee at the rate and the basis of the fill, and that no fraction is lost.
 
 A fill reports its fee rounded towards zero to a cent, and any whole cents that the fractions have added up to. Only a
 checked buyer, or either side in a collateralized contract, can pay those late. A negative sum is paid back only from
@@ -9,13 +9,30 @@ ledger.
 from collections import defaultdict
 from fractions import Fraction
 from math import floor, trunc
+from typing import NamedTuple
 
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended, TradeHalf
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.checkers.payments import ListedTerms, read_fee, read_value
+from tests.simulation.checkers.payments import EXACT, ListedTerms, read_fee, read_quantity, read_value
 
-Rates = tuple[Fraction, Fraction]
+
+class Rates(NamedTuple):
+    """The terms of a fill. `max_price` is None unless its fees are symmetric."""
+
+    maker: Fraction
+    taker: Fraction
+    max_price: Fraction | None
+
+    def list_fees(self, trade: Trade | TradeAmended) -> list[tuple[TradeHalf, Fraction, Fraction]]:
+        """Return each side with its rate, and its fee in cents to the precision with which fractions are carried."""
+        base = read_value(trade)
+        if self.max_price is not None:
+            base *= 1 - base / read_quantity(trade) / self.max_price
+        sides = (trade.maker, self.maker), (trade.taker, self.taker)
+        return [(half, rate, 100 * trunc(rate * base / EXACT) * EXACT) for half, rate in sides]
+
+
 Carried = defaultdict[str, Fraction]
 """By participant, its exact fees minus the reported ones, in cents."""
 
@@ -42,19 +59,23 @@ def check(evidence: Evidence) -> None:
 
 def _find_rates(terms: ListedTerms, trade: Trade) -> Rates:
     maker, taker = (terms.find_rates(half.participant, trade.symbol) for half in (trade.maker, trade.taker))
-    return (max(maker[0], Fraction()), max(taker[0], Fraction())) if trade.is_auction else (maker[0], taker[1])
+    instrument = terms.instruments[trade.symbol]
+    max_price = Fraction(str(instrument.max_price)) if instrument.fee_basis == "symmetric" else None
+    if trade.is_auction:
+        return Rates(max(maker[0], Fraction()), max(taker[0], Fraction()), max_price)
+    return Rates(maker[0], taker[1], max_price)
 
 
 def _carry(trade: Trade | TradeAmended, rates: Rates, carried: Carried, sign: int) -> None:
-    for half, rate in zip((trade.maker, trade.taker), rates, strict=True):
-        carried[half.participant] += sign * 100 * (rate * read_value(trade) - read_fee(half))
+    for half, _, exact in rates.list_fees(trade):
+        carried[half.participant] += sign * (exact - 100 * read_fee(half))
 
 
 def _check_trade(terms: ListedTerms, trade: Trade, rates: Rates, carried: Carried) -> None:
     value, income = 100 * read_value(trade), 100 * (read_fee(trade.maker) + read_fee(trade.taker))
-    for half, rate in zip((trade.maker, trade.taker), rates, strict=True):
-        name, rounded = half.participant, trunc(rate * value)
-        due, extra = carried[name] + rate * value - rounded, 100 * read_fee(half) - rounded
+    for half, rate, exact in rates.list_fees(trade):
+        name, rounded = half.participant, trunc(exact)
+        due, extra = carried[name] + exact - rounded, 100 * read_fee(half) - rounded
         carried[name] = due - extra
         if trade.maker.participant == trade.taker.participant:
             continue  # both sides change one sum, in an order that the reference matcher checks
@@ -75,6 +96,6 @@ def _check_trade(terms: ListedTerms, trade: Trade, rates: Rates, carried: Carrie
 
 
 def _check_correction(trade: TradeAmended, rates: Rates) -> None:
-    for half, rate in zip((trade.maker, trade.taker), rates, strict=True):
-        cents = trunc(100 * rate * read_value(trade))
+    for half, _, exact in rates.list_fees(trade):
+        cents = trunc(exact)
         assert 100 * read_fee(half) == cents, f"the fee of {half.participant} must be {cents} cents: {trade}"

@@ -27,7 +27,7 @@ export function closeButton(text) {
  * `call(method, path, body)` adds the reason and an idempotency key, which stays the same until the outcome is known.
  * If the venue asks for `confirm`, a checkbox with the label `confirmation` appears, until another field is edited.
  */
-export function confirmCommand({ title, effect, verb, isDangerous, confirmation, fields, hasReason = true, run }, onDone) {
+export function confirmCommand({ title, effect, verb, isDangerous, confirmation = "", fields, hasReason = true, run }, onDone) {
   const reason = el("input", { name: "why", required: "", pattern: ".*\\S.*", maxlength: 200, autocomplete: "off" });
   const inputs = el("fieldset", fields, hasReason && field("Reason", reason, "wide"));
   const button = el(isDangerous ? "button.primary.danger" : "button.primary", verb);

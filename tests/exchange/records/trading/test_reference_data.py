@@ -7,10 +7,11 @@ import pytest
 
 from ordinal.exchange.record_text import payload_text
 from ordinal.exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode
-from ordinal.exchange.records.trading.entities import Asset, Token
+from ordinal.exchange.records.trading.entities import Asset, InstrumentDefaults, Token
 from ordinal.exchange.records.trading.phases import UTC, Schedule
 from ordinal.exchange.records.trading.reference_data import (
     AssetSet,
+    InstrumentDefaultsSet,
     JoiningClosed,
     JoiningOpened,
     LimitSet,
@@ -34,6 +35,7 @@ WELL_FORMED = [
     AssetSet(Asset(name="USD", scale=2)), SessionRemoved("ACME-3", "jane", "ticket 8"), SessionDisabled("ACME-3", True),
     TokenRevoked("ops"), RulesSet(Rules.RELEASE_1_1), JoiningClosed(), ParticipantJoined("ACME"),
     JoiningOpened(participant_set("joining").participant, "K7M2QX", 200),
+    InstrumentDefaultsSet(InstrumentDefaults(price_protection="5%")),
 ]  # fmt: skip
 
 

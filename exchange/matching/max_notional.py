@@ -1,0 +1,161 @@
+"""The limit `max_notional`, which bounds the most that one order can cost (docs/reference/rules.md).
+
+An order is valued twice. Its **likely price** is its limit, or the price that it would meet first. Its **worst cost**
+is what one lot costs at the worst price that it can reach: that price for a buy, and `max_price` minus that price for a
+sale of a collateralized contract. An order passes if its whole quantity is within the limit at the worst cost.
+
+That alone would trap a holder: selling 1,000 at 0.01 would count as 990, even if it only closes a position. So an order
+also passes if it is within the limit at the likely price, and the lots that open a position are within it at the worst
+cost. A position can be closed only once, so the open orders that have needed this exemption **claim** it first.
+
+Outside a collateralized contract, a buy without a limit or a price bound has no worst price while it waits for a
+trigger or an auction. It is checked again when its price is known, and canceled if it is too large.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
+from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET
+from ordinal.exchange.matching.order_validation import describe_amounts, find_likely_price, find_value
+from ordinal.exchange.matching.self_trade import find_prevention
+from ordinal.exchange.records.amounts import to_exact
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode, Side
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.exchange.records.trading.rules import Rules
+
+MAX_LEVELS = 100
+"""The most price levels that are read to find how far a market order reaches. A deeper one may reach any."""
+
+
+def check_max_notional(
+    market: Market, participant: str, attributes: OrderAttributes, replaced: Order | None = None
+) -> Reject | None:
+    """Return a reject if a new order, or the live order `replaced` with these attributes, exceeds the limit."""
+    if (limit := market.limits[participant].max_notional) is None:
+        return None
+    instrument, lots = market.instruments[attributes.symbol], attributes.quantity
+    best = instrument.sides[attributes.side][1].best()
+    likely = find_likely_price(attributes, instrument, best)
+    if best is not None and attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
+        likely = max(likely, best)
+    worst = likely
+    if market.rules >= Rules.RELEASE_1_2:
+        worst = _find_worst_cost(market, participant, attributes, replaced, likely)
+    if _is_within(limit, instrument, worst, lots):
+        return None
+    subject, price = "value", likely
+    if worst != likely:
+        closable = _count_closable(market, participant, attributes, replaced, limit)
+        opening = _count_opening(attributes, replaced, closable)
+        if not _is_within(limit, instrument, worst, opening):
+            subject, price, lots = "can cost", worst, opening
+        elif _is_within(limit, instrument, likely, lots):
+            return None
+    amounts = describe_amounts(instrument, find_value(instrument, price, lots), limit)
+    return Reject(RejectReason.NOTIONAL_TOO_LARGE, f"{subject} {amounts}")
+
+
+def list_too_large(market: Market, orders: Iterable[Order], auction_price: int | None = None) -> list[Order]:
+    """Return the orders that had no worst price, and exceed the limit now: at an auction's price, or in the book."""
+    if not market.limits or market.rules < Rules.RELEASE_1_2:
+        return []
+    too_large, claimed = [], Counter[str]()
+    for order in orders:
+        participant, attributes = order.participant, order.attributes
+        limits, instrument = market.limits.get(participant), market.instruments[attributes.symbol]
+        is_unbounded = not order.price and attributes.side is Side.BUY and instrument.max_price is None
+        if limits is None or (limit := limits.max_notional) is None or not is_unbounded:
+            continue
+        price = auction_price or _find_reach(market, participant, attributes, None) or 0
+        if _is_within(limit, instrument, price, attributes.quantity):
+            continue
+        closable = _count_closable(market, participant, attributes, order, limit) - claimed[participant]
+        if _is_within(limit, instrument, price, _count_opening(attributes, order, closable)):
+            claimed[participant] += order.leaves
+        else:
+            too_large.append(order)
+    return too_large
+
+
+def _is_within(limit: tuple[int, int], instrument: TradedInstrument, price: int, lots: int) -> bool:
+    return to_exact(*find_value(instrument, price, lots)) <= to_exact(*limit)
+
+
+def _find_worst_cost(
+    market: Market, participant: str, attributes: OrderAttributes, replaced: Order | None, likely: int
+) -> int:
+    """Return the most that one lot can cost, in ticks. Where that is not known, return the likely price."""
+    instrument = market.instruments[attributes.symbol]
+    if attributes.side is not Side.BUY and instrument.max_price is None:
+        return likely  # it delivers the same quantity at any price
+    kept_bound = 0 if replaced is None else replaced.market_bound
+    price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
+    is_continuous = instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
+    if attributes.order_type == MARKET and is_continuous and replaced is None:
+        if instrument.sides[attributes.side][1].best() is None:
+            return likely  # it will be canceled
+        price = _find_reach(market, participant, attributes, price)
+    cost = _find_cost(instrument, attributes.side, price or 0)
+    return max(cost, likely) if instrument.max_price is None else cost
+
+
+def _find_cost(instrument: TradedInstrument, side: Side, price: int) -> int:
+    """Return what one lot costs at a price in ticks. The price 0 stands for any, which only `max_price` bounds."""
+    if instrument.max_price is None:
+        return price
+    return (price or instrument.max_price) if side is Side.BUY else instrument.max_price - price
+
+
+def _find_reach(market: Market, participant: str, attributes: OrderAttributes, bound: int | None) -> int | None:
+    """Return the worst price in ticks at which a market order can trade if it meets the book now, or None for any."""
+    instrument, is_buy = market.instruments[attributes.symbol], attributes.side is Side.BUY
+    _, opposite = instrument.sides[attributes.side]
+    lots, price = attributes.quantity, None
+    prevention = find_prevention(participant, attributes, market.self_trade_modes)
+    if prevention is not None and prevention.mode is SelfTradeMode.CANCEL_OLDEST:  # it may pass its own orders
+        lots += sum(order.leaves for order in _list_open(market, participant, attributes.symbol, not is_buy))
+    for number, level in enumerate(opposite.levels()):
+        if lots <= 0 or not opposite.is_within(level.price, bound):
+            break
+        if instrument.volatility_auction_s and not instrument.lowest_price <= level.price <= instrument.highest_price:
+            # It may start an auction. If it is checked again there, only its trades within the band count now.
+            return bound or (instrument.highest_price if instrument.max_price is None else None)
+        if number == MAX_LEVELS:
+            return bound or (opposite.worst() if instrument.max_price is None else None)
+        lots, price = lots - level.lots, level.price
+    return price
+
+
+def _count_closable(
+    market: Market, participant: str, attributes: OrderAttributes, order: Order | None, limit: tuple[int, int]
+) -> int:
+    """Return the lots of a position that an order can close, and that no other claims. `order` is None if it is new."""
+    instrument, is_buy = market.instruments[attributes.symbol], attributes.side is Side.BUY
+    position = market.positions.net[instrument.symbol].get(participant, 0)
+    closable = (-position if is_buy else position) // instrument.lot_quantity
+    if closable <= 0:
+        return 0
+    for other in _list_open(market, participant, instrument.symbol, is_buy):
+        cost = _find_cost(instrument, attributes.side, other.price)
+        if other is not order and not _is_within(limit, instrument, cost, other.attributes.quantity):
+            closable -= other.leaves
+    return closable
+
+
+def _count_opening(attributes: OrderAttributes, order: Order | None, closable: int) -> int:
+    """Return the lots of an order that open a position. If it still closes one, its fills have done so too."""
+    if closable <= 0:
+        return attributes.quantity
+    return max(0, attributes.quantity - (0 if order is None else order.cum_qty) - closable)
+
+
+def _list_open(market: Market, participant: str, symbol: str, is_buy: bool) -> Iterator[Order]:
+    """Yield a participant's open buys or sells in an instrument."""
+    for order in market.participants[participant].live_positions.values():
+        is_on_side = order.attributes.symbol == symbol and (order.attributes.side is Side.BUY) == is_buy
+        if is_on_side and not market.is_parked(order):
+            yield order

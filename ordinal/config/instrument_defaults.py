@@ -1,0 +1,51 @@
+"""Gives instruments the keys of `[instrument_defaults]` that their tables omit (docs/venue/reference-data.md).
+
+The values are copied into an instrument when it is added, so a later change of the defaults cannot alter it. An
+existing instrument takes no default for a key that it lacks. TOML cannot state "none", so its table could not
+otherwise be applied again without a change.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+
+import msgspec
+
+from ordinal.exchange.records.tables import InvalidKeysError, Problem, read_table
+from ordinal.exchange.records.trading.entities import Instrument, InstrumentDefaults
+
+
+def select_defaults(
+    defaults: InstrumentDefaults, new: Instrument, old: Instrument | None, stated: Collection[str] = ()
+) -> dict[str, object]:
+    """Return the defaults that `new` takes. `stated` has the keys of its table, whose nulls remove values of `old`."""
+    fits = {"fee_basis": new.max_price is not None, "min_settlement_delay_s": new.cash_settled}
+    return {
+        key: value
+        for key, value in msgspec.to_builtins(defaults).items()
+        if getattr(new, key) is None and fits.get(key, True)
+        if old is None or (getattr(old, key) is not None and key not in stated)
+    }
+
+
+def add_defaults(instrument: Instrument, selected: Mapping[str, object]) -> Instrument:
+    """Return an instrument with the selected defaults. Raises InvalidKeysError if one does not fit its tick or lot."""
+    try:
+        return read_table(Instrument, msgspec.to_builtins(instrument) | selected) if selected else instrument
+    except InvalidKeysError as error:
+        remedy = "that value is from instrument_defaults, so state another"
+        raise InvalidKeysError(Problem(it.key, f"{it.message}; {remedy}") for it in error.problems) from error
+
+
+def complete_instruments(
+    instruments: Iterable[Instrument], defaults: InstrumentDefaults, existing: Mapping[str, Instrument]
+) -> tuple[Instrument, ...]:
+    """Return a config's instruments as a venue with these defaults reads them. Raises InvalidKeysError."""
+    completed: list[Instrument] = []
+    problems: list[Problem] = []
+    for each in instruments:
+        try:
+            completed.append(add_defaults(each, select_defaults(defaults, each, existing.get(each.symbol))))
+        except InvalidKeysError as error:
+            problems += (Problem(f"instrument[{each.symbol}].{it.key}", it.message) for it in error.problems)
+    if problems:
+        raise InvalidKeysError(problems)
+    return tuple(completed)
