@@ -399,8 +399,8 @@ CASES = (
         program,
     ),
     Case(
-        "projection.alfa",
-        lambda: Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA")),
+        "projection.moves",
+        lambda: Projection("moves", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA")),
         partial(listing_program, rules=Rules.RELEASE_1_2),
     ),
     Case(

@@ -15,6 +15,7 @@ SPECS = decoder_specs(
     {
         "acme": ProjectionEntry("user-1", "user-1", "fills_of", "ACME"),
         "alfa": ProjectionEntry("sym-1", "user-1", "instrument", "ALFA"),
+        "moves": ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"),
     }
 )
 

@@ -623,7 +623,7 @@ def test_snapshot_layout_is_stable() -> None:
         "phase": 2, "last_trade_price": 990, "prices_start": 1, "band_center": 990, "band_start": 2, "barred": {},
         "orders": [order], "peaks": {}, "waiting": [], "auction_end": None, "indicated": None, "starter": None,
         "max_price": None, "max_position": 50, "terms": {"closes_at": 2 * 10**18}, "open_interest": "4",
-        "has_ended": False,
+        "has_ended": False, "protection_bps": 500, "has_symmetric_fees": True,
     }  # fmt: skip
     connection = {
         "fencing_token": 1, "gateway": "gateway-1", "instance_id": 1, "cancels": True, "grace_ticks": 0,

@@ -8,7 +8,7 @@ from decimal import Decimal
 
 from ordinal.client.admin_messages import ClearedTrade
 from ordinal.game.case import load_case
-from ordinal.game.draws import Draws, expect_result
+from ordinal.game.draws import Draws, estimate_result
 
 PLAYERS = [f"p{number}" for number in range(30)]
 MAKER = "house-1"
@@ -63,7 +63,7 @@ class SimulatedRound:
         if (key := (player, len(sent))) not in self._expected:
             own = [(self._case.news[0], self._draws.draw_signal(0, player))] if player else []
             signals = self._draws.list_public_signals(self.contract, sent) + own
-            self._expected[key] = float(expect_result(self.contract, signals))
+            self._expected[key] = float(estimate_result(self.contract, signals).mean)
         return self._expected[key]
 
     def _quote(self) -> None:

@@ -1,6 +1,7 @@
 """The audit finds bookkeeping errors that a replay repeats."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -9,7 +10,7 @@ from ordinal.config.loader import load_venue
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import Deposit
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
+from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.replay import DifferenceError, audit_venue, format_audit_result
 from tests.exchange.ledger.service.harness import funded_venue
@@ -44,18 +45,18 @@ def test_each_rule_is_checked(changes: dict, entry_changes: dict, message: str) 
 async def test_an_error_shared_by_the_transactor_and_the_replay_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, from_checkpoint: bool
 ) -> None:
-    apply = LedgerState.apply
+    apply_entries = LedgerState.apply_entries
 
-    def apply_and_lose_a_balance(state: LedgerState, transaction: Transaction) -> None:
-        apply(state, transaction)
-        if transaction.id == 5:
+    def apply_and_lose_a_balance(state: LedgerState, transaction_id: int, *arguments: Any) -> None:
+        apply_entries(state, transaction_id, *arguments)
+        if transaction_id == 5:
             state.accounts["alice"].balances.clear()
 
     def audit() -> str:
         report = audit_venue(load_venue(LEDGER), tmp_path, None, lambda *_: None, from_checkpoint)
         return format_audit_result(report.streams[0])
 
-    monkeypatch.setattr(LedgerState, "apply", apply_and_lose_a_balance)
+    monkeypatch.setattr(LedgerState, "apply_entries", apply_and_lose_a_balance)
     async with funded_venue(tmp_path) as venue:
         await venue.checkpoint()
         await venue.submit(Deposit("alice", "USD", 1))

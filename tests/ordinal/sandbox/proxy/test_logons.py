@@ -103,6 +103,7 @@ async def test_guess_rises_until_a_silent_client_accepts_it(sandbox: RunningSand
     await client.send(logon(client))
     assert numbers(await client.frames(1)) == [1_020]
     sandbox.venue.send("SILENT", "35=B|148=Dropped with the Logon")
+    assert rows(await client.frames(1), 35) == ["B"]
     await client.log_off()
     client = await reconnect(sandbox, client)
     assert rows(await client.frames(2), 35, 34, 97) == ["A 5020 -", "B 5021 Y"]
