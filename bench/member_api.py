@@ -24,7 +24,7 @@ from bench.options import Options
 from bench.targets import start_venue
 from bench.venues import check_out
 from docs.generators.figures import Cell, Table
-from ordinal.client.member_messages import STREAM_PATH
+from ordinal.api.member_messages import STREAM_PATH
 from ordinal.gateway.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import FixClient

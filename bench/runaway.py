@@ -21,7 +21,7 @@ import uvloop
 from bench.options import Options
 from bench.targets import start_module, start_venue
 from docs.generators.figures import Cell, Table
-from ordinal.client.member_messages import STREAM_PATH
+from ordinal.api.member_messages import STREAM_PATH
 from ordinal.web.member_api.connection import MEMBER_SOCKETS
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.running_venue import VenueError

@@ -10,9 +10,9 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from ordinal.admin.context import Context
+from ordinal.api.admin_messages import ClearedTrade, ClearedTrades
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import ClearedTrade, ClearedTrades
 from ordinal.exchange.record_text import to_datetime
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.names import TRADES_PREFIX

@@ -12,8 +12,8 @@ from typing import NamedTuple
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import ByName, Context, find_instrument, find_participant
 from ordinal.admin.overdrafts import read_booked_balances
+from ordinal.api.admin_messages import CloseOutOrder, Result
 from ordinal.api.errors import ApiError
-from ordinal.client.admin_messages import CloseOutOrder, Result
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CommandError, RejectedError, UsageError
 from ordinal.exchange.record_text import quantity_text

@@ -31,9 +31,7 @@ from ordinal.admin.pending import lift_command
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
 from ordinal.admin.replays import FindDamage, FindTradePrice
 from ordinal.admin.result_rules import describe_payment
-from ordinal.api.errors import ApiError
-from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     PREFIX,
     AcceptDamage,
     Activate,
@@ -45,6 +43,8 @@ from ordinal.client.admin_messages import (
     Result,
     SetPhase,
 )
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnreachableError, UsageError
 from ordinal.exchange.records.partitions import COMMAND

@@ -43,9 +43,7 @@ from ordinal.admin.token_references import shares_by_default, warn_of_own_refere
 from ordinal.admin.updates import NAME_KEYS, UpdateReader
 from ordinal.admin.wording import describe_effect, list_reworded
 from ordinal.admin.writer import WILL_COMPLETE
-from ordinal.api.errors import ApiError
-from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     PREFIX,
     AddMemberTokens,
     Apply,
@@ -57,6 +55,8 @@ from ordinal.client.admin_messages import (
     SetPassword,
     TokenResult,
 )
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 from ordinal.config.demo_credentials import check_demo_credentials, find_guarded_host
 from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError

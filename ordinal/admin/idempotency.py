@@ -11,9 +11,9 @@ import msgspec
 
 from ordinal.admin.context import Context
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer
+from ordinal.api.admin_messages import KEY_HEADER, AdminCall, Result
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import start_awaited
-from ordinal.client.admin_messages import KEY_HEADER, AdminCall, Result
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.codec import encode

@@ -19,9 +19,9 @@ from ordinal.admin.display_names import TakenNames
 from ordinal.admin.entity_routes import claim_log, claim_venue, publish_plan
 from ordinal.admin.plan import Wanted
 from ordinal.admin.updates import UpdateReader
+from ordinal.api.admin_messages import PREFIX, Command, Joining, JoiningResult, Keys, OpenJoining, Result
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import PREFIX, Command, Joining, JoiningResult, Keys, OpenJoining, Result
 from ordinal.config.entity_checks import Entities, check_entities
 from ordinal.errors import CommandError
 from ordinal.exchange.records.authors import Origin

@@ -21,8 +21,7 @@ from ordinal.admin.context import (
 from ordinal.admin.operator_peer import TIMEOUT_S
 from ordinal.admin.plan import RELEASE_1_1_KEYS
 from ordinal.admin.replays import ListCommands, ListOrders
-from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     PREFIX,
     InstrumentEntry,
     InstrumentList,
@@ -36,6 +35,7 @@ from ordinal.client.admin_messages import (
     Tokens,
     VenueEntities,
 )
+from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Instrument, Participant

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.writer import VenueWriter
+from ordinal.api.admin_messages import KEY_HEADER, PublishNews
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import log_failure, spawn
-from ordinal.client.admin_messages import KEY_HEADER, PublishNews
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError

@@ -6,8 +6,7 @@ from msgspec import Meta
 
 from ordinal.admin.context import Context
 from ordinal.admin.replays import ListNews
-from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     NEWS_CHARACTERS,
     NEWS_HEADLINE_CHARACTERS,
     NEWS_RECIPIENTS,
@@ -16,6 +15,7 @@ from ordinal.client.admin_messages import (
     PastNews,
     PublishNews,
 )
+from ordinal.api.schemas import Request
 from ordinal.gateway.http.routes import Route
 
 _REMEDIES = {

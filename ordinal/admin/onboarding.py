@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from ordinal.admin.context import Context
 from ordinal.admin.overdrafts import read_booked_balances
 from ordinal.admin.risk_controls import find_open_order_limit
+from ordinal.api.admin_messages import Keys
 from ordinal.api.errors import ApiError
-from ordinal.client.admin_messages import Keys
 from ordinal.exchange.records.tables import list_keys, read_table
 from ordinal.exchange.records.trading.entities import Participant, Token
 from ordinal.exchange.reference.venue_state import VenueState

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec import Struct, structs
 
-from ordinal.client.admin_messages import OpenOrder, OpenOrders, PastCommand, PastCommands, PastNews, PastNewsItem
+from ordinal.api.admin_messages import OpenOrder, OpenOrders, PastCommand, PastCommands, PastNews, PastNewsItem
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from

@@ -19,8 +19,8 @@ from ordinal.admin.payments import find_hold, publish_results
 from ordinal.admin.plan import Plan, Wanted
 from ordinal.admin.result_rules import SHORTEST_CORRECTION_S, choose_delay_s, describe_payment, is_hasty, list_doubts
 from ordinal.admin.writer import WILL_COMPLETE
+from ordinal.api.admin_messages import PREFIX, Command, Result, Settle
 from ordinal.api.errors import ApiError
-from ordinal.client.admin_messages import PREFIX, Command, Result, Settle
 from ordinal.errors import CommandError, RejectedError, UnreachableError
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.partitions import COMMAND

@@ -26,8 +26,8 @@ from ordinal.admin.safe_mode import enter_if_requested
 from ordinal.admin.stream_routes import STREAM_ROUTES
 from ordinal.admin.stream_source import StreamSource
 from ordinal.admin.writer import VenueWriter
+from ordinal.api.admin_messages import AdminCall
 from ordinal.api.errors import ApiError
-from ordinal.client.admin_messages import AdminCall
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
 from ordinal.exchange.fair_queue import FairQueue

@@ -11,9 +11,7 @@ from msgspec import Meta, field
 from msgspec.structs import replace
 
 from ordinal.admin.context import Context
-from ordinal.api.errors import ApiError
-from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     MAX_PAGE_RECORDS,
     MAX_WAIT_S,
     PREFIX,
@@ -23,6 +21,8 @@ from ordinal.client.admin_messages import (
     RecordPage,
     Streams,
 )
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.partitions import has_consumers
 from ordinal.exchange.records.platform.epochs import LOSS_STREAM

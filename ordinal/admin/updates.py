@@ -7,7 +7,7 @@ import msgspec
 
 from ordinal.admin.plan import format_setting
 from ordinal.admin.risk_controls import find_loosened
-from ordinal.client.admin_messages import Keys
+from ordinal.api.admin_messages import Keys
 from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
 from ordinal.config.instrument_defaults import add_defaults, select_defaults
 from ordinal.exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from ordinal.client.admin_messages import NEWS_CHARACTERS
+from ordinal.api.admin_messages import NEWS_CHARACTERS
 from ordinal.exchange.records.trading.entities import Instrument
 
 _KEYS = ("description", "name")

@@ -12,12 +12,7 @@ from msgspec import structs
 
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.loss import accept_loss
-from ordinal.api.errors import ApiError
-from ordinal.cli import completion
-from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Why, api_command
-from ordinal.cli.parameters import All, Config, Data, PortBase, read_password
-from ordinal.client.admin import AdminClient
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
     MAX_JOINED,
     Activate,
@@ -39,6 +34,11 @@ from ordinal.client.admin_messages import (
     Tokens,
     Valuation,
 )
+from ordinal.api.errors import ApiError
+from ordinal.cli import completion
+from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Why, api_command
+from ordinal.cli.parameters import All, Config, Data, PortBase, read_password
+from ordinal.client.admin import AdminClient
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
 from ordinal.config.process_plan import default_data_dir

@@ -17,12 +17,7 @@ import uvloop
 from ordinal.admin.attribution import Attribution, build_attribution
 from ordinal.admin.pending import is_pending_halt
 from ordinal.admin.service import OperatorService
-from ordinal.api.errors import ApiError
-from ordinal.cli.deployment_target import find_deployment
-from ordinal.cli.ledger_output import hide_unused_collateral, print_rows
-from ordinal.cli.parameters import Data, Json, PortBase, print_notice
-from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     PREFIX,
     AdminCall,
     Joining,
@@ -35,6 +30,11 @@ from ordinal.client.admin_messages import (
     TokenResult,
     Valuation,
 )
+from ordinal.api.errors import ApiError
+from ordinal.cli.deployment_target import find_deployment
+from ordinal.cli.ledger_output import hide_unused_collateral, print_rows
+from ordinal.cli.parameters import Data, Json, PortBase, print_notice
+from ordinal.client.admin import AdminClient, connect_admin
 from ordinal.config.deployment import admin_socket
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.operating_system import name_unix_user

@@ -14,9 +14,9 @@ import msgspec
 import typer
 
 from ordinal.admin.attribution import build_attribution
+from ordinal.api.admin_messages import Apply, Keys
 from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Url, Why, print_response
 from ordinal.cli.parameters import Config, Data, Json, PortBase
-from ordinal.client.admin_messages import Apply, Keys
 from ordinal.config.deployment import load_deployment, resolve_deployment
 from ordinal.config.loader import (
     JETSTREAM_FILES,

@@ -5,9 +5,9 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 
+from ordinal.api.admin_messages import PartitionEntry
 from ordinal.api.errors import ApiError
 from ordinal.client.admin import AdminClient
-from ordinal.client.admin_messages import PartitionEntry
 from ordinal.errors import UsageError
 from ordinal.exchange.records.positions import skip_lost
 from ordinal.exchange.streams.search import LogSearch

@@ -19,8 +19,7 @@ from typing import Any, Literal, TypeVar
 
 import msgspec
 
-from ordinal.api.errors import TEMPORARY_CODES, ApiError, Error
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
     KEY_HEADER,
     PREFIX,
@@ -68,6 +67,7 @@ from ordinal.client.admin_messages import (
     Valuation,
     VenueEntities,
 )
+from ordinal.api.errors import TEMPORARY_CODES, ApiError, Error
 from ordinal.client.http import MisconfiguredError, NotSentError, convert_client_errors, format_target
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.records.tables import Table

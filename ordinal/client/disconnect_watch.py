@@ -6,9 +6,9 @@ from contextlib import AsyncExitStack, suppress
 import aiohttp
 import msgspec
 
+from ordinal.api import member_messages as messages
 from ordinal.api.errors import ApiError, reason_of
 from ordinal.api.tasks import log_failure, spawn
-from ordinal.client import member_messages as messages
 from ordinal.client.http import NotSentError
 from ordinal.client.local_book import Connect
 

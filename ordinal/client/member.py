@@ -25,16 +25,9 @@ from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar, Unpack
 import aiohttp
 import msgspec
 
+from ordinal.api import member_messages as messages
 from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error, reason_of
-from ordinal.api.public_messages import PAGE_ROWS, Interval, Side
-from ordinal.api.schemas import Response
-from ordinal.client import member_messages as messages
-from ordinal.client.disconnect_watch import DisconnectWatch
-from ordinal.client.frames import make_rows, to_frame
-from ordinal.client.http import NotSentError, convert_client_errors, create_session, format_target
-from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
-from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
-from ordinal.client.member_messages import (
+from ordinal.api.member_messages import (
     Fill,
     MemberIdentity,
     News,
@@ -47,6 +40,13 @@ from ordinal.client.member_messages import (
     StatementEntry,
     TimeInForce,
 )
+from ordinal.api.public_messages import PAGE_ROWS, Interval, Side
+from ordinal.api.schemas import Response
+from ordinal.client.disconnect_watch import DisconnectWatch
+from ordinal.client.frames import make_rows, to_frame
+from ordinal.client.http import NotSentError, convert_client_errors, create_session, format_target
+from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
+from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
 from ordinal.client.timed_streams import TimedStream
 
 __all__ = [

@@ -1,8 +1,8 @@
 """The names that the package `ordinal.client` exports."""
 
+from ordinal.api.admin_messages import Activate, Apply, CloseOutOrder, CorrectTrade, Quarantine, Result, SetPhase
 from ordinal.api.errors import ApiError
 from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.admin_messages import Activate, Apply, CloseOutOrder, CorrectTrade, Quarantine, Result, SetPhase
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
 from ordinal.gateway.ledger_api.operations import (

@@ -7,9 +7,9 @@ from typing import Any
 from urllib.parse import urlencode, urlsplit
 
 from ordinal.api.errors import ApiError
+from ordinal.api.sandbox_paths import PREFIX
 from ordinal.exchange.telemetry.reasons import reason_of
 
-PREFIX = "/api/v1/sandbox"
 _TIMEOUT_S = 120
 _SLOW_PATHS = tuple(f"{PREFIX}/{name}?" for name in ("reset", "restart", "book"))
 """These get a response however long they take. A sandbox that has died closes the connection."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from itertools import islice
 
-from ordinal.client.admin_messages import ClearedTrade
+from ordinal.api.admin_messages import ClearedTrade
 
 _MARK_TRADES = 5
 

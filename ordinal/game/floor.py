@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Collection, Mapping
 from datetime import UTC, datetime
 from decimal import Decimal
 
+from ordinal.api.admin_messages import Apply, Keys
 from ordinal.api.errors import ApiError
 from ordinal.client.admin import AdminClient
-from ordinal.client.admin_messages import Apply, Keys
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.exchange.records.trading.entities import Instrument

@@ -24,7 +24,7 @@ from decimal import Decimal
 from itertools import islice
 from typing import NamedTuple
 
-from ordinal.client.admin_messages import ClearedTrade
+from ordinal.api.admin_messages import ClearedTrade
 from ordinal.game.house import is_house
 
 _MARKET_SECONDS = 9

@@ -3,7 +3,7 @@
 A result comes only from the venue's settlement, so no response can have one before trading has ended.
 """
 
-from ordinal.client.admin_messages import ClearedTrade
+from ordinal.api.admin_messages import ClearedTrade
 from ordinal.game.case import CURRENCY, Contract
 from ordinal.game.conductor import Conductor
 from ordinal.game.house import is_house

@@ -17,11 +17,11 @@ from aiohttp.typedefs import Handler, Middleware
 from ordinal.admin.joining import normalize_code
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
+from ordinal.api.member_messages import JOIN_PATH
 from ordinal.api.tasks import start_awaited
 from ordinal.client.admin import connect_admin
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.client.member import AsyncClient
-from ordinal.client.member_messages import JOIN_PATH
 from ordinal.config.checks import is_loopback
 from ordinal.config.deployment import admin_socket
 from ordinal.exchange.hosting.process_config import ProcessConfig

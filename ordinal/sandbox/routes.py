@@ -8,10 +8,10 @@ from typing import Annotated, Any, TypeVar
 
 from msgspec import Meta, Struct, field
 
+from ordinal.api.admin_messages import Keys
 from ordinal.api.errors import ApiError
+from ordinal.api.sandbox_paths import PREFIX
 from ordinal.api.schemas import Request, matching
-from ordinal.client.admin_messages import Keys
-from ordinal.client.sandbox import PREFIX
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table

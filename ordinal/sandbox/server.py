@@ -12,8 +12,8 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from ordinal.api.errors import ApiError
+from ordinal.api.sandbox_paths import PREFIX
 from ordinal.api.tasks import log_failure, spawn, wait_for_first, watch_process
-from ordinal.client.sandbox import PREFIX
 from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import Entities
 from ordinal.config.layouts import PORT_OFFSETS

@@ -17,7 +17,7 @@ from ordinal.gateway.http.application import send_response
 _PACKAGE = "ordinal_client"
 _SOURCES = ("__init__.py", "py.typed", "api/*.py", "client/*.py")
 _OPERATOR_MODULES = ("admin", "ledger", "operator_", "sandbox")
-"""How the names of the modules of `client/` begin that need the server's packages."""
+"""How the names of the modules begin that a member does not need. Most import the server's packages."""
 _DEPENDENCIES = ("aiohttp", "msgspec")
 _ROOT = Path(__file__).parents[1]
 _IMPORT = re.compile(r"^( *from )ordinal\.", re.MULTILINE)

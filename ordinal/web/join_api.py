@@ -15,9 +15,9 @@ from ordinal.admin.joining import WRONG_CODE, Applicant, Places, check_code, fin
 from ordinal.admin.operator_peer import repeat_until_timeout
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
+from ordinal.api.member_messages import JOIN_PATH, Join, Joined
 from ordinal.api.schemas import Request
 from ordinal.api.tasks import log_failure, spawn
-from ordinal.client.member_messages import JOIN_PATH, Join, Joined
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError

@@ -2,11 +2,11 @@
 
 from typing import get_args
 
+from ordinal.api import member_messages
+from ordinal.api.admin_messages import CREATE_HEADER, KEY_HEADER
 from ordinal.api.errors import REJECTED, Error
+from ordinal.api.member_messages import MemberMessage, VenueMessage
 from ordinal.api.public_messages import ClientMessage, ServerMessage, Update
-from ordinal.client import member_messages
-from ordinal.client.admin_messages import CREATE_HEADER, KEY_HEADER
-from ordinal.client.member_messages import MemberMessage, VenueMessage
 from ordinal.gateway.http.openapi import (
     Audience,
     Json,

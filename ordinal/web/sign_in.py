@@ -5,10 +5,10 @@ from contextlib import suppress
 from functools import partial
 
 from ordinal.admin.service import OperatorService
+from ordinal.api.admin_messages import TokenResult
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.client.admin import AdminClient
-from ordinal.client.admin_messages import TokenResult
 from ordinal.config.deployment import sign_in_path
 from ordinal.exchange.operating_system import name_unix_user
 from ordinal.exchange.records.trading.entities import Token

@@ -9,9 +9,9 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
+from ordinal.api.admin_messages import Position, Standing, Valuation
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import start_awaited
-from ordinal.client.admin_messages import Position, Standing, Valuation
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.exchange.hosting.process_config import ProcessConfig

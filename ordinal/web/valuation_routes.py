@@ -6,8 +6,7 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import replace
 
-from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import (
+from ordinal.api.admin_messages import (
     RANKING_PATH,
     VALUATION_PATH,
     Leaderboard,
@@ -16,6 +15,7 @@ from ordinal.client.admin_messages import (
     Standing,
     Valuation,
 )
+from ordinal.api.schemas import Request
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.search import Search
 from ordinal.web.valuation import Valuer

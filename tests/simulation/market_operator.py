@@ -11,8 +11,8 @@ from msgspec import structs
 
 from ordinal.admin.close_out import BalanceReading, build_close_out
 from ordinal.admin.plan import Wanted
+from ordinal.api.admin_messages import CloseOutOrder
 from ordinal.api.errors import ApiError
-from ordinal.client.admin_messages import CloseOutOrder
 from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import Venue
 from ordinal.exchange.ledger.service.queries import LedgerQueries

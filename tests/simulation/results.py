@@ -13,9 +13,9 @@ from ordinal.admin.clock import fetch_venue_time
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.service import OperatorService
 from ordinal.admin.writer import VenueWriter
+from ordinal.api.admin_messages import Result
 from ordinal.api.errors import ApiError
 from ordinal.client.admin import AdminClient
-from ordinal.client.admin_messages import Result
 from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError

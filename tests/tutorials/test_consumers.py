@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
+from ordinal.api.admin_messages import PREFIX, AdminCall
 from ordinal.client import AdminClient, ApiError, CorrectTrade, Token, connect_admin
-from ordinal.client.admin_messages import PREFIX, AdminCall
 from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
 from tests.kit.fix_client import values
 from tests.kit.guide import Guide, Terminal

@@ -17,7 +17,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from ordinal.api.errors import ApiError
-from ordinal.client.member_messages import START
+from ordinal.api.member_messages import START
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
 from ordinal.exchange.records.tables import read_table

@@ -15,8 +15,8 @@ from argon2 import PasswordHasher
 from msgspec.structs import replace
 
 from ordinal.admin.service import OperatorService
+from ordinal.api.admin_messages import PREFIX, AdminCall, Apply
 from ordinal.api.errors import ApiError
-from ordinal.client.admin_messages import PREFIX, AdminCall, Apply
 from ordinal.exchange.records.authors import Author, Origin
 from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Participant, Purpose, Session, Token
 from ordinal.exchange.records.trading.reference_data import SessionSet

@@ -13,10 +13,10 @@ from typing import Any, TypeVar
 import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
 
+from ordinal.api import member_messages as messages
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
+from ordinal.api.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
 from ordinal.api.tasks import start_awaited
-from ordinal.client import member_messages as messages
-from ordinal.client.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
-from ordinal.client.member_messages import Fill, Fills, Settlement
+from ordinal.api.member_messages import Fill, Fills, Settlement
 from ordinal.exchange.records.trading import user_feed
 from ordinal.exchange.records.trading.trade_tape import PositionSettled
 from ordinal.exchange.streams.api import HistoryRemovedError

@@ -8,8 +8,8 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from ordinal.api.errors import ApiError
+from ordinal.api.member_messages import MemberIdentity
 from ordinal.api.tasks import log_failure, spawn, watch
-from ordinal.client.member_messages import MemberIdentity
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.trading.entities import Token, name_token_session
 from ordinal.exchange.streams.api import StreamClient, is_unexpected

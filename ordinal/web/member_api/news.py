@@ -8,8 +8,8 @@ from typing import Annotated, NamedTuple
 from msgspec import Meta
 
 from ordinal.api.errors import ApiError
+from ordinal.api.member_messages import NewsList
 from ordinal.api.schemas import Request
-from ordinal.client.member_messages import NewsList
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.records.trading.news import NewsDelivered, decode_delivered, news_stream, select_news_partition

@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from ordinal.api.errors import ApiError
-from ordinal.client.member_messages import Amendment, NewOrder, Order
+from ordinal.api.member_messages import Amendment, NewOrder, Order
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import format_order_id, split_order_id
 from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import astuple
 
 from ordinal.api.errors import ApiError
-from ordinal.client.member_messages import Amendment, NewOrder, Order
+from ordinal.api.member_messages import Amendment, NewOrder, Order
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderType, Side

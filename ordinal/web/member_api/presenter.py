@@ -6,7 +6,7 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Literal, cast
 
-from ordinal.client.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
+from ordinal.api.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
 from ordinal.exchange.record_text import to_datetime
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading import trade_tape as tape

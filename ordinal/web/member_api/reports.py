@@ -12,7 +12,7 @@ from itertools import islice
 from typing import NamedTuple, TypeVar, cast
 
 from ordinal.api.errors import ApiError
-from ordinal.client.member_messages import START
+from ordinal.api.member_messages import START
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import split_order_id

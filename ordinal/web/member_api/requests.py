@@ -3,7 +3,7 @@
 import secrets
 from datetime import UTC
 
-from ordinal.client.member_messages import Amendment, NewOrder
+from ordinal.api.member_messages import Amendment, NewOrder
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.messages import Message

@@ -8,10 +8,8 @@ from typing import Annotated, Literal, NamedTuple
 from msgspec import Meta
 from msgspec.structs import asdict
 
-from ordinal.api.public_messages import Side
-from ordinal.api.schemas import Request
-from ordinal.client.admin_messages import Valuation
-from ordinal.client.member_messages import (
+from ordinal.api.admin_messages import Valuation
+from ordinal.api.member_messages import (
     REMEDIES,
     Amendment,
     CanceledOrders,
@@ -27,6 +25,8 @@ from ordinal.client.member_messages import (
     Statement,
     SymbolText,
 )
+from ordinal.api.public_messages import Side
+from ordinal.api.schemas import Request
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.routes import ANYONE, Route, encode_slice

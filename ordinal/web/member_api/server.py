@@ -8,7 +8,7 @@ from functools import partial
 from aiohttp import web
 
 from ordinal.api.errors import ApiError
-from ordinal.client.member_messages import STREAM_PATH, Authenticate
+from ordinal.api.member_messages import STREAM_PATH, Authenticate
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.rules import Rules

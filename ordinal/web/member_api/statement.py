@@ -12,8 +12,8 @@ import msgspec
 from msgspec import Meta
 
 from ordinal.api.errors import ApiError
+from ordinal.api.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
 from ordinal.api.schemas import Request, matching
-from ordinal.client.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.record_text import UNIX_EPOCH, to_datetime
 from ordinal.exchange.records.amounts import EXACT

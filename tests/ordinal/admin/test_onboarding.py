@@ -10,8 +10,8 @@ import pytest
 
 from ordinal.admin import overdrafts
 from ordinal.admin.service import OperatorService
+from ordinal.api.admin_messages import PREFIX, AdminCall
 from ordinal.client import AdminClient, ApiError, Deposit, OpenAccount, Token, Withdrawal, connect, connect_admin
-from ordinal.client.admin_messages import PREFIX, AdminCall
 from ordinal.config.deployment import load_deployment
 from ordinal.exchange.records.trading.entities import Participant, Session
 from tests.kit.configs import write_demo

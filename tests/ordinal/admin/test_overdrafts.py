@@ -20,6 +20,7 @@ from ordinal import AsyncClient
 from ordinal.admin import idempotency, ledger_accounts, overdrafts
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.service import OperatorService
+from ordinal.api.admin_messages import Apply
 from ordinal.client import (
     Account,
     ApiError,
@@ -36,7 +37,6 @@ from ordinal.client import (
     connect_admin,
 )
 from ordinal.client.admin import AdminClient
-from ordinal.client.admin_messages import Apply
 from ordinal.client.ledger import LedgerClient
 from ordinal.config.deployment import load_deployment
 from ordinal.exchange.hosting.status_client import StatusClient

@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
+from ordinal.api.admin_messages import AdminCall, LostRange, PartitionEntry, Streams
 from ordinal.cli.remote_tail import RemoteTail
 from ordinal.client import AdminClient, ApiError
-from ordinal.client.admin_messages import AdminCall, LostRange, PartitionEntry, Streams
 from ordinal.history.tail import TailQuery
 
 

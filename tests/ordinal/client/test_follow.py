@@ -7,8 +7,8 @@ import msgspec
 import pytest
 from aiohttp import web
 
+from ordinal.api.admin_messages import AdminCall, RecordPage
 from ordinal.client import AdminClient, ApiError, admin, connect_admin
-from ordinal.client.admin_messages import AdminCall, RecordPage
 from tests.ordinal.web.applications import serve
 
 

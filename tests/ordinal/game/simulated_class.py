@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
-from ordinal.client.admin_messages import ClearedTrade
+from ordinal.api.admin_messages import ClearedTrade
 from ordinal.game.case import load_case
 from ordinal.game.draws import Draws, estimate_result
 

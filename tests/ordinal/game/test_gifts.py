@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from ordinal.client.admin_messages import ClearedTrade
+from ordinal.api.admin_messages import ClearedTrade
 from ordinal.game.gifts import PriceAdvantages, find_gifts
 from tests.ordinal.game.simulated_class import BUY, HABITS, MAKER, PLAYERS, SELL, SimulatedRound
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.client.admin_messages import Position, Standing, Valuation
+from ordinal.api.admin_messages import Position, Standing, Valuation
 from ordinal.exchange.market_data.state import InstrumentState, MarketState
 from ordinal.exchange.records.trading.market_data import InstrumentDefined, MarkChanged, PublicTrade
 from ordinal.exchange.records.trading.phases import TradingPhase

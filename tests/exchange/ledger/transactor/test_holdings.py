@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 from msgspec.structs import astuple, replace
 
-from ordinal.client.admin_messages import Position
+from ordinal.api.admin_messages import Position
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import LedgerQueries
 from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Withdrawal

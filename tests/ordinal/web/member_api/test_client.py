@@ -87,7 +87,7 @@ async def test_a_statement_joins_its_pages_and_a_position_has_its_average(url: s
         await acme.sell("PAGE", 3, 10, display_quantity=1)
         await acme.sell("PAGE", 1, 12)
         await bolt.buy("PAGE", 4, 12)
-        with patch("ordinal.client.member_messages.STATEMENT_TRANSACTIONS", 3):
+        with patch("ordinal.api.member_messages.STATEMENT_TRANSACTIONS", 3):
             statement = await bolt.get_statement("2020-01-01")
         assert [it.price for it in statement.entries if it.asset == "PAGE"] == [12, 10, 10, 10]
         assert (set(statement.opening.values()), statement.next) == ({0}, None)

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from ordinal.api.errors import ApiError
-from ordinal.client.member_messages import Amendment, NewOrder
+from ordinal.api.member_messages import Amendment, NewOrder
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader

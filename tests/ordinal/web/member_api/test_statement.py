@@ -12,8 +12,8 @@ import pytest
 from msgspec.structs import astuple, replace
 
 from ordinal.api.errors import ApiError
+from ordinal.api.member_messages import Statement
 from ordinal.client.ledger import LedgerClient
-from ordinal.client.member_messages import Statement
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.service.view import clearing_end
 from ordinal.exchange.records.ledger.operations import (

@@ -1,0 +1,3 @@
+"""Where a sandbox serves its HTTP API (docs/testing/sandbox.md)."""
+
+PREFIX = "/api/v1/sandbox"
