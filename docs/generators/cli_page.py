@@ -35,6 +35,9 @@ ordinal admin instrument halt ALFA
 If `[CONFIG]` is omitted, it is the path in the environment variable `ORDINAL_CONFIG`, or else `venue.toml` in the
 working directory. `ordinal dropcopy` has a [config of its own](../drop-copy/config.md), which must always be given.
 
+A command that prints only part of the data says so on stderr, also with `--json`, and names the option that gives
+everything, such as `--all`.
+
 | Exit code | Meaning |
 |---|---|
 | 0 | Success |

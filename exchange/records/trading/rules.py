@@ -17,7 +17,7 @@ class Rules(IntEnum):
     RELEASE_1_0 = 1
     RELEASE_1_1 = 2
     RELEASE_1_2 = 3
-    """The changelog lists what decoders do differently. Entities may have settings that release 1.1 cannot read."""
+    """docs/reference/formats.md lists what decoders do differently, and the settings that release 1.1 cannot read."""
 
     @property
     def release(self) -> str:

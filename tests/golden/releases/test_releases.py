@@ -90,6 +90,18 @@ def list_used(value: object) -> Iterator[str]:
             yield from list_used(each)
 
 
+def test_the_log_formats_name_everything_that_each_release_adds(tmp_path: Path) -> None:
+    pages = [*(unpack(name, tmp_path) / "records.md" for name in RELEASES), ROOT / "docs/reference/records.md"]
+    sections = (ROOT / "docs/reference/formats.md").read_text().split("\n#")
+    for minor, (earlier, later) in enumerate(pairwise(map(list_documented, pages)), 1):
+        text = "".join(it for it in sections if it.startswith(f"## Additions of release 1.{minor}\n"))
+        added = later - earlier
+        for name in added:
+            structure, _, key = name.partition(".")
+            mention = f"(records.md#{structure.lower()})" if structure in added else f"`{key}`"
+            assert mention in text, f"the additions of release 1.{minor} lack {name}"
+
+
 @pytest.mark.parametrize(("previous", "name"), [*pairwise(RELEASES)])
 def test_the_log_has_everything_that_its_release_adds(previous: str, name: str, tmp_path: Path) -> None:
     release = unpack(name, tmp_path)
