@@ -1,7 +1,7 @@
 # The commands of this repository. `make run` and `make test` need Linux or macOS, and Python 3.11 or later with venv.
 # macOS has GNU make 3.81 and the BSD tools, so use nothing newer and no GNU options.
 
-# Prefer the system interpreter: Debian builds it with profile-guided optimisation (decision 9).
+# Prefer the system interpreter: Debian builds it with profile-guided optimisation.
 # That of macOS is too old, and Homebrew may install another one only under its versioned name.
 PYTHONS := /usr/bin/python3 python3 python3.15 python3.14 python3.13 python3.12 python3.11
 PYTHON ?= $(shell for python in $(PYTHONS); do \

@@ -1,4 +1,4 @@
-"""Places `exchange/`, `gateway/` and the demo's files inside the package `ordinal` (decisions 105 and 180).
+"""Places `exchange/`, `gateway/` and the demo's files inside the package `ordinal` (decision 105).
 
 The build does not use the symbolic links in `ordinal/`, which a ZIP archive turns into text files. All other settings
 are in pyproject.toml.

@@ -1,4 +1,8 @@
-"""Shares a resource between clients, so that none can hold it against the others (decision 177)."""
+"""Shares a resource between clients, so that none can hold it against the others.
+
+The next turn goes to the holder whose last one began longest ago. With plain round robin, a client that asks rarely
+would wait for one turn of each client that asks in a loop.
+"""
 
 import asyncio
 import sys

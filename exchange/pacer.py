@@ -1,4 +1,7 @@
-"""Limits background work to a share of the time, so that it does not delay orders or health checks (decision 36)."""
+"""Limits background work to a share of the time, so that it does not delay orders or health checks.
+
+A fixed rate would not do: a replay at that rate never catches up with a venue that produces reports faster.
+"""
 
 import asyncio
 import types

@@ -1,4 +1,4 @@
-"""Creates directories and files that survive a power failure, and keeps files with secrets private (decision 178).
+"""Creates directories and files that survive a power failure, and keeps files with secrets private.
 
 Every layer may import this module. Syncing a file makes only its contents durable. Its name is an entry of its
 directory, which must be synced too, and so must the name of each directory above it.

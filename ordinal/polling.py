@@ -1,7 +1,7 @@
 """Polls the status of a venue's processes and the ends of its partitions, for the monitor and for commands.
 
 A process that hangs does not delay the polls of the others. In a JetStream venue, the polls of
-supervisors and indexers also describe the cluster (decision 74).
+supervisors and indexers also describe the cluster.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Types for points in time, and constants for durations (decision 120). Every layer may import this module.
+"""Types for points in time, and constants for durations. Every layer may import this module.
 
 The type of a point in time gives its clock and its unit. A duration is a plain number whose name ends with its unit,
 such as `timeout_ms`. mypy checks the NewTypes. The types of computed times are aliases, because every sum would need a

@@ -1,7 +1,9 @@
-"""Build the documentation site with Zensical, in build/site (decision 218).
+"""Build the documentation site with Zensical, in build/site.
 
 The pages are first copied to a temporary directory. The copy also gets the HTTP reference, and a page for each file
 outside docs/ that a page links to, so that the site needs no repository host.
+
+The pages use none of Zensical's own syntax, so that they stay readable on GitHub.
 """
 
 import json

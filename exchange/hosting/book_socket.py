@@ -1,7 +1,9 @@
-"""The book socket, on which a matcher replica reports the present book of one instrument (decision 130).
+"""The book socket, on which a matcher replica reports the present book of one instrument.
 
 The socket is `<data>/run/<process>.<partition>.sock`, mode 0600. A client sends a symbol in one write, and reads a
 PresentBook as JSON until EOF. The reply is empty if the replica cannot answer now.
+
+Market data has the levels too, but it is optional, and must not know hidden quantity or stops.
 """
 
 import asyncio

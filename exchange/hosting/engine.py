@@ -1,8 +1,8 @@
-"""The stream engine of a venue, as processes and tools see it. `select_engine` is where it is chosen (decision 113).
+"""The stream engine of a venue, as processes and tools see it. `select_engine` is where it is chosen (decision 43).
 
 NATS modules are imported only when they are used, so that a process on the local engine does not load them.
 
-The relay carries requests between the hosts of a cluster, over core NATS (decision 74). Its messages are compressed: a
+The relay carries requests between the hosts of a cluster, over core NATS. Its messages are compressed: a
 gateway's status grows with its sessions, and a NATS server limits the size of a message.
 """
 

@@ -1,4 +1,4 @@
-"""Fetches the status of a venue's processes by name, on either engine (decision 74).
+"""Fetches the status of a venue's processes by name, on either engine.
 
 A process on the same node is read from its status socket. For any other, the supervisor of its node does that.
 A matcher's book socket is reached in the same way.

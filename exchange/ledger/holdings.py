@@ -1,4 +1,4 @@
-"""What each account's trades in an asset have paid and received, and their average price (decision 210). Sans-I/O.
+"""What each account's trades in an asset have paid and received, and their average price. Sans-I/O.
 
 An average depends on the order of the trades, so a bust cannot simply be subtracted from it. The latest trades are
 therefore kept, and the average is computed from them when it is asked for.

@@ -203,7 +203,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     def find_unconfirmed(self, account: str, asset: str, except_in: str = "") -> int:
         """Return the exact amount that was revoked for a block, but that fills which are yet to be booked may spend.
 
-        The block may end before the matchers have heard of it, so these funds are not free (decision 185).
+        The block may end before the matchers have heard of it, so these funds are not free.
         """
         by_partition = self.unconfirmed.get(account, {})
         return sum(int(it.amounts.get(asset, 0)) for partition, it in by_partition.items() if partition != except_in)

@@ -1,7 +1,7 @@
 """The market data decoder: derives anonymous price levels, trades and phases from the settled trade tape.
 
 The tape states what each order displays and where each event ends. The decoder adds the displayed quantities up by
-price, and knows nothing of order types (decisions 57 and 107).
+price, and knows nothing of order types (decision 57).
 """
 
 import re

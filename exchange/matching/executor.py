@@ -50,7 +50,10 @@ MAX_SWEEP_LEVELS = 100
 """The most price levels that are read to find the cost of a market order. A deeper one asks for all free funds."""
 
 MAX_REFILLS = 100
-"""The number of iceberg refills in one input record after which orders trade with hidden quantity directly."""
+"""The number of iceberg refills in one input record after which orders trade with hidden quantity directly.
+
+Canceling the incoming order instead would penalize it for another member's small peak.
+"""
 
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _BUY = Side.BUY

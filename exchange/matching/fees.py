@@ -1,4 +1,4 @@
-"""The fees of fills (docs/venue/fees.md, decision 163).
+"""The fees of fills (docs/venue/fees.md, decision 134).
 
 A fee is a whole number of minor units, and its exact amount rarely is. If the fraction were dropped, a member could
 size its fills to pay 1 cent for every 1.99 that it owes. The matcher therefore keeps, for each participant and asset,

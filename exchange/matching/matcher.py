@@ -1,8 +1,7 @@
 """The matcher: reads a symbol partition's orders and requests and writes its trade tape.
 
 This module decodes each record and passes it to a handler. Handlers validate, the Executor matches orders,
-LiveOrders rests and ends them, and the TapeWriter collects the output. All state is in the Market
-(docs/decisions/0046-matcher-structure.md).
+LiveOrders rests and ends them, and the TapeWriter collects the output. All state is in the Market.
 """
 
 from collections.abc import Iterator, Mapping

@@ -2,6 +2,8 @@
 
 Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported.
 They change no state. The checks of the request and of its sender are in handlers/orders.py, which calls these.
+
+A gateway checks only syntax and units. Every rule of an order belongs here, so that no writer of records can avoid it.
 """
 
 from typing import NamedTuple

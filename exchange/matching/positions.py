@@ -5,7 +5,7 @@ and not in lots, because the lot size can change.
 
 An instrument that moves leaves its trades behind, and they can still be busted there. Each matcher therefore answers
 only for its own trades. A move tells the new partition the sum of those of each earlier one, and a later bust tells it
-again. The new sum replaces the old one, so repeating a record is harmless (decision 182).
+again. The new sum replaces the old one, so repeating a record is harmless.
 """
 
 from collections import defaultdict

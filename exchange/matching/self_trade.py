@@ -1,4 +1,9 @@
-"""Self-trade prevention: which resting orders an incoming order may not trade with (decisions 88 and 186)."""
+"""Self-trade prevention: which resting orders an incoming order may not trade with.
+
+Only the incoming order's mode counts, so two modes never conflict. An owner is always within one participant, so that
+no member can cancel another's orders by guessing an ID. The participant's mode is an operator's control. It is
+therefore looked up here and not in the gateway, and applies at once to every session and to waiting stops.
+"""
 
 from collections.abc import Mapping
 from itertools import islice

@@ -1,4 +1,4 @@
-"""Saves memory in large books, whose orders mostly repeat the prices and quantities of others (decision 130)."""
+"""Saves memory in large books, whose orders mostly repeat the prices and quantities of others."""
 
 from collections.abc import Callable
 from functools import lru_cache

@@ -1,4 +1,9 @@
-"""Volatility auctions: an order that could trade outside the price band starts an auction instead (decision 95)."""
+"""Volatility auctions: an order that could trade outside the price band starts an auction instead (decision 95).
+
+An auction stops continuous trading for everyone, so only an order that can stay for the uncross starts one. That order
+can still be canceled, because the kill switch and cancel on disconnect rely on that. A member that abuses this is
+barred from starting another.
+"""
 
 from ordinal.exchange.matching.instrument import Auction, Starter, TradedInstrument
 from ordinal.exchange.matching.market import Market

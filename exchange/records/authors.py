@@ -1,6 +1,8 @@
-"""The author of a record, which its field `who` stores (decision 222).
+"""The author of a record, which its field `who` stores.
 
 The venue derives `who` from the caller's credentials, so no caller can choose its origin or its name.
+
+`Author.decode` is the one place that reads it. The field `why` is free text, on which no code may depend.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""The one fold of reference data, for gateways, tools and the operator alike (decision 121)."""
+"""The one fold of reference data, for gateways, tools and the operator alike."""
 
 from collections.abc import Iterable
 

@@ -367,7 +367,7 @@ class StreamClient(Protocol):
 
         NEXT_TOKEN is rejected while another live process holds the stream, unless `preempts` is set. An explicit higher
         token always preempts the holder. For a journal, `participant` says whose reports it records, so that the engine
-        can hold back market data until they have left (decision 192).
+        can hold back market data until they have left (decision 53).
         Waits while the engine is unreachable. Raises ClaimRejectedError.
         """
 
@@ -389,7 +389,7 @@ class StreamClient(Protocol):
 
         With a delivery interval `interval_ms`, new records arrive in one batch per interval, so that a reader off the
         order path is not woken for each order. A backlog is still delivered at full speed. The engine may end an
-        interval early for the first event on a quiet market, once its reports are on their way (decision 192).
+        interval early for the first event on a quiet market, once its reports are on their way (decision 53).
 
         Subscribers that give the same `replica_group` publish the same output, so only one of them is needed promptly.
         The engine may serve the others in batches (decision 62).

@@ -1,7 +1,10 @@
-"""A deterministic merge of several partitions into one sequence. Sans-I/O (decision 61).
+"""A deterministic merge of several partitions into one sequence. Sans-I/O.
 
 The order is (sequencing time, partition name, position). It depends only on the records, and never on the order in
 which the partitions are read.
+
+Event time would not do as the key. Any settled record, such as a clock tick, proves that none with an earlier
+sequencing time can follow, but proves nothing about event times.
 """
 
 from collections import deque

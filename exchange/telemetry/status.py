@@ -1,7 +1,9 @@
-"""The status documents that processes serve on their status sockets (decision 44).
+"""The status documents that processes serve on their status sockets.
 
 Positions and levels are ends: counts of records, unless a field
 says log bytes. Other units are in the field names. Counters start at 0 when the process starts.
+
+Give a new field a default, because processes of two releases run side by side during an upgrade.
 """
 
 from collections import Counter

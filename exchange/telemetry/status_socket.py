@@ -59,7 +59,7 @@ async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus
 
 
 def mark_progress(path: Path) -> None:
-    """Show the supervisor that a process is working, even if it is too busy to reply (docs/decisions/0037)."""
+    """Show the supervisor that a process is working, even if it is too busy to reply."""
     with suppress(OSError):
         os.utime(path)
 

@@ -1,4 +1,4 @@
-"""Runs a query in a child process, because reading the log would block a server's event loop for seconds (decision 60).
+"""Runs a query in a child process, because reading the log would block the event loop for seconds (decision 176).
 
 The child is `python -m MODULE CONFIG.json`. It reads the query as JSON from stdin, and writes the result to stdout. If
 the query fails, the last line of stderr is the error, and the exit code is _FAILED.
@@ -46,7 +46,7 @@ _NICENESS = 10
 
 
 class ChildQueries:
-    """Runs the queries of a module that calls `answer_query`. Their holders take turns (decision 177)."""
+    """Runs the queries of a module that calls `answer_query`. Their holders take turns."""
 
     def __init__(
         self, module: str, config_path: Path, slots: int = QUERY_SLOTS, timeout_ms: int = QUERY_TIMEOUT_MS

@@ -1,4 +1,4 @@
-"""The connections of an HTTP port: who pays for each (decision 172), and which is evicted first (decision 123)."""
+"""The connections of an HTTP port: who pays for each (decision 172), and which is evicted first."""
 
 import asyncio
 import logging

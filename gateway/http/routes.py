@@ -1,4 +1,4 @@
-"""Typed routes (decision 110).
+"""Typed routes.
 
     async def get_order(context: Context, parameters: OrderId) -> Order:
         '''Return an order.'''

@@ -1,4 +1,4 @@
-"""Bearer tokens (RFC 6750) and their roles (decision 125).
+"""Bearer tokens (RFC 6750) and their roles.
 
 A token has 256 random bits, so it cannot be guessed from its SHA-256 hash, and no slow password hash is needed.
 """
@@ -72,7 +72,7 @@ def authenticate(tokens: Tokens | None, authorization: str) -> Token:
 
 
 def name_holder(token: Token) -> str:
-    """Return whose share of a resource a token uses. All tokens of one member have the same (decision 177)."""
+    """Return whose share of a resource a token uses. All tokens of one member have the same."""
     accounts = token.readable_accounts or ()
     return f"member {accounts[0]}" if len(accounts) == 1 else f"token {token.name}"
 

@@ -1,4 +1,4 @@
-"""Validates submitted operations, and converts them to the ledger's input records (decision 111).
+"""Validates submitted operations, and converts them to the ledger's input records.
 
 An operation becomes the record of the same name, field by field. A new operation needs no code here unless it has a new
 type of field.

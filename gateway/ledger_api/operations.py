@@ -1,4 +1,7 @@
-"""The JSON form of the operations that a client submits. Docstrings appear in the OpenAPI document."""
+"""The JSON form of the operations that a client submits. Docstrings appear in the OpenAPI document.
+
+These classes are written out, not generated from the records, so that type checkers and editors can see them.
+"""
 
 import re
 import secrets

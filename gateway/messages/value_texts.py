@@ -73,7 +73,7 @@ class UnitTexts:
         return f"{text}636=N\x01" if order_type in _STOP_TYPES else text
 
     def _format_options(self, options: OrderOptions) -> str:
-        """Format the options. The mode of self-trade prevention is not reported (decision 91)."""
+        """Format the options. Self-trade prevention is left out, because many engines' dictionaries lack its tags."""
         fields = (
             (Tag.MIN_QTY, options.min_qty and self.quantities[options.min_qty]),
             (Tag.STOP_PX, options.stop_price and self.prices[options.stop_price]),

@@ -45,7 +45,7 @@ class CancelOnDisconnect:
         """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect.
 
         For a member token, every order goes, every end of a connection counts, and no later Logon prevents the cancel.
-        That Logon comes from the monitor, and does not show that the member's program is alive (decision 205).
+        That Logon comes from the monitor, and does not show that the member's program is alive.
         """
         options, is_token = session.entry, find_token_name(session.name) is not None
         settings = DisconnectSettings(

@@ -57,7 +57,7 @@ class MarketPresenter(NamedTuple):
     venue: VenueState | None = None
     later: list[Step] | None = None
     run_suffix: str = ""
-    """What a sandbox adds to the partition in each ID (decision 197)."""
+    """What a sandbox adds to the partition in each ID."""
 
     def get_presenter(self, symbol: str) -> "InstrumentPresenter":
         """Return the presenter of an instrument. Raise ApiError if there is no such symbol."""

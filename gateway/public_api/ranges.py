@@ -1,6 +1,8 @@
-"""Pages of the trades and candles of a time range, from the newest to the oldest (decision 202). Sans-I/O.
+"""Pages of the trades and candles of a time range, from the newest to the oldest. Sans-I/O.
 
 A page comes from the feed if the feed certainly has all of it. Otherwise this module describes a query of the tapes.
+
+Keeping more trades in the feed would grow every checkpoint and every gateway.
 """
 
 from collections import Counter

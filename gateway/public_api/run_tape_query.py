@@ -1,4 +1,4 @@
-"""The child process that reads one page of older trades or candles from the tapes, backwards (decision 202)."""
+"""The child process that reads one page of older trades or candles from the tapes, backwards."""
 
 import heapq
 import sys

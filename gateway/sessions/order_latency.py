@@ -1,4 +1,4 @@
-"""Measures the time from reading a new order to writing its first report (decision 84). Sans-I/O."""
+"""Measures the time from reading a new order to writing its first report. Sans-I/O."""
 
 from bisect import bisect_left
 from collections import deque

@@ -246,7 +246,7 @@ class OwnedSession:
         return not self.fix.has_unacked_messages or not self.journal.has_unacked_reports(stream)
 
     def renumber(self, next_in: int | None, next_out: int | None) -> None:
-        """Change either sequence number, and journal it. Only a sandbox does this (decision 197).
+        """Change either sequence number, and journal it. Only a sandbox does this.
 
         A lower number would identify two messages, so the earlier messages can then no longer be resent.
         """

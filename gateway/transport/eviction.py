@@ -1,4 +1,8 @@
-"""Chooses the connection that a full FIX or HTTP port closes, so that one address cannot keep the others out."""
+"""Chooses the connection that a full FIX or HTTP port closes, so that one address cannot keep the others out.
+
+The oldest connection goes, never the new one. Otherwise idle sockets could lock out a member or a health probe that
+shares their address.
+"""
 
 import contextlib
 import errno

@@ -1,4 +1,4 @@
-"""The gateway's end of the member API's hop: internal connections from monitors, without a TCP port (decision 168).
+"""The gateway's end of the member API's hop: internal connections from monitors, without a TCP port (decision 138).
 
 A monitor on the same host connects to a Unix socket, and any other opens a tunnel through NATS. On both, it first sends
 a `Hello` and gets a `Welcome`. A probe ends there. Otherwise the FIX messages of one token's session follow.

@@ -1,4 +1,4 @@
-"""Byte streams between two processes of a cluster, carried by requests on their NATS connections (decision 168).
+"""Byte streams between two processes of a cluster, carried by requests on their NATS connections (decision 138).
 
 Each end sends one chunk at a time and waits for its acknowledgement. That keeps the bytes in order and gives flow
 control. A chunk is never sent again after a timeout: the tunnel closes, as a broken TCP connection would.

@@ -1,4 +1,4 @@
-"""Suspends and resets the credit budgets of participants (decision 165).
+"""Suspends and resets the credit budgets of participants.
 
 The ledger and each matcher keep their own copy of a budget, and send each other only its changes. If a quarantine
 makes a decoder skip such a change, the two copies differ for good. The participant is therefore suspended before the

@@ -1,4 +1,4 @@
-"""Normalizes the display names of participants, and finds those that could be mistaken for another (decision 214).
+"""Normalizes the display names of participants, and finds those that could be mistaken for another.
 
 Unicode's tables differ between Python versions. These rules therefore apply when a name is set, and not when a record
 is read.

@@ -1,4 +1,4 @@
-"""Sends kill switches and halts on the emergency streams (decisions 81 and 122).
+"""Sends kill switches and halts on the emergency streams (decision 81).
 
 No step waits for all partitions, for another writer or for a status, so a fault of any of them does not delay it.
 A command that a partition does not take promptly is also made pending (ordinal.admin.pending).

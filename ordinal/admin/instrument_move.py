@@ -1,6 +1,8 @@
-"""Carries an instrument's ClOrdIDs and positions to its new partition (decisions 79 and 182).
+"""Carries an instrument's ClOrdIDs and positions to its new partition.
 
 No resent order then executes twice, and new orders are checked against the positions that their participants have.
+
+Each partition detects duplicate ClOrdIDs on its own, so the new one must have them before it lists the instrument.
 """
 
 from collections.abc import Iterable

@@ -1,6 +1,9 @@
-"""Joining with a code: the operator's routes, and the plan that admits those who wait (decision 213).
+"""Joining with a code: the operator's routes, and the plan that admits those who wait.
 
 Docstrings of handlers appear in the OpenAPI document. The errors of a join are sentences for the person who joins.
+
+The code is stored in plain text, because a hash of so few characters would be reversed in seconds. Joins are limited by
+their number and not by their rate, which would only let someone at a class's address keep the others out.
 """
 
 import hmac

@@ -1,4 +1,4 @@
-"""Publishes news (decision 211).
+"""Publishes news.
 
 News shares no stream, lock or queue with other commands, so that it cannot delay a halt or a kill switch. An item's
 record holds its idempotency key, so a retry has a definite outcome even if the first request was interrupted.

@@ -1,4 +1,4 @@
-"""Rejects a bust, a correction or a settlement that would overdraw a credit-checked member (decision 162).
+"""Rejects a bust, a correction or a settlement that would overdraw a credit-checked member.
 
 The command is tried on private decoders, which are restored from the log. The result therefore includes everything
 that the ledger would book, such as fees. It is only advice, because members go on trading and withdrawing.

@@ -1,6 +1,6 @@
 """Plans the records that take a venue from its state to the wanted one, and finds those that a partition lacks.
 
-Both are functions of their arguments and of the time zone database (decision 121).
+Both are functions of their arguments and of the time zone database.
 """
 
 import json

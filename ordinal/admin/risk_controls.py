@@ -1,4 +1,4 @@
-"""The keys of entities that are risk controls, and when a change loosens one (decision 158).
+"""The keys of entities that are risk controls, and when a change loosens one.
 
 Every key of an entity is either in CONTROLS or in OTHER_KEYS. A test fails for one that is in neither.
 """

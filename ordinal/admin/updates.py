@@ -1,4 +1,8 @@
-"""Reads the tables of a request against the venue's state: as replacements, or as merge patches (decision 158)."""
+"""Reads the tables of a request against the venue's state: as replacements, or as merge patches.
+
+A patch is merged while the plan log is claimed, so that concurrent changes cannot overwrite each other. Replacements
+remain because a config file must be able to remove a key, and TOML has no null.
+"""
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, TypeVar, cast

@@ -28,7 +28,7 @@ class _DataclassAttribute:
 class Response(msgspec.Struct, frozen=True, gc=False):
     """The base of everything that the server sends. Clients ignore unknown fields, so that fields can be added."""
 
-    # pandas makes a column of each field of a dataclass, but does not know structs (decision 203).
+    # pandas makes a column of each field of a dataclass, but does not know structs.
     __dataclass_fields__ = _DataclassAttribute()
     __dataclass_params__ = _DataclassAttribute()
 

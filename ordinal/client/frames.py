@@ -1,4 +1,8 @@
-"""Converts the client's results to a pandas DataFrame for analysis (decision 203)."""
+"""Converts the client's results to a pandas DataFrame for analysis.
+
+`pandas.DataFrame` keeps Decimals, because money must not become inexact by default. This is the explicit step to
+floats.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar

@@ -1,4 +1,4 @@
-"""The operator's access to the ledger services: on their Unix sockets or, in a cluster, over NATS (decision 74)."""
+"""The operator's access to the ledger services: on their Unix sockets or, in a cluster, over NATS."""
 
 import asyncio
 import os

@@ -1,4 +1,8 @@
-"""Loops over a member's stream that end after a timeout, and that the next loop continues (decision 203)."""
+"""Loops over a member's stream that end after a timeout, and that the next loop continues.
+
+The timeout counts from the start of the loop, not from the last event, so that a bot gets its turn on a busy market
+too.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable

@@ -217,7 +217,7 @@ def _check_participants(given: Entities, facts: VenueFacts) -> Iterator[Problem]
 
 
 def _check_rebates(state: VenueState, given: Entities) -> Iterator[Problem]:
-    """Check that every rebate is covered by the taker's fee, except a named maker's subsidy (decision 150)."""
+    """Check that every rebate is covered by the taker's fee, except a named maker's subsidy."""
     for each in given.instruments:
         yield from _check_rates(f"instrument[{each.symbol}].maker_fee", each.maker_fee, each.taker_fee, _NAME_MAKERS)
     if (defaults := given.instrument_defaults) is not None:

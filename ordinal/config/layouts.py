@@ -1,4 +1,4 @@
-"""The partitions and processes of a config without `[process.NAME]` tables (decisions 76 and 126)."""
+"""The partitions and processes of a config without `[process.NAME]` tables (decision 126)."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple

@@ -1,4 +1,7 @@
-"""Finds the players that may be one person, because they use the same network address (decision 217). Sans-I/O."""
+"""Finds the players that may be one person, because they use the same network address. Sans-I/O.
+
+A whole class can be behind one address, so there is no limit for each address. The teacher judges.
+"""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

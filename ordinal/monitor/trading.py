@@ -1,7 +1,9 @@
-"""Merges the counts of a partition's matcher replicas into totals that count each order and trade once (decision 84).
+"""Merges the counts of a partition's matcher replicas into totals that count each order and trade once.
 
 A replica counts from the checkpoint that it restored, so its counts say nothing by themselves. But replicas that have
 reached the same end of the trade tape have seen the same events, so their counts rise equally from there on.
+
+Counts in the matcher's snapshot would be exact, but each new metric would then need a new decoder version.
 """
 
 from collections.abc import Iterable, Mapping

@@ -1,4 +1,4 @@
-"""Makes a sandbox's IDs unique across resets and processes (decision 197).
+"""Makes a sandbox's IDs unique across resets and processes.
 
 The venue derives its IDs from log positions, and every run of a sandbox starts a new log. Clients therefore see the
 partition's name with a suffix: the order `sym-1-812` of the log is `sym-1.mjr2x0k7a9f-812` on the wire.

@@ -101,7 +101,10 @@ async def check_node_stopped(operator: ProcessConfig, node: str) -> None:
 
 @contextmanager
 def lock_data_dir(data_dir: Path) -> Iterator[None]:
-    """Lock the data directory, creating it if needed. Raise UsageError if it is unusable or has a running venue."""
+    """Lock the data directory, creating it if needed. Raise UsageError if it is unusable or has a running venue.
+
+    A pid file could become stale, whereas the kernel releases a lock however its holder exits.
+    """
     directory = make_run_dir(data_dir)
     try:
         lock = os.open(directory / "node.lock", os.O_RDWR | os.O_CREAT, 0o600)

@@ -1,4 +1,4 @@
-"""The module `ordinal` of an installation that has only the member's client (decision 201).
+"""The module `ordinal` of an installation that has only the member's client.
 
 The client's wheel has this file as `ordinal.py`, and its code in `ordinal_client/`. So it shares no file with a full
 Ordinal. This module replaces itself with a full Ordinal if there is one, and otherwise with that code.

@@ -1,4 +1,8 @@
-"""Builds the member's client as a wheel from the venue's own installed files, and serves it (decision 201)."""
+"""Builds the member's client as a wheel from the venue's own installed files, and serves it.
+
+The address names the file itself. With a project name, pip would also ask the package index, where anyone could
+register that name.
+"""
 
 import base64
 import hashlib

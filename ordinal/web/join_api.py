@@ -1,4 +1,4 @@
-"""Serves `POST /api/v1/join` to anyone, on the monitor's HTTP ports (decision 213)."""
+"""Serves `POST /api/v1/join` to anyone, on the monitor's HTTP ports."""
 
 import asyncio
 import re

@@ -1,4 +1,4 @@
-"""Exchanges the single-use code in the banner's link for a token of the console (decision 125)."""
+"""Exchanges the single-use code in the banner's link for a token of the console."""
 
 import os
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""Values the members' ledger balances at the current marks, outside the ledger (decisions 137 and 187)."""
+"""Values the members' ledger balances at the current marks, outside the ledger (decision 187)."""
 
 import asyncio
 import time

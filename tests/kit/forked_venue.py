@@ -1,8 +1,11 @@
-"""Runs `ordinal` so that a venue's processes share one import: `python forked_venue.py run CONFIG` (decision 145).
+"""Runs `ordinal` so that a venue's processes share one import: `python forked_venue.py run CONFIG`.
 
 This program imports every service, and forks idle spares before it becomes the supervisor. When the supervisor starts
 a process for the first time, a spare takes its place. A spare is a real child, so the supervisor watches, signals and
 reaps it as usual. A restart runs the real command. The command server does the same without the imports.
+
+Forks share their modules and their hash seed, and so could hide a missing import or a replica that depends on that
+seed. Tests with the fixture `real_starts` therefore start every process as in production.
 """
 
 import gc

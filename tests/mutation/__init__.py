@@ -1,1 +1,5 @@
-"""Branch coverage and mutation testing of the code that decides orders, positions and money (decision 144)."""
+"""Branch coverage and mutation testing of the code that decides orders, positions and money.
+
+mutmut only generates the mutants. Its own runner would collect the tests again for each, and select them by function
+and not by line.
+"""

@@ -1,4 +1,4 @@
-"""When a book update follows its order, in simulated time on a network without jitter (decision 192)."""
+"""When a book update follows its order, in simulated time on a network without jitter (decision 53)."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -21,8 +21,3 @@ PAGES = {
 @pytest.mark.parametrize(("page", "generate"), PAGES.items(), ids=list(PAGES))
 def test_a_generated_page_is_up_to_date(page: str, generate: Callable[[], str]) -> None:
     assert (ROOT / "docs" / page).read_text() == generate(), "run: make docs"
-
-
-def test_the_index_marks_a_superseded_decision() -> None:
-    [row] = (line for line in decisions_page().splitlines() if line.startswith("| 30 |"))
-    assert row.endswith("| Superseded by [decision 45](0045-records-have-typed-schemas.md) |")

@@ -1,4 +1,4 @@
-"""FIX tags are used by name, outside the tables that define them (decision 115)."""
+"""FIX tags are used by name, outside the tables that define them."""
 
 import ast
 import re

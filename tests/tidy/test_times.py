@@ -1,4 +1,4 @@
-"""Points in time have the types of ordinal/times.py, and only that module defines units of time (decision 120)."""
+"""Points in time have the types of ordinal/times.py, and only that module defines units of time."""
 
 import ast
 import re

@@ -1,4 +1,4 @@
-"""The ledger's account of the positions that each matcher knows (docs/internals/credit.md, decision 182).
+"""The ledger's account of the positions that each matcher knows (docs/internals/credit.md).
 
 A fill in a collateralized contract changes a budget by an amount that depends on the position. The ledger must use the
 same position as the matcher, or their two accounts of the budget would drift apart. Its own balance will not do around

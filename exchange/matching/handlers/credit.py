@@ -262,7 +262,7 @@ class CreditHandler:
         return ended
 
     def suspend(self, participant: str) -> Credit:
-        """Stop using a participant's budgets, cancel its orders, and return its state (decision 165).
+        """Stop using a participant's budgets, cancel its orders, and return its state.
 
         The ledger still counts the budgets as granted, so their funds cannot be spent elsewhere. The caller must
         release the parked requests, which are then rejected.

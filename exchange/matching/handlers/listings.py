@@ -1,4 +1,4 @@
-"""Handles the records that change, delist or move an instrument, or announce its result (decisions 78, 79 and 184)."""
+"""Handles the records that change, delist or move an instrument, or announce its result (decisions 78 and 184)."""
 
 from msgspec import structs
 

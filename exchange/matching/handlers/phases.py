@@ -1,4 +1,4 @@
-"""Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 89).
+"""Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 95).
 
 It also applies the other deadlines, the expiry of orders and closing times, because their order matters (decision 95).
 In safe mode, orders expire and contracts close as usual, but transitions and time limits wait, as they do in an outage.
@@ -96,7 +96,7 @@ class PhaseHandler:
     def follow_terms(self, instrument: TradedInstrument) -> None:
         """End trading if the instrument's terms forbid it now, or halt the instrument if they no longer do.
 
-        An auction has no uncross, because its trades would be later than the closing time (decision 183).
+        An auction has no uncross, because its trades would be later than the closing time (decision 95).
         """
         has_ended = instrument.phase is not TradingPhase.DELISTED and instrument.terms.forbids_trading(self._tape.now)
         was_changed, instrument.has_ended = has_ended != instrument.has_ended, has_ended

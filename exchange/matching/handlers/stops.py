@@ -1,7 +1,7 @@
 """Executes the stop orders that trades have triggered (docs/reference/rules.md, stop orders).
 
 A stop buy without a limit has reserved funds only at its stop price. If the book is dearer when it triggers, it is
-parked like a new market order until the ledger has answered, and the other stops go on (decision 164).
+parked like a new market order until the ledger has answered, and the other stops go on.
 """
 
 from msgspec import structs

@@ -305,7 +305,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     `id` is one more than the previous one, except that the transaction of a RecordsLost has its `next_id`. `source` and
     `source_position` are the input record's stream and stream position, and `time` is its sequencing time in
     nanoseconds UTC. `operation` is None if the input was not decoded. `previous_use` is set only for the first use of
-    a reference, and is the id of the last earlier one in the same hash bucket, or 0 (decision 140).
+    a reference, and is the id of the last earlier one in the same hash bucket, or 0 (decision 54).
 
     A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote.
     Entries of `@rounding` follow if those do not sum to zero, and any further entries are fees. A bust has the same

@@ -1,7 +1,7 @@
 """The entities of a venue: instruments, participants, accounts, sessions, assets, the calendar and tokens.
 
 Each struct is at once a table of the config file, the body of a request, the payload of a record and the object that
-the venue works with (decision 121). Its fields hold what the operator wrote, and properties derive the integers.
+the venue works with. Its fields hold what the operator wrote, and properties derive the integers.
 No entity has a password or a hash, so any of them can be shown.
 """
 
@@ -38,6 +38,7 @@ MAX_SETTLEMENT_DELAY_S = 30 * DAY_S
 """The longest time from the announcement of a result to its payment."""
 
 # Records omit default values, so these must not depend on the rest of the config.
+# Constants, because a default that depended on the rest of the config would move entities when that grows.
 DEFAULT_SYMBOL_PARTITION = "sym-1"
 DEFAULT_USER_PARTITION = "user-1"
 DEFAULT_QUOTE_ASSET = "USD"

@@ -10,7 +10,7 @@ import re
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 
 SANDBOX_NAME = "sandbox"
-"""The name of a sandbox's venue, before the suffix of its run (decision 197)."""
+"""The name of a sandbox's venue, before the suffix of its run."""
 _ORDER_POSITION = re.compile(r"0|[1-9][0-9]{0,17}")
 _EXEC_ID = re.compile(r"(.+)-([0-9]{1,18})-([0-9]{1,18})", re.DOTALL)
 _TRADE_ID = re.compile(r"(.+)-([0-9]{1,18})-T([0-9]{1,18})", re.DOTALL)

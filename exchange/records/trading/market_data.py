@@ -1,7 +1,7 @@
 """Records of a symbol partition's `market-data` stream. They identify no participant, session, account or ClOrdID.
 
 An event is everything that one order, command or uncross changed. Readers publish the book only between events
-(decisions 57 and 107). Prices are in ticks, and quantities in lots.
+(decision 57). Prices are in ticks, and quantities in lots.
 """
 
 from collections.abc import Callable

@@ -1,8 +1,11 @@
-"""Records of the operator's news (decision 211).
+"""Records of the operator's news.
 
 The operator writes each item to the stream `emergency/operator/news` of one symbol partition. That partition's user
 partitioner copies it to the news stream of each recipient, and an item for all also to the public news stream. News
 never enters a user stream, so no drop copy reads it.
+
+With a stream for each recipient, no position reveals an item for others. The operator's stream has its odd name because
+a cluster's NATS permissions from earlier releases allow no other.
 """
 
 from collections.abc import Callable, Iterable

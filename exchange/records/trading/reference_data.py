@@ -1,4 +1,4 @@
-"""Records that set the venue's entities, as found in a symbol partition's `refdata` stream (decision 121).
+"""Records that set the venue's entities, as found in a symbol partition's `refdata` stream.
 
 A record named `...Set` is an upsert: it creates its entity or replaces all of its settings. It never changes whether
 the entity is halted, killed or disabled. Each record has the operator's name (`who`) and a reason (`why`); its

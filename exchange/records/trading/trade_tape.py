@@ -2,7 +2,7 @@
 
 A Report is forwarded to its participant unchanged. A Trade becomes one Fill for each side.
 
-The tape states every change of the displayed book, so that readers need not know the order types (decision 107). An
+The tape states every change of the displayed book, so that readers need not know the order types (decision 57). An
 OrderChange, a Trade or an OrderDisplayed gives what its orders display afterwards. An event is everything that one
 order, command or uncross changes: it continues while such a record lacks `ends_event`, and any other record ends it.
 """
@@ -30,7 +30,7 @@ STREAM = "tape"
 Notional = int | str
 """The sum of price times quantity over an order's fills, in ticks times lots. Read it with `int()`.
 
-MessagePack integers end at 2**64 - 1, so a larger notional is stored as decimal digits (docs/decisions/0033).
+MessagePack integers end at 2**64 - 1, so a larger notional is stored as decimal digits.
 """
 
 Display = tuple[int, int]

@@ -1,4 +1,4 @@
-"""The JetStream engine's `StreamClient`: one connection, a fold of each partition in use, and claims (decision 71).
+"""The JetStream engine's `StreamClient`: one connection, a fold of each partition in use, and claims (decision 20).
 
 Safety comes from the fold, which ignores every append that lacks the stream's highest fencing token. Probes only decide
 whether a claim is attempted. They are core NATS requests, so a leader election does not make an owner look dead.

@@ -1,4 +1,4 @@
-"""The indexer: creates and checks a venue's logs, appends their index entries and reports their state (decision 72)."""
+"""The indexer: creates and checks a venue's logs, appends their index entries and reports their state."""
 
 import asyncio
 import time

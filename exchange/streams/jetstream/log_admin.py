@@ -1,4 +1,8 @@
-"""Creates a venue's logs, and checks that they and the servers are fit for use. Indexers do so concurrently."""
+"""Creates a venue's logs, and checks that they and the servers are fit for use. Indexers do so concurrently.
+
+An empty log in place of a deleted one would restart positions at 0. The command partition's log is therefore created
+first, and lists the others in its metadata once they exist. A listed log that is missing is an error.
+"""
 
 import asyncio
 import json

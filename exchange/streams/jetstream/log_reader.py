@@ -1,6 +1,6 @@
 """Reads a partition's log with direct gets, which any server that stores it can answer (decision 70).
 
-A log's floor is the record of what retention removes, published before it removes anything (decision 72).
+A log's floor is the record of what retention removes, published before it removes anything.
 """
 
 import asyncio

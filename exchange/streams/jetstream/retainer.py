@@ -1,4 +1,8 @@
-"""Applies `history = "remove"`: raises the floors of the logs, and later purges what is below them (decision 72)."""
+"""Applies `history = "remove"`: raises the floors of the logs, and later purges what is below them.
+
+JetStream's own limits cannot be used, because they know nothing of checkpoints. The purge comes one pass after the
+floor, so that every server has the floor by then.
+"""
 
 import asyncio
 from collections import defaultdict

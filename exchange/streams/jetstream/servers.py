@@ -1,4 +1,4 @@
-"""Chooses the NATS server of a connection: the most preferred one that reaches the partitions' leaders (decision 174).
+"""Chooses the NATS server of a connection: the most preferred one that reaches the partitions' leaders.
 
 A server that is cut off from the others still accepts connections and answers pings, so neither shows that it works.
 """

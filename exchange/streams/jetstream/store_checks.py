@@ -1,4 +1,4 @@
-"""Checks the NATS servers' stores for lost messages and for a full disk (decision 99).
+"""Checks the NATS servers' stores for lost messages and for a full disk.
 
 A server verifies a message's checksum only when it reads it, and then skips a damaged message without an error. The
 scrubber therefore reads the logs continuously. Each read goes to a random server.

@@ -1,4 +1,7 @@
-"""The local engine's `History`: reads the sequencers' log files directly, without a lock (decisions 4 and 22)."""
+"""The local engine's `History`: reads the sequencers' log files directly, without a lock.
+
+Reading the whole history through the sequencer would compete with trading.
+"""
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice

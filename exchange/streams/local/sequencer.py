@@ -107,7 +107,7 @@ class Sequencer:
         self.log.begin_epochs(partitions, started, settle_level, 1 if loss is None else loss.min_epoch, self._unused_id)
         self.settle_level = settle_level
         self._committers = committers
-        # Strictly later than the whole log, so that new records never reorder a merge of the old ones (decision 61).
+        # Strictly later than the whole log, so that new records never reorder a merge of the old ones.
         last_time = max(self.log.reader.partitions[name].sequencing_time for name in partitions)
         self._clock = VenueClock(LogTimeNs(last_time + 1)) if last_time else VenueClock()
         self._clocks: dict[Appender, VenueClock] = {}

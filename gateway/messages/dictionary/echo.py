@@ -1,4 +1,8 @@
-"""The tags of an order that its reports repeat (decision 133)."""
+"""The tags of an order that its reports repeat.
+
+They travel in the order's options as encoded FIX fields, which the matcher copies without reading them. Typed fields
+would need a schema change for each tag, and a table in the gateway would be lost at a failover.
+"""
 
 import re
 from collections.abc import Iterable, Iterator

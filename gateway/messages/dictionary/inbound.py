@@ -2,7 +2,7 @@
 
 The data dictionaries decide at the session level. An order, a replace or a mass request must also pass an allow-list: a
 tag is accepted if the venue acts on it, if it is informational, or if its value asks for the default behavior. Any
-other tag causes a business-level reject (docs/decisions/0031-tags-are-accepted-from-an-allow-list.md). That check runs
+other tag causes a business-level reject (decision 31). That check runs
 once per learned layout (ordinal.gateway.fix.codec.layouts), not once per order.
 """
 

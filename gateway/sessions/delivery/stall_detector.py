@@ -1,7 +1,7 @@
 """Detects stalled symbol partitions from their heartbeats. Sans-I/O.
 
 A heartbeat takes the same path as an order and its report: sequencer, matcher, disk, user partitioner and user
-partition. If heartbeats stop or arrive late, so would reports (docs/decisions/0038-stall-detection.md).
+partition. If heartbeats stop or arrive late, so would reports (decision 38).
 """
 
 from collections.abc import Mapping

@@ -285,7 +285,7 @@ class HopLogonHandler(LogonHandler):
     """Accepts a monitor's Logon for a member token. The hop has authenticated the monitor, and gives its name.
 
     A token's session has no other client than that monitor, which logs on again only after it has given up its last
-    connection. The newest Logon therefore takes the session, on whichever gateway it is (decision 169).
+    connection. The newest Logon therefore takes the session, on whichever gateway it is (decision 138).
     """
 
     _preempts = True

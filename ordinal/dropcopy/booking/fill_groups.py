@@ -1,4 +1,8 @@
-"""Reads the FillsGrp(1362) of an ExecutionReport, which lists several fills in one message (decision 167)."""
+"""Reads the FillsGrp(1362) of an ExecutionReport, which lists several fills in one message.
+
+A group is used only where it adds something to LastQty(32). Many feeds have FillExecIDs that repeat, or amend a report
+as a whole, and would otherwise be booked wrongly.
+"""
 
 from collections.abc import Sequence
 from decimal import Decimal, localcontext

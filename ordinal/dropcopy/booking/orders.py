@@ -1,7 +1,7 @@
 """Compares each order's CumQty(14) with its booked quantity, which reveals a report that was lost without a gap.
 
 The comparison keeps a fixed number of totals per order, so its cost does not depend on the number of fills, and its
-result does not depend on the order of arrival (docs/decisions/0101-cumqty-is-compared-with-the-books.md).
+result does not depend on the order of arrival (decision 101).
 """
 
 from collections.abc import Iterable

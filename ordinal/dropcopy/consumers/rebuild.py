@@ -1,6 +1,9 @@
-"""Replaces the books with those that the current config makes of the log (docs/decisions/0104-rebuild.md).
+"""Replaces the books with those that the current config makes of the log.
 
 The log, the reconciled records and the operator's decisions are first booked again into a scratch database.
+
+That uses the ordinary consumer, so there is no second booking path. The rows are then copied in one transaction.
+Renaming tables would be faster, but would lose PostgreSQL's grants and views.
 """
 
 import json

@@ -146,7 +146,7 @@ class DigestPlan:
 
 
 def _check_none_omitted(published: Sequence[Digest], only: str | None, partitions: Iterable[str]) -> None:
-    """Raise unless each audited partition has a digest. That includes one that was added later (decision 220)."""
+    """Raise unless each audited partition has a digest. That includes one that was added later (decision 142)."""
     covered = {digest.partition for digest in published}
     if only is not None and only not in covered:
         raise UsageError(f"--verify: has no digest of {only}; choose another file or partition")

@@ -1,4 +1,4 @@
-"""Lets the decoders that read a partition share the audit's pass over their output in that partition (decision 190)."""
+"""Lets the decoders that read a partition share the audit's pass over their output in that partition."""
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator

@@ -168,7 +168,9 @@ def audit_venue(
     check_configured(venue.file, venue.partitions, with_records)
     check_symbol_partitions(venue, log)
     ends = log_ends(log)
-    log.refresh()  # the causes of the records below `ends` may be in another sequencer's log (decision 22)
+    # The logs of several sequencers are read one after the other, so one may have had an effect whose cause the other
+    # still lacked. A second pass finds the cause of every record below `ends`.
+    log.refresh()
     selected = [name for name in venue.partitions if name in ends and only in (None, name)]
     # Other partitions hold no decoder output.
     audited = [name for name in selected if name in venue.audited_partitions]

@@ -1,4 +1,4 @@
-"""Audits partitions in parallel, in worker processes (decision 66).
+"""Audits partitions in parallel, in worker processes.
 
 A worker is a new interpreter that runs this module, and not a fork, because a command may have threads (decision 179).
 """

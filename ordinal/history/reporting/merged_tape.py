@@ -1,4 +1,4 @@
-"""Reads the trade tapes of all symbol partitions as one sequence, for a trading day or from a cut (decision 61).
+"""Reads the trade tapes of all symbol partitions as one sequence, for a trading day or from a cut.
 
 A partition's day ends where its matcher ends it: at the first clock tick or request at or after `day_end`. The
 expiries belong to the day that ends, and the request to the next.

@@ -1,4 +1,4 @@
-"""The member API of a sandbox (decision 207). It is the venue's own, with these differences:
+"""The member API of a sandbox (decision 132). It is the venue's own, with these differences:
 
 - A token or a symbol is created when a request first names it.
 - A token's FIX session passes the proxy, so that the rules and the message log get its requests.

@@ -118,7 +118,7 @@ class _Published:
 
 
 class RuleDriver:
-    """Runs the steps of each session in order, so that the same requests get the same answers (decision 196).
+    """Runs the steps of each session in order, so that the same requests get the same answers.
 
     The steps of a request that have no delay all precede those of the session's next request. RuleRun says when the
     driver must wait for the matcher.

@@ -1,4 +1,4 @@
-"""Tells apart the instruments that share a Symbol(55), and names each for the venue (decision 199). Sans-I/O.
+"""Tells apart the instruments that share a Symbol(55), and names each for the venue. Sans-I/O.
 
 A request has a Description of an instrument: a symbol, and qualifiers such as the maturity or the strike. A Listing is
 an instrument of the venue, with all the qualifiers that requests have given it so far. A description fits a listing

@@ -1,7 +1,7 @@
 """One order of a client, and what the matcher knows of it. Sans-I/O.
 
 The matcher has every order whose terms it can represent, so that market data, the audit and the operator's commands
-agree with the reports. Any other is a FIX-only order (decision 194), whose reports the sandbox writes itself. If a step
+agree with the reports. Any other is a FIX-only order, whose reports the sandbox writes itself. If a step
 goes beyond what the matcher can represent, the sandbox takes the order over, and it is FIX-only from then on.
 
 Steps advance an order's state at once, without waiting for the matcher. The matcher can still overrule them, for

@@ -1,4 +1,4 @@
-"""The orders of the counterparty HOUSE in the real book, whose best prices are the quotes (decision 199). Sans-I/O."""
+"""The orders of the counterparty HOUSE in the real book, whose best prices are the quotes. Sans-I/O."""
 
 from collections import defaultdict
 from collections.abc import Iterator

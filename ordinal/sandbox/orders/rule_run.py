@@ -3,9 +3,9 @@
 The state machine says what a step means. Its events become the matcher's records if the matcher has the order and can
 represent them, and messages otherwise.
 
-A burst is fast only if its records reach the matcher in batches, so a step waits for the earlier ones only if it must
-(decision 196). A record for the matcher need not wait to see whether the order is still open, because the matcher
-ignores it if not. A step waits in these cases:
+A burst is fast only if its records reach the matcher in batches, so a step waits for the earlier ones only if it must.
+A record for the matcher need not wait to see whether the order is still open, because the matcher ignores it if not. A
+step waits in these cases:
 
 - The matcher decides what becomes of the order: it is in the real book, it is being replaced, or a cancel is under way.
 - The step needs something that only the log has, such as the ID of a trade.

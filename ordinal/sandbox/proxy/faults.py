@@ -1,4 +1,4 @@
-"""The session faults that the proxy applies to the venue's messages (decision 77). Sans-I/O."""
+"""The session faults that the proxy applies to the venue's messages (decision 132). Sans-I/O."""
 
 from collections.abc import Iterator
 from typing import Annotated, Literal, NamedTuple

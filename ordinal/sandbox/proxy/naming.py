@@ -1,4 +1,4 @@
-"""Finds the instruments that a message names, and rewrites how it names them (decision 199). Sans-I/O."""
+"""Finds the instruments that a message names, and rewrites how it names them. Sans-I/O."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

@@ -1,4 +1,4 @@
-"""Chooses and sets the sequence numbers of a sandbox's sessions (decision 197).
+"""Chooses and sets the sequence numbers of a sandbox's sessions.
 
 A client with a file store continues its numbers, but a sandbox's log is new. The first Logon therefore decides them. It
 has the client's own number, but seldom the one that the client expects, and either mistake has a price. A reply that is

@@ -1,4 +1,4 @@
-"""The proxy between a sandbox's clients and its gateway. It adapts their messages and injects faults (decision 77).
+"""The proxy between a sandbox's clients and its gateway. It adapts their messages and injects faults (decision 132).
 
 Each client has a relay, with its own connection to the gateway. The gateway numbers the messages and serves resends.
 
@@ -6,7 +6,7 @@ Each client has a relay, with its own connection to the gateway. The gateway num
 - A message from the venue gets what a step has set (`scripted`), and the client's names. It then meets the
   session's faults, and waits in the outbox.
 
-A reset that keeps the sessions replaces only the connections to the gateway (decision 197). `Proxy.detach` stops each
+A reset that keeps the sessions replaces only the connections to the gateway. `Proxy.detach` stops each
 relay's input and then its output. `Proxy.resume` of the next venue logs on in the client's name, with its numbers.
 """
 

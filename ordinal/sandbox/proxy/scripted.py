@@ -1,4 +1,4 @@
-"""Completes what the steps of a rule have sent, for the session that receives it (decision 193). Sans-I/O.
+"""Completes what the steps of a rule have sent, for the session that receives it. Sans-I/O.
 
 The gateway numbers, stores, resends and copies a ScriptedMessage like any report, but does not read it. It sends a
 private MsgType with the message in XmlData(213), and the proxy puts the message in its place.

@@ -1,4 +1,8 @@
-"""TLS on a sandbox's FIX ports, with a generated certificate (decision 198)."""
+"""TLS on a sandbox's FIX ports, with a generated certificate.
+
+The gateway's own TLS would hide the messages from the proxy. A port never accepts plain text as well, because a test
+would then pass with a client that does not encrypt.
+"""
 
 import asyncio
 import socket

@@ -161,7 +161,7 @@ class Request:
 
     @property
     def is_from_token(self) -> bool:
-        """Whether the member API has sent it. That API knows only the matcher's reports (decision 207)."""
+        """Whether the member API has sent it. That API knows only the matcher's reports (decision 132)."""
         return find_token_name(self.session) is not None
 
     @property

@@ -1,4 +1,4 @@
-"""The console's queries of the log, and the child processes that run them (decision 60)."""
+"""The console's queries of the log, and the child processes that run them (decision 176)."""
 
 from datetime import datetime
 from typing import Annotated, TypeVar

@@ -1,6 +1,6 @@
 """The monitor's end of the member API's hop: it probes the order-entry gateways, and connects to the best one.
 
-A gateway on the same host is reached on its Unix socket, and any other through NATS (decisions 168 and 169).
+A gateway on the same host is reached on its Unix socket, and any other through NATS (decision 138).
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Serves GET /api/v1/news from the ends of the news streams (decision 211). Docstrings appear in OpenAPI."""
+"""Serves GET /api/v1/news from the ends of the news streams. Docstrings appear in OpenAPI."""
 
 import asyncio
 from collections import deque

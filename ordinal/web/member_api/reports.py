@@ -226,7 +226,7 @@ def _remember(records: OrderedDict[_Key, _Value], key: _Key, value: _Value) -> N
 class MemberReports:
     """A participant's user streams and its news stream. They are current once `load` has returned.
 
-    Only a sandbox has a `run_suffix`, which it adds to the partition in each ID and cursor (decision 197).
+    Only a sandbox has a `run_suffix`, which it adds to the partition in each ID and cursor.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""A member's statement: its ledger entries over a range of trading days, between two balances (decision 210).
+"""A member's statement: its ledger entries over a range of trading days, between two balances.
 
 A page starts from the account's balances after one transaction, and follows the ledger's history back from there.
 """

@@ -1,7 +1,7 @@
 """Blocks and runs: the units of transfer and storage (architecture, streams).
 
 A block is a little-endian header followed by a MessagePack array of runs, and has the same bytes in the log and on
-every reader's socket. One call encodes or decodes all runs of a block, however many streams they have (decision 5).
+every reader's socket. One call encodes or decodes all runs of a block, however many streams they have.
 """
 
 import struct

@@ -42,7 +42,7 @@ Job = bytes | Written | Seal
 Report = Callable[[Committed | OSError], object]
 _WRITEV_MAX = 512
 _PREALLOCATED_BYTES = 64 * 1024
-"""Zeros written ahead of small writes, so that most syncs need not update the file's metadata (decision 63)."""
+"""Zeros written ahead of small writes, so that most syncs need not update the file's metadata."""
 
 
 class Committer:

@@ -1,4 +1,9 @@
-"""Damaged ranges of log segments: finding them, reading past them and accepting their loss (decision 35)."""
+"""Damaged ranges of log segments: finding them, reading past them and accepting their loss.
+
+A reader that needs a damaged block stops, because the file can often be restored, and skipping a report cannot be
+undone. Once the operator accepts the loss, the range reads like history that retention has removed. A marker file
+beside the segment says so, because a sequencer should not depend on a damaged log to learn that.
+"""
 
 import contextlib
 import errno

@@ -1,4 +1,7 @@
-"""Background verification of a log's sealed segments (decision 35)."""
+"""Background verification of a log's sealed segments.
+
+It runs on the sequencer's loop in small steps. A thread would compete with orders for the interpreter lock.
+"""
 
 import asyncio
 import contextlib

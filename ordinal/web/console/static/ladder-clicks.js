@@ -1,5 +1,5 @@
 // Clicks in the ladder. One sets the ticket's price or, with one-click trading, takes that price. A click in the
-// column of the member's own orders cancels them, and never trades (decision 209).
+// column of the member's own orders cancels them, and never trades (decision 166).
 
 import { ApiError, sendUntilAnswered, sleep } from "./api.js";
 import { el, patch } from "./dom.js";

@@ -1,4 +1,4 @@
-// Trading with one tap. The order has a limit that the user has had time to read, and never rests (decision 209).
+// Trading with one tap. The order has a limit that the user has had time to read, and never rests (decision 166).
 
 import { ApiError, randomId, sendUntilAnswered } from "./api.js";
 import { grouped, subtract } from "./format.js";

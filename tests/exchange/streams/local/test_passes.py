@@ -1,4 +1,4 @@
-"""One pass through the sequencer: who is served at once, and when the blocks are written (decision 200)."""
+"""One pass through the sequencer: who is served at once, and when the blocks are written (decision 10)."""
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
