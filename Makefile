@@ -219,6 +219,7 @@ vendor:
 	cp $(addprefix build/vendor/node_modules/uplot/,LICENSE dist/uPlot.iife.min.js dist/uPlot.min.css) \
 		ordinal/web/console/static/vendor/uplot/
 	cp $(addprefix build/vendor/node_modules/iframe-worker/,LICENSE shim/index.js) docs/site/assets/vendor/iframe-worker/
+	cp $(addprefix build/vendor/node_modules/minisearch/,LICENSE.txt dist/umd/index.js) docs/site/vendor/minisearch/
 
 # Precompile, so that a dozen processes starting together do not each compile the same modules.
 bytecode: | $(BIN)/pip

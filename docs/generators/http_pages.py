@@ -4,9 +4,10 @@ import json
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
 
+from docs.generators import member_examples
 from docs.generators.github_anchors import make_anchor
+from docs.generators.site_pages import SitePage, escape, format_table, join_blocks
 from ordinal.admin.service import ADMIN_ROUTES
 from ordinal.game.routes import GUARDED_ROUTES, OPEN_ROUTES
 from ordinal.gateway.http.openapi import Json
@@ -25,16 +26,7 @@ _BOUNDS = {
 }
 
 
-class HttpPage(NamedTuple):
-    """The reference of one API. `name` is the tag of its operations."""
-
-    name: str
-    title: str
-    summary: str
-    text: str
-
-
-def http_pages() -> list[HttpPage]:
+def http_pages() -> list[SitePage]:
     """Return a page for each tag of each document."""
     venue = build_document((*ADMIN_ROUTES, SIGN_IN_ROUTE, *SANDBOX_ROUTES, *OPEN_ROUTES, *GUARDED_ROUTES))
     return [_Api(document, tag).render() for document in (venue, build_ledger_document()) for tag in document["tags"]]
@@ -46,6 +38,7 @@ class _Api:
     def __init__(self, document: Json, tag: Json) -> None:
         self._components: Json = document["components"]
         self._tag = tag
+        self._has_examples = tag["name"] == "member"
         self._operations: dict[str, Json] = {
             f"{method.upper()} {path}": operation
             for path, methods in sorted(document["paths"].items())
@@ -62,37 +55,40 @@ class _Api:
             if self._uses[name] == 1:
                 self._count_uses(self._components["schemas"][name])
 
-    def render(self) -> HttpPage:
+    def render(self) -> SitePage:
         title = f"{self._tag['name'].capitalize()} API"
         overview = [
-            (f"[`{route}`](#{make_anchor(route)})", _escape(it["summary"])) for route, it in self._operations.items()
+            (f"[`{route}`](#{make_anchor(route)})", escape(it["summary"])) for route, it in self._operations.items()
         ]
         blocks = [
             f"# {title}",
             self._tag["description"] + " See [HTTP APIs](../http.md) for addresses, tokens and guides.",
         ]
-        blocks += [_format_table(("Route", "Purpose"), overview), "## Routes"]
+        blocks += [format_table(("Route", "Purpose"), overview), "## Routes"]
+        blocks += [member_examples.INTRODUCTION] if self._has_examples else []
         for route, operation in self._operations.items():
-            blocks += [f"### {route}", *self._describe_operation(operation)]
+            blocks += [f"### {route}", *self._describe_operation(route, operation)]
         blocks += ["## Errors", *self._describe_errors(), "## Schemas"]
         schemas = {}
         for name in self._linked:  # the list grows meanwhile
             schemas[name] = list(self._describe_schema(self._components["schemas"][name]))
         for name in sorted(schemas):
             blocks += [f"### {name}", *schemas[name]]
-        return HttpPage(self._tag["name"], title, self._tag["description"], "\n\n".join(filter(None, blocks)) + "\n")
+        return SitePage(self._tag["name"], title, join_blocks(blocks))
 
-    def _describe_operation(self, operation: Json) -> Iterator[str]:
-        yield _escape(operation["summary"])
-        description = _escape(operation.get("description", ""))
+    def _describe_operation(self, route: str, operation: Json) -> Iterator[str]:
+        yield escape(operation["summary"])
+        description = escape(operation.get("description", ""))
         if "101" in operation["responses"]:  # only the description of a WebSocket names its messages
             description = re.sub(r"\b([A-Z]\w+Message)(s?)\b", lambda it: self._link(it[1]) + it[2], description)
         yield description
+        if self._has_examples:
+            yield from member_examples.format_examples(route)
         if parameters := operation.get("parameters"):
             rows = [
                 (f"`{it['name']}`", it["in"], *self._describe_value(it["schema"], it["required"])) for it in parameters
             ]
-            yield _format_table(("Parameter", "In", "Type", "Notes"), rows)
+            yield format_table(("Parameter", "In", "Type", "Notes"), rows)
         if "requestBody" in operation:
             yield from self._describe_content("Request body", operation["requestBody"]["content"])
         if "200" in operation["responses"]:
@@ -114,11 +110,11 @@ class _Api:
         errors = {name.removeprefix("Error"): it for name, it in self._components["responses"].items()}
         body = next(iter(errors.values()))["content"]["application/json"]["schema"]
         yield f"A request that fails is answered with an {self._format_type(body)} and one of these statuses."
-        rows = [(status, _escape(it["description"].removeprefix("Codes: "))) for status, it in errors.items()]
-        yield _format_table(("Status", "Codes"), rows)
+        rows = [(status, escape(it["description"].removeprefix("Codes: "))) for status, it in errors.items()]
+        yield format_table(("Status", "Codes"), rows)
 
     def _describe_schema(self, schema: Json) -> Iterator[str]:
-        yield _escape(schema.get("description", ""))
+        yield escape(schema.get("description", ""))
         if "properties" not in schema:
             chosen_by = schema.get("discriminator", {}).get("propertyName")
             yield self._format_type(schema) + (f". The field `{chosen_by}` says which." if chosen_by else ".")
@@ -127,14 +123,14 @@ class _Api:
                 (f"`{name}`", *self._describe_value(field, name in schema["required"]))
                 for name, field in schema["properties"].items()
             ]
-            yield _format_table(("Field", "Type", "Notes"), rows)
+            yield format_table(("Field", "Type", "Notes"), rows)
 
     def _describe_value(self, schema: Json, is_required: bool) -> tuple[str, str]:
         """Return the type of a field or a parameter, and the notes on it."""
         notes = []
         for part in (schema, *schema.get("anyOf", ())):
             if "description" in part:
-                notes.append(_escape(part["description"]))
+                notes.append(escape(part["description"]))
             bounds = [text.format(part[key]) for key, text in _BOUNDS.items() if key in part]
             if bounds and not re.search(r"\d", part.get("description", "")):  # many descriptions state the bounds
                 notes.append(", ".join(bounds))
@@ -169,16 +165,3 @@ class _Api:
 def _join_choices(choices: Iterable[str]) -> str:
     *others, last = dict.fromkeys(choices)
     return f"{', '.join(others)} or {last}" if others else last
-
-
-def _escape(text: str) -> str:
-    """Escape what Markdown would take for HTML, a link or emphasis, except in code."""
-    entities = {"<": "&lt;", "*": "&#42;", "[": "&#91;"}
-    return re.sub(r"`[^`]*`|[<*\[]", lambda found: entities.get(found[0], found[0]), text)
-
-
-def _format_table(headings: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
-    """Return a table. The last column is left out if it is empty."""
-    cells = [[" ".join(cell.split()) for cell in row] for row in rows]
-    width = len(headings) if any(row[-1] for row in cells) else len(headings) - 1
-    return "\n".join(f"| {' | '.join(row[:width])} |" for row in (headings, ["---"] * width, *cells))

@@ -1,7 +1,7 @@
 """Build the documentation site with Zensical, in build/site.
 
-The pages are first copied to a temporary directory. The copy also gets the HTTP reference, and a page for each file
-outside docs/ that a page links to, so that the site needs no repository host.
+The pages are first copied to a temporary directory. The copy also gets the HTTP and Python references, and a page for
+each file outside docs/ that a page links to, so that the site needs no repository host.
 
 The pages use none of Zensical's own syntax, so that they stay readable on GitHub.
 """
@@ -16,6 +16,7 @@ import tempfile
 from pathlib import Path
 
 from docs.generators.http_pages import http_pages
+from docs.generators.python_pages import python_pages
 
 ROOT = Path(__file__).parents[2]
 
@@ -23,9 +24,10 @@ Navigation = list[tuple[str, "Path | Navigation"]]
 """Titles, each with the path of its page in the site or with the entries below it."""
 
 _OUTPUT = ROOT / "build" / "site"
-_HTTP_PAGE = Path("reference/http.md")
-_API_NAME = re.compile(r"(?<=^\| )(\w+) API(?= \|)", re.MULTILINE)
-"""The first column of that page's table. It becomes a link, because only the site has the page that it names."""
+_GENERATORS = {Path("reference/http.md"): http_pages, Path("reference/python.md"): python_pages}
+"""The overviews of the pages that only the site has. Each names them in a table, where they become links."""
+_SEARCH_WORKER = ("vendor/minisearch/index.js", "search.js")
+"""The scripts that replace the one with which Zensical ranks search results. The last says why."""
 _PICTURES = {".png", ".svg"}
 _NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
 _COLOR = re.compile(r"\x1b\[[\d;]*m")
@@ -53,6 +55,8 @@ def build_site(root: Path, output: Path) -> None:
         if built.returncode != 0:
             report = _COLOR.sub("", built.stdout + built.stderr)
             raise SiteError(_STRICT_TRACEBACK.sub("", report))
+        (worker,) = (work / "html" / "assets" / "javascripts" / "workers").glob("search.*.js")
+        worker.write_text("\n".join((settings / name).read_text() for name in _SEARCH_WORKER))
         shutil.rmtree(output, ignore_errors=True)
         shutil.copytree(work / "html", output)
 
@@ -75,6 +79,8 @@ class _Pages:
         self._index = self._docs / "README.md"
         self._directory = directory
         self._included: list[Path] = []
+        self._generated: dict[str, Path] = {}
+        """The path of each generated page from its overview, by title."""
 
     def write_all(self) -> Navigation:
         """Write the pages, and return their navigation."""
@@ -100,14 +106,15 @@ class _Pages:
                 section.append((line.removeprefix("### "), entries))
             elif item := re.match(r"- \W*\[([^\]]+)\]\(([^)#]+)\)", line):
                 page = self._include(self._docs / item[2], self._index)
-                entries.append((item[1], [("Overview", page), *self._write_http()] if page == _HTTP_PAGE else page))
+                entries.append((item[1], self._write_generated(page) if page in _GENERATORS else page))
         return navigation
 
-    def _write_http(self) -> Navigation:
-        entries: Navigation = []
-        for page in http_pages():
-            path = _HTTP_PAGE.with_suffix("") / f"{page.name}.md"
+    def _write_generated(self, overview: Path) -> Navigation:
+        entries: Navigation = [("Overview", overview)]
+        for page in _GENERATORS[overview]():
+            path = overview.with_suffix("") / f"{page.name}.md"
             self._write(path, page.text.encode())
+            self._generated[page.title] = path.relative_to(overview.parent)
             entries.append((page.title, path))
         return entries
 
@@ -140,8 +147,9 @@ class _Pages:
             text = self._rewrite_links(adapt_markdown(source.read_text()), source, source.parent)
             if source.parent.name == "decisions" and source.name != "README.md":
                 text = _NOT_SEARCHED + text  # their index has the titles
-            elif self._locate(source) == _HTTP_PAGE:
-                text = _API_NAME.sub(lambda name: f"[{name[0]}](http/{name[1].lower()}.md)", text)
+            elif self._locate(source) in _GENERATORS:
+                for name, path in self._generated.items():
+                    text = text.replace(f"\n| {name} |", f"\n| [{name}]({path}) |")
         return text.encode()
 
     def _rewrite_links(self, text: str, source: Path, base: Path) -> str:

@@ -68,7 +68,7 @@ class OpenAccount(_Tagged, frozen=True):
 
 
 class FreezeAccount(_Tagged, frozen=True):
-    """Rejects the later operations that would debit or credit an account. Needs admin permission."""
+    """Rejects the later operations that would debit or credit an account, except deposits. Needs admin permission."""
 
     account: Name
 

@@ -62,10 +62,13 @@ class Error(msgspec.Struct, frozen=True):
 
 
 class ApiError(Exception):
-    """A failed request. The server raises it to send an error response, and the client raises it on receiving one.
+    """A failed request. Programs test its `code`, and `message` is for people.
 
-    `code` is a key of HTTP_STATUSES, or `unreachable` if the client could not connect. If the request was recorded as
-    rejected, `code` is the reason and `outcome` has the details, in its API's schema: the ledger's is Outcome.
+    `code` is one of the API's error codes, or `unreachable` if the client could not connect. After `outcome_unknown`,
+    the request may have been executed. If the request was recorded as rejected, `code` is the reason and `outcome` has
+    the details, in its API's schema: the ledger's is Outcome.
+
+    The server raises it to send an error response, and the client raises it on receiving one.
     """
 
     def __init__(self, code: str, message: str, outcome: Any = None) -> None:

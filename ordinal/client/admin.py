@@ -1,11 +1,4 @@
-"""An asynchronous client for the operator API.
-
-    async with connect_admin("http://127.0.0.1:9080", "demo") as admin:
-        await admin.change_instrument("EPSI", {"largest_order": 5000})
-        await admin.halt("EPSI", why="news pending")
-
-Every method raises ApiError if its request fails. Only `follow` retries.
-"""
+"""An asynchronous client for the operator API."""
 
 import asyncio
 import io
@@ -94,6 +87,9 @@ _Response = TypeVar("_Response")
 class AdminClient:
     """Runs operator commands. Create it with `connect_admin`. Tasks may share one client.
 
+    Every method raises ApiError if its request fails, and only `follow` and `follow_pages` retry. `why` is the reason
+    that the log records with a command. Prices and quantities are decimal text.
+
     A `set_` method adds an entity or replaces all of its settings. With `only_new`, it fails if the name is taken.
     A key at its default counts as omitted, so loosening a risk control to its default needs `confirm`.
 
@@ -130,7 +126,7 @@ class AdminClient:
         return await self._put(Result, "/participants/{name}", participant, extra, only_new, confirm)
 
     async def set_account(self, account: Account, why: str = "") -> Result:
-        """Register an account."""
+        """Reserve a value of Account(1) for one participant. This is not a ledger account."""
         return await self._put(Result, "/accounts/{name}", account, {"why": why}, False, False)
 
     async def set_session(
@@ -186,7 +182,7 @@ class AdminClient:
         return msgspec.json.decode(await self.send(call), type=MemberTokens)
 
     async def revoke_token(self, name: str, why: str = "") -> Result:
-        """Revoke a token."""
+        """Revoke a token by its name. It stops working at once, also on open connections."""
         return await self._post("/tokens/{name}/revoke", Command(why=why), name=name)
 
     async def apply(self, entities: Apply) -> Result:
@@ -274,11 +270,11 @@ class AdminClient:
         return await self._post("/instruments/{symbol}/halt", body, symbol=symbol)
 
     async def resume(self, symbol: str, why: str = "") -> Result:
-        """Resume a halted instrument."""
+        """Resume a halted instrument, in the phase that the schedule has now."""
         return await self._post("/instruments/{symbol}/resume", Command(why=why), symbol=symbol)
 
     async def set_phase(self, phase: SetPhase) -> Result:
-        """Set the trading phase."""
+        """Set the trading phase of some or all instruments, until the schedule's next transition."""
         return await self._post("/phase", phase)
 
     async def cancel(self, order_id: str, why: str = "") -> Result:
@@ -286,7 +282,7 @@ class AdminClient:
         return await self._post("/orders/{order_id}/cancel", Command(why=why), order_id=order_id)
 
     async def bust(self, trade_id: str, why: str = "", allow_overdraft: bool = False) -> Result:
-        """Bust a trade."""
+        """Bust a trade, and reverse it with its fees. If that would overdraw a member, it needs `allow_overdraft`."""
         body = MoveFunds(why=why, allow_overdraft=allow_overdraft)
         return await self._post("/trades/{trade_id}/bust", body, trade_id=trade_id)
 
@@ -336,7 +332,7 @@ class AdminClient:
         return await self._post("/activate", activation)
 
     async def accept_clock(self, why: str) -> Result:
-        """Set venue time to the system clock."""
+        """Set venue time to the system clock, after a wrong clock has been corrected."""
         return await self._post("/accept-clock", Command(why=why))
 
     async def accept_damage(self, file: str, why: str) -> Result:
@@ -346,15 +342,15 @@ class AdminClient:
     # --- lists
 
     async def dump_config(self) -> VenueEntities:
-        """Return the entities, which `apply` would leave unchanged."""
+        """Return the venue's instruments, participants and other entities, as the tables of a config file."""
         return await self._get(VenueEntities, "/config")
 
     async def get_instrument(self, symbol: str) -> InstrumentEntry:
-        """Return a listed instrument."""
+        """Return the settings of a listed instrument."""
         return await self._get(InstrumentEntry, "/instruments/{symbol}", symbol=symbol)
 
     async def get_participant(self, name: str) -> ParticipantEntry:
-        """Return a participant."""
+        """Return a participant's settings."""
         return await self._get(ParticipantEntry, "/participants/{name}", name=name)
 
     async def get_session(self, comp_id: str) -> SessionSettings:
@@ -362,11 +358,11 @@ class AdminClient:
         return await self._get(SessionSettings, "/sessions/{comp_id}", comp_id=comp_id)
 
     async def list_instruments(self) -> InstrumentList:
-        """Return the instruments."""
+        """Return the listed instruments with their settings, and the symbols that were delisted."""
         return await self._get(InstrumentList, "/instruments")
 
     async def list_participants(self) -> Participants:
-        """Return the participants."""
+        """Return all participants with their settings."""
         return await self._get(Participants, "/participants")
 
     async def list_sessions(self) -> Sessions:
@@ -406,7 +402,7 @@ class AdminClient:
         return await self._get(ClearedTrades, "/trades", partition=partition, cursor=str(cursor))
 
     async def list_commands(self, limit: int = 100) -> PastCommands:
-        """Return the latest commands."""
+        """Return the latest operator commands with their authors and reasons, newest first."""
         return await self._get(PastCommands, "/commands", limit=str(limit))
 
     async def get_valuation(self, participant: str) -> Valuation:
@@ -507,6 +503,9 @@ async def connect_admin(
     address: str | Path | Sequence[str], token: str = "", tls: ssl.SSLContext | None = None, timeout_s: float = 300
 ) -> AsyncIterator[AdminClient]:
     """Yield a client for a URL such as `https://host:9080`, or for the path of the service's Unix socket.
+
+        async with connect_admin("http://127.0.0.1:9080", "demo") as admin:
+            await admin.halt("ALFA", why="news pending")
 
     With the URLs of several nodes, the client turns to the next one after a request that a node could not serve.
     `tls` replaces the system's certificate authorities.

@@ -1,10 +1,4 @@
-"""An asynchronous client for the ledger API.
-
-    async with connect("http://127.0.0.1:9070", "demo") as ledger:
-        await ledger.submit(Transfer("ACME", "BOLT", "10.50", "USD"), reference="invoice-17")
-
-The operations are in `ordinal.client`. Every method raises ApiError if its request fails.
-"""
+"""An asynchronous client for the ledger API. The operations are in `ordinal.client`."""
 
 import asyncio
 import io
@@ -60,7 +54,10 @@ _MAX_DELAY_S = 1.0
 
 
 class LedgerClient:
-    """Submits operations and queries. Create it with `connect`. Tasks may share one client."""
+    """Submits operations and queries. Create it with `connect`. Tasks may share one client.
+
+    Every method raises ApiError if its request fails. Amounts are decimal text, such as "10.50".
+    """
 
     def __init__(self, transport: Transport) -> None:
         self._send = transport
@@ -201,6 +198,9 @@ async def connect(
     address: str | Path, token: str = "", tls: ssl.SSLContext | None = None, timeout_s: float = 30
 ) -> AsyncIterator[LedgerClient]:
     """Yield a client for a URL such as `https://host:9070`, or for the path of the operator's Unix socket.
+
+        async with connect("http://127.0.0.1:9070", "demo") as ledger:
+            await ledger.submit(Transfer("ACME", "BOLT", "10.50", "USD"), reference="invoice-17")
 
     `tls` replaces the system's certificate authorities. A request is retried for up to `timeout_s` seconds while the
     service is restarting or overloaded. If the very first connection fails, the request fails at once.

@@ -622,7 +622,19 @@ def _block(
 
 
 class Client:
-    """Has the methods of AsyncClient, which it runs in a thread of its own. Threads may share one client."""
+    """Trades as the participant of a member token. Threads may share one client. Use `with`, or call `close`.
+
+        with Client("http://127.0.0.1:9080", "acme") as client:
+            order = client.buy("ALFA", 10, "9.50")
+
+    Public data needs no token. A reject by the venue raises RejectError, and any other failure its base class ApiError.
+
+    Each call retries, without repeating its effect, for `timeout_s`. It then raises ApiError with the code
+    `outcome_unknown` if its request may have been executed. With `cancel_on_disconnect`, the venue cancels all of the
+    token's open orders when this client is closed, killed or cut off. `tls` replaces the system's authorities.
+
+    It runs an AsyncClient, which has the same methods, in a thread of its own.
+    """
 
     def __init__(
         self,
@@ -643,7 +655,7 @@ class Client:
 
     @classmethod
     def join(cls, url: str, code: str, name: str, *, tls: ssl.SSLContext | None = None, timeout_s: float = 30) -> Self:
-        """See AsyncClient.join."""
+        """Become a new participant with a join code, and return its client. Keep its `token` to come back later."""
         with Client(url, "", tls=tls, timeout_s=timeout_s) as anonymous:
             return cls(url, anonymous._run(anonymous._client._join(code, name)), tls=tls, timeout_s=timeout_s)
 
@@ -659,7 +671,10 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections, as the end of the program also does. See AsyncClient.close."""
+        """Close the connections, as the end of the program also does.
+
+        Orders stay in the book, unless the client has `cancel_on_disconnect`.
+        """
         self._finalizer()
 
     buy = _block(AsyncClient.buy)
@@ -686,17 +701,24 @@ class Client:
     def follow_events(
         self, cursor: str | None = None, timeout_s: float | None = None
     ) -> Generator[OrderEvent, None, None]:
-        """See AsyncClient.follow_events."""
+        """Yield the participant's events after `cursor`, or from the first iteration on, each exactly once.
+
+        With a timeout, the loop ends after that many seconds, and the next such loop continues there. It reconnects
+        and raises errors as `AsyncClient.follow_events` does.
+        """
         return self._iterate(self._client.follow_events(cursor, timeout_s))
 
     def follow_news(
         self, cursor: str | None = None, timeout_s: float | None = None
     ) -> Generator[NewsEvent, None, None]:
-        """See AsyncClient.follow_news."""
+        """Yield the news items after `cursor`, or from the first iteration on, as `follow_events` does for events."""
         return self._iterate(self._client.follow_news(cursor, timeout_s))
 
     def follow_book(self, symbol: str, timeout_s: float | None = None) -> Generator[Book, None, None]:
-        """See AsyncClient.follow_book."""
+        """Yield an order book now, and again whenever it has changed. With a timeout, end after that many seconds.
+
+        A slow loop skips to the latest book. This reconnects for as long as it takes, and first yields a `stale` book.
+        """
         return self._iterate(self._client.follow_book(symbol, timeout_s))
 
     def _iterate(self, stream: AsyncGenerator[_Result, None]) -> Generator[_Result, None, None]:

@@ -55,6 +55,44 @@ async def test_a_reader_searches_from_the_disk_without_a_network(site: Path) -> 
     assert [url for url in requests if not url.startswith(site.as_uri())] == []
 
 
+SEARCHES = {
+    "deposit money": "venue/ledger.html#take-a-deposit",
+    "How do I deposit money?": "venue/ledger.html#take-a-deposit",
+    "round_price": "reference/python/member.html#instrumentround_price",
+    "AdminClient": "reference/python/operator.html#adminclient",
+    "cancelled orders": "bots/python.html#enter-replace-and-cancel-an-order",
+    "add a user": "venue/members.html#add-a-member",
+    "api key": "venue/operator-api.html#tokens",
+    "https": "venue/https-address.html",
+    "leaderbord": "teaching/contest.html#publish-a-leaderboard",
+    "kuber": "venue/deployment.html#kubernetes",
+    "what is Ordinal": "index.html",
+}
+"""What a newcomer may type, and a page or a section that must be among the first three results."""
+
+
+async def test_a_newcomers_words_find_their_pages(site: Path) -> None:
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=find_chromium(), args=FLAGS)
+        page = await browser.new_page(offline=True)
+        await page.goto((site / "index.html").as_uri())
+        await page.locator(".md-search__button").click()
+        results = page.get_by_role("option")
+        for words, place in SEARCHES.items():
+            await page.get_by_role("combobox").fill("")
+            await expect(results).to_have_count(0)
+            await page.get_by_role("combobox").fill(words)
+            await results.first.wait_for()
+            links = await results.evaluate_all("links => links.slice(0, 3).map(it => it.pathname + it.hash)")
+            assert any(link.startswith(f"{site}/{place}") for link in links), (words, links)
+
+        await page.get_by_role("combobox").fill("order")
+        await expect(results).to_have_count(10)
+        await results.last.scroll_into_view_if_needed()
+        await expect(results.nth(10)).to_be_attached()
+        await browser.close()
+
+
 def list_addresses(page: Path) -> Iterator[str]:
     """Yield what a page loads, and the links in its text that stay in the site."""
     text = page.read_text()
@@ -70,6 +108,8 @@ def test_the_site_has_every_file_that_its_pages_refer_to(site: Path) -> None:
     apis = re.findall(r'<td><a href="http/(\w+)\.html"', (site / "reference" / "http.html").read_text())
     assert sorted(apis) == sorted(page.stem for page in (site / "reference" / "http").iterdir())
     assert apis == ["public", "member", "operator", "sandbox", "game", "ledger"]
+    clients = re.findall(r'<td><a href="python/(\w+)\.html"', (site / "reference" / "python.html").read_text())
+    assert clients == ["member", "operator", "ledger", "testing"]
     assert '"decisions/0' not in (site / "search.json").read_text()
 
 

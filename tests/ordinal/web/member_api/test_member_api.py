@@ -2,17 +2,21 @@
 
 import asyncio
 import json
+import os
+import re
 from collections.abc import Callable
 from decimal import Decimal
+from itertools import chain
 
 import aiohttp
 import pytest
 
+from docs.generators.http_pages import http_pages
 from ordinal.client.member import AsyncClient, Settlement
 from ordinal.gateway.http.tokens import hash_token
 from tests.gateway.public_api.api_client import DOCUMENT, Json
 from tests.kit.fix_client import FixClient, values
-from tests.kit.member_client import MemberClient, add_token, build_order, open_member
+from tests.kit.member_client import MemberClient, MemberStream, add_token, build_order, open_member
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S, until
@@ -613,3 +617,27 @@ async def test_a_web_member_trades_a_contract_without_self_trades_and_hears_of_i
         replayed = await anext(it async for it in client.follow_events(cursor) if it.settlement)
     assert replayed.cursor == event["cursor"]
     assert replayed.settlement == Settlement("RAIN", Decimal(-10), Decimal(1), Decimal(-10), "USD")
+
+
+# --- the reference
+
+
+async def test_the_examples_of_the_reference_succeed(venue: RunningVenue, acme: MemberClient) -> None:
+    (page,) = (it.text for it in http_pages() if it.name == "member")
+    sections = re.findall(r"^### ([A-Z]+ /\S+)\n(.*?)(?=^#)", page, re.DOTALL | re.MULTILINE)
+    examples = {route: re.findall(r"```\w+\n(.*?)\n```", text, re.DOTALL) for route, text in sections}
+    assert len(examples) == 12
+    assert all(examples.values())
+    (messages,) = examples.pop("GET /api/v1/member/stream")
+    variables = {"URL": f"http://{venue.host}:{venue.http_port}", "TOKEN": "acme", "PATH": os.environ["PATH"]}
+    for command in chain.from_iterable(examples.values()):
+        variables["ORDER_ID"] = (await acme.enter("buy", "10", "9.00"))["order_id"]
+        shell = await asyncio.create_subprocess_shell(f"{command} -si", env=variables, stdout=asyncio.subprocess.PIPE)
+        assert (reply := (await shell.communicate())[0]).startswith(b"HTTP/1.1 200"), (command, reply)
+
+    async with acme.session.ws_connect("/api/v1/member/stream") as socket:
+        replies = []
+        for message in messages.splitlines():
+            await socket.send_str(message)
+            replies.append((await MemberStream(socket).receive("event"))["type"])
+    assert replies == ["authenticated", "order", "canceled"]
