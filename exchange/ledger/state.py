@@ -277,40 +277,22 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         if type(operation) in _MOVEMENTS and not details.effects and not details.alerts:
             self.apply_entries(transaction.id, transaction.entries)
             return
-        if type(operation) is TradeExecuted:
-            if self.trades_noted_since is not None:
-                self.last_trades[transaction.source] = operation.cause, operation.number
-                if transaction.source in self.amendments:
-                    del self.amendments[transaction.source]
-        elif operation is None or isinstance(operation, _OTHER_TRADE_RECORDS):
-            self._note_trade_record(transaction)
-        elif type(operation) is RecordsLost:
-            self.lost_ids.append((self.last_id + 1, transaction.id))
-        elif type(operation) is ClockAccepted:
-            self._limit_holds(transaction.time)
-        elif type(operation) is BudgetsClosed:
-            self._close_budgets(operation.account, transaction.source.removeprefix(TRADES_PREFIX))
-            self._confirm(operation.account, transaction.source, transaction.id)
-        elif type(operation) is BudgetReturned and self.unconfirmed:
-            self._confirm(operation.account, transaction.source, operation.recall)
-        elif type(operation) is LimitSet:
-            self._apply_limit(operation, transaction.time)
+        # A trade is frequent too, so its share of the steps before and after is written out here.
+        if type(operation) is not TradeExecuted:
+            self._apply_before_effects(transaction)
+        elif self.trades_noted_since is not None:
+            self.last_trades[transaction.source] = operation.cause, operation.number
+            if transaction.source in self.amendments:
+                del self.amendments[transaction.source]
         for effect in details.effects:
             self._apply_effect(effect, transaction.id)
-            if type(effect) is Contract and self.rules >= Rules.RELEASE_1_1:
+            if type(effect) is Contract and self.rules >= _RELEASE_1_1:
                 self._note_conversion(effect, transaction.source)
         self.apply_entries(transaction.id, transaction.entries, isinstance(operation, _TRADING))
-        if transaction.entries and self.rules >= _RELEASE_1_1:
-            if isinstance(operation, TradeExecuted):
-                record_trade(self.holdings, transaction)
-            elif type(operation) is ConvertPositions:
-                record_settlement(self.holdings, operation.asset, transaction.entries)
-        if type(operation) is ParticipantSet and self.rules >= Rules.RELEASE_1_1:
-            self._set_check(operation.participant)
-        elif type(operation) is SettleContract:  # its positions may be converted only at later ticks
-            for account in self.checked:
-                if operation.asset in self.accounts[account].balances:
-                    self._review(account)
+        if type(operation) is not TradeExecuted:
+            self._apply_after_entries(transaction)
+        elif transaction.entries and self.rules >= _RELEASE_1_1:
+            record_trade(self.holdings, transaction)
         for alert in details.alerts:
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
             self.last_alert = transaction.id
@@ -332,6 +314,38 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                     is_beyond_line = deficit > 0 and deficit > self.find_credit_line(entry.account, entry.asset)
                     if is_beyond_line or entry.account in self.overdrawn:
                         self._review(entry.account)
+
+    def _apply_before_effects(self, transaction: Transaction) -> None:
+        """Make the changes that an operation implies, and that its transaction does not list as effects."""
+        operation = transaction.operation
+        if operation is None or isinstance(operation, _OTHER_TRADE_RECORDS):
+            self._note_trade_record(transaction)
+        elif type(operation) is RecordsLost:
+            self.lost_ids.append((self.last_id + 1, transaction.id))
+        elif type(operation) is ClockAccepted:
+            self._limit_holds(transaction.time)
+        elif type(operation) is BudgetsClosed:
+            self._close_budgets(operation.account, transaction.source.removeprefix(TRADES_PREFIX))
+            self._confirm(operation.account, transaction.source, transaction.id)
+        elif type(operation) is BudgetReturned and self.unconfirmed:
+            self._confirm(operation.account, transaction.source, operation.recall)
+        elif type(operation) is LimitSet:
+            self._apply_limit(operation, transaction.time)
+
+    def _apply_after_entries(self, transaction: Transaction) -> None:
+        """Update the holdings and the overdrafts, which depend on the new balances."""
+        operation = transaction.operation
+        if transaction.entries and self.rules >= _RELEASE_1_1:
+            if isinstance(operation, TradeExecuted):  # a bust or a correction
+                record_trade(self.holdings, transaction)
+            elif type(operation) is ConvertPositions:
+                record_settlement(self.holdings, operation.asset, transaction.entries)
+        if type(operation) is ParticipantSet and self.rules >= _RELEASE_1_1:
+            self._set_check(operation.participant)
+        elif type(operation) is SettleContract:  # its positions may be converted only at later ticks
+            for account in self.checked:
+                if operation.asset in self.accounts[account].balances:
+                    self._review(account)
 
     def _note_trade_record(self, transaction: Transaction) -> None:
         """Count a bust or a correction, or move past a record that will never be booked, so that no read awaits it."""
@@ -416,7 +430,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if hold.expires_at > latest:
                 self.holds[name] = msgspec.structs.replace(hold, expires_at=latest)
 
-    def _apply_effect(self, effect: Effect, transaction_id: int) -> None:
+    def _apply_effect(self, effect: Effect, transaction_id: int) -> None:  # noqa: PLR0912
         match effect:
             case AccountOpened():
                 self.accounts[effect.account] = Account()

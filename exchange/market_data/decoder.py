@@ -192,11 +192,7 @@ class MarketDataDecoder:
         elif stream == reference_data.STREAM:
             self._on_reference_data(payload, position, sequencing_time)
         elif stream == venue_time.STREAM and venue_time.measure_step_back_ns(payload, sequencing_time):
-            self._private.day.set_back(sequencing_time)
-            self._private.last_day_end = 0
-            summaries = {symbol: it.summary for symbol, it in self.state.instruments.items() if it.summary.trades}
-            for set_back in self._trades.set_back(sequencing_time, summaries):
-                self._emit(set_back)
+            self._set_back(sequencing_time)
         elif is_command_stream(stream) and self._private.rules >= _RELEASE_1_1:  # earlier reasons were internal notes
             self._on_command(payload, position)
         return self._outputs
@@ -232,6 +228,13 @@ class MarketDataDecoder:
         )
         self._trades.restore(parts)
         self._marks.restore(parts)
+
+    def _set_back(self, now: UtcNs) -> None:
+        self._private.day.set_back(now)
+        self._private.last_day_end = 0
+        summaries = {symbol: it.summary for symbol, it in self.state.instruments.items() if it.summary.trades}
+        for set_back in self._trades.set_back(now, summaries):
+            self._emit(set_back)
 
     def _on_reference_data(self, payload: bytes, position: int, now: UtcNs) -> None:
         record = decode_reference_data(payload)

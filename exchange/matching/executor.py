@@ -21,6 +21,7 @@ from ordinal.exchange.matching.order_types import (
     LIMIT,
     MARKET,
     STOP_TYPES,
+    find_minimum,
 )
 from ordinal.exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
 from ordinal.exchange.matching.self_trade import (
@@ -79,63 +80,18 @@ class Executor:
         """
         attributes = order.attributes
         instrument = self._market.instruments[attributes.symbol]
-        limit, time_in_force = attributes.price, attributes.time_in_force
         if attributes.options is not None and attributes.options.is_scripted:
             self._live.rest(instrument, order)
             return
-        if attributes.order_type != LIMIT:
-            is_triggered = attributes.order_type == MARKET and attributes.options and attributes.options.stop_price
-            # A triggered stop and a replaced market order keep the bound at which they reserved credit.
-            if not order.price and not is_triggered:
-                order.price = find_price_bound(attributes, instrument) or 0
-            limit = order.price or None
-            if attributes.order_type in STOP_TYPES:
-                self._live.rest(instrument, order)
-                return
-        if instrument.phase is not _CONTINUOUS or time_in_force == AT_THE_CLOSE:
-            if _can_join_auction(attributes):
-                self._live.rest(instrument, order)
-            else:  # a triggered stop, because such an order is otherwise rejected
-                self._live.cancel_remainder(order, _find_shortfall_reason(attributes))
-            return
-        _, opposite = instrument.sides[attributes.side]
-        band_limit = limit
-        if instrument.volatility_auction_s:
-            self._cancel_through_band(instrument, order, opposite, limit)
-            band_limit = restrict_to_band(instrument, opposite, limit)
-        options, traded = attributes.options, 0
-        if time_in_force == FILL_OR_KILL:
-            minimum = order.leaves
-        elif options is not None:
-            minimum = options.min_qty
-        else:
-            minimum = 0
-        spends_cash = attributes.side is Side.BUY or instrument.max_price is not None
-        # The funds of such an order are its only bound.
-        is_limited = attributes.order_type == MARKET and spends_cash and order.participant in self._market.credit
-        if minimum and is_limited:
-            band_limit = self._limit_to_funds(order, band_limit, min(minimum, order.leaves))
-        if minimum and self._cancel_unless_fillable(order, opposite, band_limit, min(minimum, order.leaves)):
-            return
-        if options is None and not (opposite.icebergs or is_limited or order.participant in self._self_trade_modes):
-            if fills := opposite.match(band_limit, order.leaves):
-                self._apply_fills(instrument, order, fills)
-        else:
-            cum_qty = order.cum_qty
-            if not self._match_singly(instrument, order, opposite, limit, is_limited):
-                return
-            traded = order.cum_qty - cum_qty
-        if not order.leaves:
-            return
-        interrupts = instrument.volatility_auction_s and _can_join_auction(attributes)
-        if interrupts and not self._interrupt_if_crossing(instrument, order, opposite, limit, is_limited):
-            return
-        if attributes.order_type == MARKET and instrument.phase is _CONTINUOUS:
-            self._live.cancel_remainder(order, CancelReason.MARKET_REMAINDER)
-        elif time_in_force == IMMEDIATE_OR_CANCEL:
-            self._live.cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
-        else:
-            self._live.rest(instrument, order, traded)
+        limit = attributes.price if attributes.order_type == LIMIT else _set_limit(order, instrument)
+        if attributes.order_type in STOP_TYPES:
+            self._live.rest(instrument, order)
+        elif instrument.phase is _CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE:
+            self._match(instrument, order, limit)
+        elif _can_join_auction(attributes):
+            self._live.rest(instrument, order)
+        else:  # a triggered stop, because such an order is otherwise rejected
+            self._live.cancel_remainder(order, _find_shortfall_reason(attributes))
 
     def enter_plain(self, instrument: TradedInstrument, order: Order, request: NewOrder) -> None:
         """Accept and execute a new plain order. This is `write_accepted` and `execute`, but faster."""
@@ -229,6 +185,43 @@ class Executor:
         elif enters_anew:
             self.execute(order)
 
+    def _match(self, instrument: TradedInstrument, taker: Order, limit: int | None) -> None:
+        """Match an order in continuous trading, then rest or cancel its remainder."""
+        attributes = taker.attributes
+        _, opposite = instrument.sides[attributes.side]
+        band_limit = limit
+        if instrument.volatility_auction_s:
+            self._cancel_through_band(instrument, taker, opposite, limit)
+            band_limit = restrict_to_band(instrument, opposite, limit)
+        is_limited = attributes.order_type == MARKET and self._is_limited_by_funds(instrument, taker)
+        may_have_minimum = attributes.options is not None or attributes.time_in_force == FILL_OR_KILL
+        if may_have_minimum and self._cancel_unless_fillable(taker, opposite, band_limit, is_limited):
+            return
+        traded = 0
+        if attributes.options or opposite.icebergs or is_limited or taker.participant in self._self_trade_modes:
+            cum_qty = taker.cum_qty
+            if not self._match_singly(instrument, taker, opposite, limit, is_limited):
+                return
+            traded = taker.cum_qty - cum_qty
+        elif fills := opposite.match(band_limit, taker.leaves):
+            self._apply_fills(instrument, taker, fills)
+        if not taker.leaves:
+            return
+        interrupts = instrument.volatility_auction_s and _can_join_auction(attributes)
+        if interrupts and not self._interrupt_if_crossing(instrument, taker, opposite, limit, is_limited):
+            return
+        if attributes.order_type == MARKET and instrument.phase is _CONTINUOUS:
+            self._live.cancel_remainder(taker, CancelReason.MARKET_REMAINDER)
+        elif attributes.time_in_force == IMMEDIATE_OR_CANCEL:
+            self._live.cancel_remainder(taker, CancelReason.IMMEDIATE_REMAINDER)
+        else:
+            self._live.rest(instrument, taker, traded)
+
+    def _is_limited_by_funds(self, instrument: TradedInstrument, taker: Order) -> bool:
+        """Return whether a market order spends checked funds, which are then its only bound."""
+        spends_cash = taker.attributes.side is _BUY or instrument.max_price is not None
+        return spends_cash and taker.participant in self._market.credit
+
     def _cancel_through_band(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> None:
@@ -250,8 +243,13 @@ class Executor:
                     break
             self._live.cancel(maker, CancelReason.THROUGH_BAND)
 
-    def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
-        """Cancel an order that cannot trade `lots` at once. Return whether it was canceled."""
+    def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, is_limited: bool) -> bool:
+        """Cancel an order that has a minimum and cannot trade it at once. Return whether it was canceled."""
+        lots = min(find_minimum(taker.attributes), taker.leaves)
+        if not lots:
+            return False
+        if is_limited:
+            limit = self._limit_to_funds(taker, limit, lots)
         max_visits = self._find_search_limit(taker.participant)
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
         can_fill, visits = search_minimum(prevention, opposite, limit, lots, max_visits)
@@ -427,6 +425,18 @@ class Executor:
             market.funds.spend(order, price, lots, fee)
         if not order.leaves:
             market.participants[order.participant].retire(order, trade, market.remembered_orders)
+
+
+def _set_limit(order: Order, instrument: TradedInstrument) -> int | None:
+    """Give an order without a price its price bound, and return its limit in ticks. None means any price.
+
+    A triggered stop and a replaced market order keep the bound at which they reserved credit.
+    """
+    attributes = order.attributes
+    is_triggered = attributes.order_type == MARKET and attributes.options and attributes.options.stop_price
+    if not order.price and not is_triggered:
+        order.price = find_price_bound(attributes, instrument) or 0
+    return order.price or None
 
 
 def _can_join_auction(attributes: OrderAttributes) -> bool:

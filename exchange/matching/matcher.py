@@ -57,6 +57,7 @@ from ordinal.exchange.records.trading.order_entry import (
     GATEWAY_STREAMS,
     CancelOrder,
     ChangeRequest,
+    DisconnectCompleted,
     HeldRequest,
     InvalidOrder,
     InvalidRequest,
@@ -67,6 +68,8 @@ from ordinal.exchange.records.trading.order_entry import (
     PossDupRequest,
     ReplaceOrder,
     ScopedStatusRequest,
+    SessionConnected,
+    SessionDisconnected,
     SessionRecord,
     StatusRequest,
     decode_gateway_alive,
@@ -97,6 +100,9 @@ _STREAMS_WITH_DEADLINES = (reference_data.STREAM, venue_time.STREAM)
 """Like operator commands, their records can change the day end, the schedule or an auction's time limit."""
 
 _QUARANTINED = Reject(RejectReason.QUARANTINED)
+
+_RareRequest = StatusRequest | InvalidOrder | InvalidRequest | MassCancel | MassStatusRequest | ScopedStatusRequest
+_RareRecord = _RareRequest | HeldRequest | SessionConnected | SessionDisconnected | DisconnectCompleted
 
 
 class Matcher:
@@ -207,26 +213,12 @@ class Matcher:
             self._orders.on_cancel(source, record)
         elif isinstance(record, ReplaceOrder):
             self._orders.on_replace(source, record, now - event_time)
-        elif isinstance(record, StatusRequest):
-            self._orders.on_status(source, record)
-        elif isinstance(record, InvalidOrder | InvalidRequest):
-            self._orders.on_invalid(source, record)
-        elif isinstance(record, MassCancel):
-            self._mass_requests.on_cancel(source, record)
-        elif isinstance(record, MassStatusRequest):
-            self._mass_requests.on_status(source, record)
-        elif isinstance(record, ScopedStatusRequest):
-            scope = OrdersInScope(frozenset(record.accounts), frozenset(record.sessions))
-            if isinstance(record.request, StatusRequest):
-                self._orders.on_status(source, record.request, scope)
-            else:
-                self._mass_requests.on_status(source, record.request, scope)
         elif isinstance(record, PossDupRequest):
             self._orders.on_poss_dup(source, record, now - event_time)
         elif record is None:
             self._tape.write_input_rejected(stream)
-        elif not isinstance(record, HeldRequest):
-            self._connections.on_record(source, record, event_time)
+        else:
+            self._on_rare_record(source, record, event_time)
         return outputs
 
     def reject_quarantined(
@@ -267,45 +259,39 @@ class Matcher:
         self._credit.on_tick()
         self._listings.on_tick()
 
+    def _on_rare_record(self, source: OrderSource, record: _RareRecord, event_time: UtcNs) -> None:
+        """Dispatch a session's status requests, mass requests, invalid requests and connection states."""
+        if isinstance(record, StatusRequest):
+            self._orders.on_status(source, record)
+        elif isinstance(record, InvalidOrder | InvalidRequest):
+            self._orders.on_invalid(source, record)
+        elif isinstance(record, MassCancel):
+            self._mass_requests.on_cancel(source, record)
+        elif isinstance(record, MassStatusRequest):
+            self._mass_requests.on_status(source, record)
+        elif isinstance(record, ScopedStatusRequest):
+            scope = OrdersInScope(frozenset(record.accounts), frozenset(record.sessions))
+            if isinstance(record.request, StatusRequest):
+                self._orders.on_status(source, record.request, scope)
+            else:
+                self._mass_requests.on_status(source, record.request, scope)
+        elif not isinstance(record, HeldRequest):
+            self._connections.on_record(source, record, event_time)
+
     def _on_venue_record(self, stream: str, payload: bytes, now: UtcNs) -> None:
         """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
         if stream == reference_data.STREAM:
-            record = decode_reference_data(payload)
-            if isinstance(record, InstrumentSet):
-                self._listings.on_set(record)
-            elif isinstance(record, InstrumentDelisted):
-                self._listings.on_delisted(record)
-            elif isinstance(record, ResultAnnounced):
-                self._listings.on_announced(record)
-            elif isinstance(record, ResultWithdrawn):
-                self._listings.on_withdrawn(record)
-            elif isinstance(record, LimitSet) and record.name == reference_data.REMEMBERED_TRADES:
-                self._market.trades.window.set_limit(record.value)
-            elif isinstance(record, CalendarSet):
-                self._phases.on_schedule(record.schedule)
-            elif isinstance(record, SafeModeSet):
-                self._phases.set_safe_mode(record.active)
-            self._market.apply_reference_data(record, now)
-            if self._market.positions.since is None and self._market.rules >= Rules.RELEASE_1_1:
-                self._market.positions.start(self._tape.cause, self._market.instruments)
-            if isinstance(record, ParticipantSet):
-                self._on_participant(record.participant)
+            self._on_reference_data(payload, now)
         elif stream == moved_orders.STREAM:
             self._listings.on_moved_orders(payload)
         elif stream == CREDIT:
-            self._apply_due_deadlines()
-            if instruction := self._credit.on_instruction(payload):
-                block = instruction if isinstance(instruction, BlockOrders) else None
-                self._orders.release(instruction.account, self._market.credit[instruction.account], block)
+            self._on_credit_instruction(payload)
         elif operator_commands.is_command_stream(stream):
             self._on_command(stream, payload)
         elif stream == scripts.STREAM:
             self._on_script_step(payload)
         elif stream == venue_time.STREAM:
-            if step := venue_time.measure_step_back_ns(payload, now):
-                self._market.day.set_back(now)
-                self._market.connections.set_back(now)
-                self._phases.set_back(step)
+            self._on_venue_time(payload, now)
         elif stream == epochs.STREAM:
             if isinstance(try_decode(epochs.decode_epoch_record, payload), epochs.EpochBegan):
                 self._market.connections.on_epoch_began()
@@ -316,6 +302,40 @@ class Matcher:
                 self._tape.write_input_rejected(stream)
         elif stream.startswith(_ORDER_STREAMS):  # the name lacks a participant or session
             self._tape.write_input_rejected(stream)
+
+    def _on_reference_data(self, payload: bytes, now: UtcNs) -> None:
+        record = decode_reference_data(payload)
+        if isinstance(record, InstrumentSet):
+            self._listings.on_set(record)
+        elif isinstance(record, InstrumentDelisted):
+            self._listings.on_delisted(record)
+        elif isinstance(record, ResultAnnounced):
+            self._listings.on_announced(record)
+        elif isinstance(record, ResultWithdrawn):
+            self._listings.on_withdrawn(record)
+        elif isinstance(record, LimitSet) and record.name == reference_data.REMEMBERED_TRADES:
+            self._market.trades.window.set_limit(record.value)
+        elif isinstance(record, CalendarSet):
+            self._phases.on_schedule(record.schedule)
+        elif isinstance(record, SafeModeSet):
+            self._phases.set_safe_mode(record.active)
+        self._market.apply_reference_data(record, now)
+        if self._market.positions.since is None and self._market.rules >= Rules.RELEASE_1_1:
+            self._market.positions.start(self._tape.cause, self._market.instruments)
+        if isinstance(record, ParticipantSet):
+            self._on_participant(record.participant)
+
+    def _on_credit_instruction(self, payload: bytes) -> None:
+        self._apply_due_deadlines()
+        if instruction := self._credit.on_instruction(payload):
+            block = instruction if isinstance(instruction, BlockOrders) else None
+            self._orders.release(instruction.account, self._market.credit[instruction.account], block)
+
+    def _on_venue_time(self, payload: bytes, now: UtcNs) -> None:
+        if step := venue_time.measure_step_back_ns(payload, now):
+            self._market.day.set_back(now)
+            self._market.connections.set_back(now)
+            self._phases.set_back(step)
 
     def _on_command(self, stream: str, payload: bytes) -> None:
         command = decode_operator_command(payload)

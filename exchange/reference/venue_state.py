@@ -121,7 +121,7 @@ class VenueState:
         """Return the tokens that are not revoked, by the hash of their secrets."""
         return {record.token_hash: record.token for record in self.tokens.values()}
 
-    def apply(self, record: RefdataRecord | DefineAsset | None) -> None:
+    def apply(self, record: RefdataRecord | DefineAsset | None) -> None:  # noqa: PLR0912
         """Apply the next record. Ignore None, and a record about an entity that does not exist."""
         match record:
             case InstrumentSet():

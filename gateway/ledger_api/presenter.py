@@ -151,7 +151,7 @@ class Presenter:
         amount, total, held = (self.format_amount(it, entry.asset) for it in (entry.amount, entry.total, entry.held))
         return responses.Entry(entry.account, entry.asset, amount, total, held, fee)
 
-    def describe(self, record: msgspec.Struct | None) -> dict[str, object]:
+    def describe(self, record: msgspec.Struct | None) -> dict[str, object]:  # noqa: PLR0912
         """Convert an operation or an effect to its type and fields."""
         if record is None:
             return {"type": "unknown"}

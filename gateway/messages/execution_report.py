@@ -178,19 +178,8 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
         text = _format_canceled(report, partition, session)
     elif type(report) is OrderReplaced:
         text = _format_replaced(report, partition, session)
-    elif type(report) is OrderExpired:
-        text = _format_order(report, partition, _format_event(report, partition, "C", "C", report.cl_ord_id))
-    elif type(report) is OrderRestated or type(report) is OrderTriggered or type(report) is OrderReduced:
-        event = _format_event(report, partition, "D", derive_ord_status(report), report.cl_ord_id)
-        text = _format_order(report, partition, event) + _RESTATEMENT_FIELDS[type(report)]
-    elif type(report) is FillAmended:
-        text = _format_amended(report, partition, dates)
-    elif type(report) is OrderStatus or type(report) is OrderListed:
-        text = _format_status(report, partition)
-    elif type(report) is ScriptedMessage:
-        msg_type, text = _format_scripted(report, partition)
     else:
-        msg_type, text = _format_reject(report, partition)
+        msg_type, text = _format_other(report, partition, dates)
     if type(report) in _ORDER_REPORTS and (options := report.attributes.options) is not None:  # type: ignore[attr-defined]
         text = _apply_options(text, report, options)
     if CLOSE_OUT_SESSIONS in report.session:
@@ -198,6 +187,23 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
     body = text.encode("latin-1", "replace")
     # The routing fields belong to the order's own session, not to another session that changed the order.
     return msg_type, report.route + body if report.route and routed and session == report.session else body
+
+
+def _format_other(report: Report, partition: str, dates: TradeDates) -> tuple[bytes, str]:
+    """Return the MsgType and the body of a less frequent report. These are the same for every session."""
+    if type(report) is OrderExpired:
+        event = _format_event(report, partition, "C", "C", report.cl_ord_id)
+        return EXECUTION_REPORT, _format_order(report, partition, event)
+    if type(report) is OrderRestated or type(report) is OrderTriggered or type(report) is OrderReduced:
+        event = _format_event(report, partition, "D", derive_ord_status(report), report.cl_ord_id)
+        return EXECUTION_REPORT, _format_order(report, partition, event) + _RESTATEMENT_FIELDS[type(report)]
+    if type(report) is FillAmended:
+        return EXECUTION_REPORT, _format_amended(report, partition, dates)
+    if type(report) is OrderStatus or type(report) is OrderListed:
+        return EXECUTION_REPORT, _format_status(report, partition)
+    if type(report) is ScriptedMessage:
+        return _format_scripted(report, partition)
+    return _format_reject(report, partition)
 
 
 def _apply_options(text: str, report: Report, options: OrderOptions) -> str:

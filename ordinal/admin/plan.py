@@ -191,6 +191,12 @@ class _Planner:
                 self._set_session(self._state.sessions[name].session)
         for token in entities.tokens:
             self._set_token(token)
+        self._end_entities()
+        return self._plan
+
+    def _end_entities(self) -> None:
+        """Add the delistings, the results of contracts and the removals, which follow all settings."""
+        wanted = self._wanted
         for symbol in wanted.delisted:
             self._delist(symbol)
         for symbol, price in wanted.settled.items():
@@ -203,7 +209,6 @@ class _Planner:
             self._problems += check_one_of("token", name, self._state.tokens)
             self._add(TokenRevoked(name), [Change(f"token[{name}]", "revoked")])
             self._plan.records += (SessionRemoved(it) for it in self._state.sessions if find_token_name(it) == name)
-        return self._plan
 
     def _add(self, record: RefdataRecord, changes: list[Change]) -> None:
         """Add a record, unless it changes nothing."""

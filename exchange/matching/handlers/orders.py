@@ -359,22 +359,25 @@ class OrderHandler:
         is_plain: bool,
         is_new: bool,
     ) -> Reject | None:
+        """Return the first reason to reject an order. A check that does not apply to it costs no call."""
         if instrument is None:
             return Reject(RejectReason.UNKNOWN_SYMBOL)
-        is_listed = request.units == instrument.units and instrument.phase is not _DELISTED  # usually avoids the call
+        is_listed = request.units == instrument.units and instrument.phase is not _DELISTED
         if not is_listed and (reason := validate_listing(request, instrument)):
             return build_reject(reason, instrument, None, None)
         account, quantity, price = attributes.account, attributes.quantity, attributes.price
         reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
-        if reason is None and not is_plain and (reject := self._check_options(attributes, attributes.options)):
+        if reason is not None:
+            return build_reject(reason, instrument, quantity, price)
+        if not is_plain and (reject := self._check_options(attributes, attributes.options)):
             return reject
-        if reason is None and instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
+        if instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
             return reject
-        if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
+        if account is not None and not self._market.accounts.allows(source.participant, account):
             return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
-        if reason is None and not is_plain:
+        if not is_plain:
             reason = validate_against_market(attributes, instrument)
-        elif reason is None and not instrument.lowest_price <= (price or 0) <= instrument.highest_price:
+        elif not instrument.lowest_price <= (price or 0) <= instrument.highest_price:
             reason = validate_halt_and_band(price, instrument)
         if reason is not None:
             return build_reject(reason, instrument, quantity, price)

@@ -198,18 +198,13 @@ class ReportDispatcher:
         feed = self._feeds.get(run.stream)
         if feed is None:
             feed = self._add_feed(run.stream, 0)
-        expected, payloads = feed.end, run.payloads
-        if run.first != expected:
-            if run.first > expected:
-                raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
-            payloads = payloads[expected - run.first :]
+        expected = feed.end
+        payloads = run.payloads if run.first == expected else self._skip_received(run, expected)
         count = len(payloads)
         if self._unflushed_records + count > self._flush_records:
             self._flush()
         if count > self._max_live_records or (count >= _BULK_RECORDS and _is_bulk(payloads)):
-            for session in (*(each.session for each in feed.live.values()), *feed.drop_copies):
-                assert session.owned is not None
-                session.owned.catch_up()  # before the end advances, so that the backlog starts with this run
+            _start_backlogs(feed)  # before the end advances, so that they start with this run
         feed.end += count
         if feed.watched:
             _forward_connection_states(feed, payloads)
@@ -235,6 +230,12 @@ class ReportDispatcher:
                 send_copies(feed, expected, records, reports, now)
                 self._touched_drop_copies[session] = True
         self._unflushed_records += len(records)
+
+    def _skip_received(self, run: ReadRun, expected: int) -> Sequence[bytes]:
+        """Return the payloads from stream position `expected`. A new epoch repeats some that were received before."""
+        if run.first > expected:
+            raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
+        return run.payloads[expected - run.first :]
 
     def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: UtcNs) -> None:
         heartbeat = decode_user_feed(payload)
@@ -340,6 +341,13 @@ def _is_bulk(payloads: Sequence[bytes]) -> bool:
     start = (len(payloads) - _BULK_RECORDS) // 2
     first, last = decode_user_feed(payloads[start]), decode_user_feed(payloads[start + _BULK_RECORDS - 1])
     return cause_of(first) == cause_of(last)
+
+
+def _start_backlogs(feed: Feed) -> None:
+    """Suspend live delivery to a feed's sessions. They read its next records as backlog."""
+    for session in (*(each.session for each in feed.live.values()), *feed.drop_copies):
+        assert session.owned is not None
+        session.owned.catch_up()
 
 
 def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
