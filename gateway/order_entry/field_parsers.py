@@ -26,7 +26,7 @@ from ordinal.gateway.fix.codec.fields import (
     parse_units,
 )
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.messages.dictionary.inbound import ZERO
+from ordinal.gateway.messages.dictionary.inbound import OPTION_TAGS, ZERO
 from ordinal.times import UtcNs
 
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
@@ -104,19 +104,7 @@ class UnitParser(dict[bytes | None, int]):
         return number
 
 
-lacks_options: Final = frozenset(
-    (
-        Tag.EXEC_INST,
-        Tag.STOP_PX,
-        Tag.MIN_QTY,
-        Tag.MAX_FLOOR,
-        Tag.EXPIRE_TIME,
-        Tag.EXPIRE_DATE,
-        Tag.DISPLAY_QTY,
-        Tag.SELF_MATCH_PREVENTION_ID,
-        Tag.SELF_MATCH_PREVENTION_INSTRUCTION,
-    )
-).isdisjoint
+lacks_options: Final = OPTION_TAGS.isdisjoint
 """Return whether a message's fields include no optional attribute. There is no wrapper: this runs for every order."""
 
 _SELF_TRADE_MODES: Final = {b"%d" % mode: mode for mode in SelfTradeMode}

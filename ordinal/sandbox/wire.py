@@ -31,7 +31,7 @@ from ordinal.gateway.fix.session.settings import Limits
 from ordinal.gateway.http.tokens import DEMO
 from ordinal.gateway.messages.dictionary.echo import NOT_IN_REPORTS, PATCH_TAG, REPORT_TAGS
 from ordinal.gateway.messages.dictionary.field_table import FIELDS, expand_ranges
-from ordinal.gateway.messages.dictionary.inbound import is_user_defined
+from ordinal.gateway.messages.dictionary.inbound import BASIC_TAGS, OPTION_TAGS, is_user_defined
 from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES
 from ordinal.history.messages import split_message
 from ordinal.sandbox.groups import Field, add_members
@@ -60,11 +60,7 @@ UNPRICED_TYPES = (b"1", b"3", b"5")
 _IDENTIFYING_TAGS = frozenset((
     Tag.CL_ORD_ID, Tag.ORIG_CL_ORD_ID, Tag.ORDER_ID, Tag.ACCOUNT, Tag.SYMBOL, Tag.SIDE,
 ))  # fmt: skip
-_ORDER_TAGS = _IDENTIFYING_TAGS.union((
-    Tag.TRANSACT_TIME, Tag.ORDER_QTY, Tag.ORD_TYPE, Tag.PRICE, Tag.TIME_IN_FORCE, Tag.MIN_QTY, Tag.STOP_PX,
-    Tag.MAX_FLOOR, Tag.DISPLAY_QTY, Tag.EXEC_INST, Tag.EXPIRE_TIME, Tag.EXPIRE_DATE, Tag.SELF_MATCH_PREVENTION_ID,
-    Tag.SELF_MATCH_PREVENTION_INSTRUCTION,
-))  # fmt: skip
+_ORDER_TAGS = BASIC_TAGS | OPTION_TAGS
 _VENUE_TAGS = {
     NEW_ORDER_SINGLE: _ORDER_TAGS - {Tag.ORIG_CL_ORD_ID, Tag.ORDER_ID},
     ORDER_CANCEL_REPLACE_REQUEST: _ORDER_TAGS,

@@ -128,6 +128,10 @@ _SUPPORTED_TAGS = frozenset(
     for part in message.parts
 )
 """The order tags that the venue acts on, from the message table."""
+BASIC_TAGS: Final = frozenset(b"1 11 37 38 40 41 44 54 55 59 60".split())
+"""The tags that identify an order, and those of the attributes that every order has."""
+OPTION_TAGS: Final = _SUPPORTED_TAGS - BASIC_TAGS - _INSTRUMENT - _ANNOTATIONS
+"""The tags of OrderOptions. A tag that is added to the message table counts as one."""
 ORDER_TAGS: Final = _ANNOTATIONS.union(
     _INSTRUMENT,
     _SUPPORTED_TAGS,

@@ -30,6 +30,8 @@ _TERMS = (
     Tag.EXPIRE_DATE, Tag.EXPIRE_TIME, Tag.EXEC_INST, Tag.MIN_QTY, Tag.MAX_FLOOR,
 )  # fmt: skip
 """The terms that the venue would report itself. The others are echoed."""
+_MAX_FLOOR_TAGS = (Tag.MAX_FLOOR, Tag.DISPLAY_QTY)
+"""Synonyms. An order can have both, and then that of its latest replace comes first."""
 _UNDISCLOSED_SIDE = 7
 _MULTILEG_SECURITY = 3
 _UNKNOWN_STATUS: dict[bytes, object] = {
@@ -62,6 +64,7 @@ def write_report(order: Order, event: Event, settings: Settings, now: bytes) -> 
         Tag.SYMBOL: values.get(Tag.SYMBOL) or values.get(Tag.SECURITY_ID, NO_SYMBOL),
         Tag.SIDE: values.get(Tag.SIDE, _UNDISCLOSED_SIDE),
         Tag.TIME_IN_FORCE: values.get(Tag.TIME_IN_FORCE, b"%d" % TimeInForce.DAY),
+        Tag.MAX_FLOOR: next((value for tag, value in terms if tag in _MAX_FLOOR_TAGS), None),
         **event.after.describe(),
         Tag.TRANSACT_TIME: now,
         Tag.TEXT: _choose_text(event),

@@ -5,6 +5,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
+from enum import Enum
 from itertools import islice
 from pathlib import Path
 from typing import cast
@@ -163,23 +164,30 @@ class _SettledLog:
                     side=attributes.side.name.lower(),
                     quantity=quantity_text(attributes.quantity, order.units),
                     price=None if attributes.price is None else price_text(attributes.price, order.units),
-                    terms=_describe_terms(attributes, order.units),
+                    terms=describe_terms(attributes, order.units),
                 )
 
 
-def _describe_terms(attributes: OrderAttributes, units: Units) -> str:
+def describe_terms(attributes: OrderAttributes, units: Units) -> str:
     """Return text such as `stop limit, good till cancel, stop price 10.00`."""
     options = attributes.options or OrderOptions()
     terms = (
-        OrderType(attributes.order_type).name,
-        TimeInForce(attributes.time_in_force).name,
+        _spell_name(OrderType(attributes.order_type)),
+        _spell_name(TimeInForce(attributes.time_in_force)),
+        options.expire_time and f"expires {time_text(options.expire_time)}",
+        options.expire_date and f"expires {options.expire_date}",
         options.stop_price and f"stop price {price_text(options.stop_price, units)}",
         options.max_floor and f"displays {quantity_text(options.max_floor, units)}",
         options.min_qty and f"minimum {quantity_text(options.min_qty, units)}",
         options.post_only and "post-only",
-        options.self_trade_mode and f"self-trade: {options.self_trade_mode.name}",
+        options.self_trade_mode and f"self-trade: {_spell_name(options.self_trade_mode)}",
+        options.self_trade_id and f"self-trade ID {printable(options.self_trade_id)}",
     )
-    return ", ".join(term.lower().replace("_", " ") for term in terms if isinstance(term, str))
+    return ", ".join(term for term in terms if isinstance(term, str))
+
+
+def _spell_name(value: Enum) -> str:
+    return value.name.lower().replace("_", " ")
 
 
 def _list_messages(config: ProcessConfig, query: MessagesQuery) -> MessageList:

@@ -20,6 +20,12 @@ _TYPES_BEFORE_TRIGGER = {"market": "stop", "limit": "stop_limit"}
 _EARLIEST_EXPIRY, _LATEST_EXPIRY = datetime(2000, 1, 1, tzinfo=UTC), datetime(2262, 1, 1, tzinfo=UTC)
 _CHANGEABLE = Amendment.__struct_fields__[1:]
 """All but the client_order_id."""
+_NOT_INSTRUCTIONS = (
+    "client_order_id", "require_cancel_on_disconnect", "symbol", "side", "short_sale", "account", "quantity", "price",
+    "stop_price", "type",
+)  # fmt: skip
+_INSTRUCTIONS = tuple(name for name in NewOrder.__struct_fields__ if name not in _NOT_INSTRUCTIONS)
+"""Any field that is added to an order, so that a request that differs only in it does not count as a retry."""
 
 
 class Terms(NamedTuple):
@@ -97,23 +103,23 @@ def list_terms(order: NewOrder | Order) -> Terms:
         (order.symbol, order.side, order.short_sale, order.account),
         (_parse_amount(order.quantity), _parse_amount(price), _parse_amount(order.stop_price)),
         order.type,
-        (
-            order.time_in_force,
-            order.post_only,
-            order.display_quantity and Decimal(order.display_quantity),
-            Decimal(order.min_quantity) if order.min_quantity else 0,
-            order.expire_time,
-            order.expire_date,
-            order.self_trade_prevention,
-            order.self_trade_id,
-        ),
+        tuple([_read_instruction(order, name) for name in _INSTRUCTIONS]),
     )
 
 
 def list_changes(source: Amendment | Order) -> tuple[object, ...]:
     """Return the values that an amendment gives, with None for the others, or the same values of an order."""
-    values = ((name, getattr(source, name)) for name in _CHANGEABLE)
-    return tuple([_parse_amount(it) if name.endswith(("quantity", "price")) else it for name, it in values])
+    return tuple([_read_term(source, name) for name in _CHANGEABLE])
+
+
+def _read_instruction(order: NewOrder | Order, name: str) -> object:
+    value = _read_term(order, name)
+    return None if name == "min_quantity" and not value else value  # a minimum of zero is no minimum
+
+
+def _read_term(source: NewOrder | Amendment | Order, name: str) -> object:
+    value = getattr(source, name)
+    return _parse_amount(value) if name.endswith(("quantity", "price")) else value
 
 
 def has_terms(partition: str, record: OrderState, order: NewOrder) -> bool:
