@@ -4,7 +4,8 @@ A player who buys at the market's price and wins has been right or lucky, whoeve
 to such a trade. To give money, the friend must accept a worse price than the market's. So this module measures a
 player's **price advantage** over each counterparty: the quantity of their trades, times the distance between their
 prices and those at which the rest of the class traded at that time. The result of the contract plays no part, because
-the winner can sell a bargain on at once. It stands in for the market's price only if nobody else has traded.
+the winner can sell a bargain on at once. Only if nobody else has traded is there no market to compare with. Any price
+from the average of the possible results to the actual one is then fair.
 
 A detour does not hide a gift, because the last trade on its way must still have a good price. If that trade is with a
 house bot, a friend has pushed the bot's price there. The house is therefore looked through: if it closes a position,
@@ -25,6 +26,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from ordinal.api.admin_messages import ClearedTrade
+from ordinal.game.case import Contract
+from ordinal.game.draws import estimate_result
 from ordinal.game.house import is_house
 
 _MARKET_SECONDS = 9
@@ -33,7 +36,8 @@ _SEARCHED_SECONDS = 60
 """Those are looked for among this many seconds that have trades, which bounds the work."""
 _JUMP = Decimal("0.05")
 """The market has jumped if its prices before and after a trade differ by this share of the highest price."""
-_FEWEST_CLASSMATES = 10
+_FEWEST_ABOVE_USUAL = 2
+"""So many classmates exceed the usual advantage even in a small class, so that one or two friends cannot set it."""
 _PART_FACTOR = Decimal("1.5")
 _TOP_RANKS = 3
 
@@ -54,16 +58,21 @@ _DECISIVE = _Threshold(2, Decimal("0.02"))
 
 
 class _MarketPrices:
-    """The prices of one contract over time. Each second counts once, so that a burst of trades is not the market."""
+    """The prices of one contract over time.
 
-    def __init__(self, trades: Iterable[ClearedTrade], result: Decimal, max_price: Decimal) -> None:
+    Each second counts once, so that a burst of trades is not the market. So does each pair of traders, or two more
+    friends could trade single contracts at the price of a gift until that looks like the market's.
+    """
+
+    def __init__(self, trades: Iterable[ClearedTrade], contract: Contract, result: Decimal) -> None:
         by_second: defaultdict[int, dict[tuple[str, str], Decimal]] = defaultdict(dict)
         for trade in trades:
             by_second[_find_second(trade)][trade.buyer, trade.seller] = trade.price
         self._indexes = {second: index for index, second in enumerate(by_second)}
         self._prices = list(by_second.values())
-        self._jump = _JUMP * max_price
-        self._result = result
+        self._jump = _JUMP * contract.max_price
+        mean = estimate_result(contract, ()).mean
+        self._without_market = [Decimal(mean.numerator) / mean.denominator, result]
         self._markets: dict[tuple[int, frozenset[str]], list[Decimal]] = {}
 
     def find_fair_price(self, trade: ClearedTrade, *players: str) -> Decimal:
@@ -73,7 +82,7 @@ class _MarketPrices:
             earlier = self._prices[max(index - _SEARCHED_SECONDS, 0) : index][::-1]
             later = self._prices[index : index + _SEARCHED_SECONDS]
             sides = (list(islice(_list_prices(side, excluded), _MARKET_SECONDS)) for side in (earlier, later))
-            self._markets[key] = [statistics.median(side) for side in sides if side] or [self._result]
+            self._markets[key] = [statistics.median(side) for side in sides if side] or self._without_market
         low, high = min(self._markets[key]), max(self._markets[key])
         if high - low < self._jump:
             return (low + high) / 2
@@ -85,10 +94,13 @@ def _find_second(trade: ClearedTrade) -> int:
 
 
 def _list_prices(seconds: Iterable[Mapping[tuple[str, str], Decimal]], excluded: frozenset[str]) -> Iterator[Decimal]:
-    """Yield one price for each second that has a trade without the excluded players."""
+    """Yield one price for each second that has a trade of a new pair, or of the house, without the excluded players."""
+    counted: set[frozenset[str]] = set()
     for prices in seconds:
         for parties, price in reversed(list(prices.items())):
-            if excluded.isdisjoint(parties):
+            if excluded.isdisjoint(parties) and frozenset(parties) not in counted:
+                if not all(map(is_house, parties)):
+                    counted.add(frozenset(parties))
                 yield price
                 break
 
@@ -112,9 +124,9 @@ class PriceAdvantages:
     def __init__(self) -> None:
         self._by_player: defaultdict[str, defaultdict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
 
-    def add_contract(self, trades: Collection[ClearedTrade], result: Decimal, max_price: Decimal) -> None:
+    def add_contract(self, trades: Collection[ClearedTrade], contract: Contract, result: Decimal) -> None:
         """Count the trades of one contract, oldest first."""
-        market = _MarketPrices(trades, result, max_price)
+        market = _MarketPrices(trades, contract, result)
         open_lots: list[_Lot] = []
         for trade in trades:
             lots = [_Lot(trade, it, int(trade.quantity)) for it in (trade.buyer, trade.seller) if not is_house(it)]
@@ -179,10 +191,9 @@ def _sum_rounds(rounds: Iterable[PriceAdvantages], player: str) -> dict[str, Dec
 
 
 def _find_usual_advantage(largest: Collection[Decimal]) -> Decimal:
-    """Return what only a fifth of the classmates exceed, or 0 in a class so small that friends could set it."""
-    if len(largest) < _FEWEST_CLASSMATES:
-        return Decimal(0)
-    return max(sorted(largest, reverse=True)[len(largest) // 5], Decimal(0))
+    """Return what only a fifth of the classmates exceed. It is at least 0."""
+    above = max(len(largest) // 5, _FEWEST_ABOVE_USUAL)
+    return max([*sorted(largest, reverse=True)[above:], Decimal(0)])
 
 
 def _decides_top_rank(player: str, givers: Mapping[str, Decimal], pnls: Mapping[str, Decimal]) -> bool:

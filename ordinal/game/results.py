@@ -109,7 +109,7 @@ def _list_flags(
     for played, contract in product(rounds, case.contracts):
         symbol = played.name_symbol(contract)
         trades = observer.blotters[symbol].trades.values()
-        by_round[played.number].add_contract(trades, observer.results[symbol], contract.max_price)
+        by_round[played.number].add_contract(trades, contract, observer.results[symbol])
     largest_payout = max(contract.max_price * contract.max_position for contract in case.contracts)
     names = record.former_players | observer.players
     flags: dict[str, list[Flag]] = {player: [] for player in pnls}

@@ -180,8 +180,9 @@ function resultTable(players, rounds, chosen, hasTrades) {
     return score && el("span", { title: `Rank ${score.rank}, volume ${grouped(score.volume)}` }, profit(score.pnl));
   };
   const hasNews = players.some((it) => it.rounds.find(({ round }) => round === chosen.round)?.private_news.length);
+  const told = [`Told in round ${chosen.round}`, (player) => listPrivateNews(player, chosen), "told"];
   const roundColumns = ({ round }) => [
-    ...(hasNews && round === chosen.round ? [["Was told", (player) => listPrivateNews(player, chosen), "told"]] : []),
+    ...(hasNews && round === chosen.round ? [told] : []),
     [`Round ${round}`, inRound(round), "number"],
   ];
   const columns = [

@@ -123,7 +123,8 @@ function joinSteps({ is_joining_open }) {
 
 function lobby(game) {
   const { contracts, players, leaderboard: first } = game;
-  const about = ({ name, description }) => el("p", { dir: "auto" }, el("b", `${name}. `), description);
+  const about = ({ name, description }) =>
+    el("p", { dir: "auto" }, el("b", /\p{Sentence_Terminal}$/u.test(name) ? name : `${name}.`), " ", description);
   const names = [
     first.map(({ name }) => playerName(name)),
     players > first.length && el("span.muted", `+${players - first.length}`),

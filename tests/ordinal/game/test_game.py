@@ -145,11 +145,11 @@ def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
         columns = "pnl", "volume", "rank", "private_news"
         by_round = [f"round_{number}_{column}" for number in (1, 2) for column in columns]
         first, second = "Only you know 73.5", "Only you know 31"
-        flags = ["may be a gift: 300.00 from Troll in round 2", "may be a gift: 54.00 from 李雷 in round 1"]
+        flag = "may be a gift: 300.00 from Troll in round 2"
         first_game = [
             ["rank", "name", "pnl", "volume", *by_round, "flag"],
-            ["1", "'=1+1", "300.00", "10", "0.00", "0", "2", "", "300.00", "10", "1", second, flags[0]],
-            ["2", "Ada L.", "54.00", "4", "54.00", "4", "1", first, "0.00", "0", "2", second, flags[1]],
+            ["1", "'=1+1", "300.00", "10", "0.00", "0", "2", "", "300.00", "10", "1", second, flag],
+            ["2", "Ada L.", "54.00", "4", "54.00", "4", "1", first, "0.00", "0", "2", second, ""],
             ["3", "李雷", "-54.00", "4", "-54.00", "4", "3", first, "0.00", "0", "2", second, ""],
         ]
         assert read_csv(game) == first_game

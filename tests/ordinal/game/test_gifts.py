@@ -1,4 +1,4 @@
-"""Which players are flagged, in single examples and in simulated classes of 30."""
+"""Which players are flagged, in single examples and in simulated classes."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -9,11 +9,12 @@ from typing import NamedTuple
 import pytest
 
 from ordinal.api.admin_messages import ClearedTrade
+from ordinal.game.case import load_case
 from ordinal.game.gifts import PriceAdvantages, find_gifts
 from tests.ordinal.game.simulated_class import BUY, HABITS, MAKER, PLAYERS, SELL, SimulatedRound
 
 LARGEST_PAYOUT = Decimal(5_000)
-MARKET = ["eve fay 1 48"] * 5
+MARKET = [f"buyer{number} seller{number} 1 48" for number in range(5)]
 
 
 def find_givers(*trades: str, result: int = 50) -> dict[str, Decimal]:
@@ -27,7 +28,7 @@ def find_givers(*trades: str, result: int = 50) -> dict[str, Decimal]:
     for trade in cleared:
         gain = trade.quantity * (result - trade.price)
         pnls.update({trade.buyer: gain, trade.seller: -gain})
-    advantages.add_contract(cleared, Decimal(result), Decimal(100))
+    advantages.add_contract(cleared, load_case("estimate").contracts[0], Decimal(result))
     return find_gifts([advantages], pnls, LARGEST_PAYOUT).get("ada", {})
 
 
@@ -43,8 +44,17 @@ def find_givers(*trades: str, result: int = 50) -> dict[str, Decimal]:
             [*(f"bob house-1 5 {price}" for price in (52, 56, 60, 64)), "house-1 ada 5 64", "house-1 ada 5 60"],
             {"bob": 120},
         ),
+        ([*MARKET, *["cy dee 1 1", "dee cy 1 1"] * 5, "ada bob 10 1", *MARKET], {"bob": 470}),
     ],
-    ids=["no market", "below the market", "split", "middleman", "inside the spread", "through the house"],
+    ids=[
+        "no market",
+        "below the market",
+        "split",
+        "middleman",
+        "inside the spread",
+        "through the house",
+        "false market",
+    ],
 )
 def test_gift_is_flagged(trades: list[str], givers: dict[str, int]) -> None:
     assert find_givers(*trades) == givers
@@ -59,7 +69,7 @@ def test_gift_is_flagged_even_if_the_contract_pays_nothing() -> None:
     [
         ["ada bob 1 46.5"],
         ["eve fay 1 20", "ada bob 50 20", "eve fay 1 20"],
-        [*["eve fay 1 20"] * 5, "ada bob 50 20", *MARKET],
+        [*["house-1 house-2 1 20"] * 5, "ada bob 50 20", *MARKET],
         ["ada house-1 5 30", "ada house-1 5 34", "house-2 ada 5 40"],
         [*MARKET, "ada bob 10 1", "bob ada 10 1", *MARKET],
     ],
@@ -67,6 +77,11 @@ def test_gift_is_flagged_even_if_the_contract_pays_nothing() -> None:
 )
 def test_gain_is_not_flagged(trades: list[str]) -> None:
     assert find_givers(*trades) == {}
+
+
+def test_without_a_market_only_a_price_beyond_both_the_average_and_the_result_is_a_gift() -> None:
+    assert find_givers("bob ada 20 50", result=31) == {}
+    assert find_givers("bob ada 20 50", "ada cy 20 11", result=31) == {"cy": 400}
 
 
 def test_small_advantage_is_flagged_only_if_it_decides_a_top_rank() -> None:
@@ -80,17 +95,19 @@ class Game(NamedTuple):
     first_three: list[str]
 
 
-def play(case: str, habits: str, seed: int, cheat: Callable[[SimulatedRound], None] | None = None) -> Game:
-    """Play a game of three rounds. `cheat` acts in the middle of the last."""
+def play(
+    case: str, habits: str, seed: int, cheat: Callable[[SimulatedRound], None] | None = None, size: int = 30
+) -> Game:
+    """Play a game of three rounds with `size` players. `cheat` acts in the middle of the last."""
     rounds, pnls = [], Counter()
     for number in (1, 2, 3):
         played, advantages = SimulatedRound(case, HABITS[habits], seed, number), PriceAdvantages()
-        players = PLAYERS[3:] if cheat and number == 3 else PLAYERS
+        players = PLAYERS[3:size] if cheat and number == 3 else PLAYERS[:size]
         played.play(90, players)
         if cheat and number == 3:
             cheat(played)
         played.play(180 - played.second, players)
-        advantages.add_contract(played.trades, played.result, played.contract.max_price)
+        advantages.add_contract(played.trades, played.contract, played.result)
         rounds.append(advantages)
         pnls.update(played.compute_pnls())
     return Game(set(find_gifts(rounds, pnls, LARGEST_PAYOUT)), [player for player, _ in pnls.most_common(3)])
@@ -101,6 +118,11 @@ def play(case: str, habits: str, seed: int, cheat: Callable[[SimulatedRound], No
 @pytest.mark.parametrize("case", ["estimate", "yes-or-no"])
 def test_honest_class_has_at_most_one_flag(case: str, habits: str, seeds: range) -> None:
     assert [seed for seed in seeds if len(play(case, habits, seed).flagged) > 1] == []
+
+
+@pytest.mark.parametrize("case", ["estimate", "yes-or-no"])
+def test_honest_class_of_ten_has_at_most_one_flag_even_if_its_prices_jump(case: str) -> None:
+    assert len(play(case, "wild", 100, size=10).flagged) <= 1
 
 
 def give(played: SimulatedRound, giver: str, taker: str) -> None:

@@ -49,7 +49,7 @@ results = [73.5, 31]
 
 [[contract]]
 symbol = "RAIN"
-name = "Rain"
+name = "Rain?"
 description = "Pays 100 USD if it rains."
 max_price = 100
 max_position = 20
@@ -229,21 +229,21 @@ async def play_second_round(teacher: Page, ada: Page, layla: Page, bot: Client) 
     await enter_limit(layla, "sell", "50", "Your order to sell 5 at 50.0 is waiting.")
 
     await layla.evaluate(_SET_HIDDEN, True)  # her phone sleeps
-    bot.buy("JAR-2", 2, "50")
+    bot.buy("JAR-2", 1, "50")
     assert await layla.evaluate(_SET_HIDDEN, False) == "Reconnecting…"
-    await expect_notice(layla, "Sold 2 \N{MULTIPLICATION SIGN} Beans at 50.0")
+    await expect_notice(layla, "Sold 1 \N{MULTIPLICATION SIGN} Beans at 50.0")
     await press(teacher, "End round", "End round")
 
 
 async def bust_flagged_trade(teacher: Page) -> None:
     await teacher.locator(".flags").get_by_role("button", name=f"Trades: {ARABIC}").click()
-    later, gift = f"2 Bot {ARABIC} Beans 2 at 50.0 *", f"1 {ARABIC} Ada Beans 1 at 9.5 *"
+    later, gift = f"2 Bot {ARABIC} Beans 1 at 50.0 *", f"1 {ARABIC} Ada Beans 1 at 9.5 *"
     await expect_rows(teacher, ".player-trades tbody tr", later, gift)
     await teacher.locator(".player-trades tbody button").last.click()
     await press(teacher, "Bust")
     await expect_rows(teacher, ".player-trades tbody tr", later)
     await press(teacher, "Close")
-    await expect(teacher.locator(".standings tbody tr", has_text=ARABIC).locator("td > b")).to_have_text("+38.00")
+    await expect(teacher.locator(".standings tbody tr", has_text=ARABIC).locator("td > b")).to_have_text("+19.00")
 
 
 @pytest.mark.parametrize("proxy", ["nginx"], indirect=True)
@@ -254,6 +254,8 @@ async def test_two_rounds_with_a_kill_give_results_that_equal_the_fills(room: Cl
     projector = await opened.value
     await expect(projector.locator(".invitation .join-code")).to_have_text(game.join_code)
     assert (teacher.url, await projector.evaluate("sessionStorage.length")) == (f"{room.origin}/teach", 0)
+    for text in ("Beans. Pays 1 USD", "Rain? Pays 100 USD"):
+        await expect(projector.locator("main")).to_contain_text(text)
     await expect(projector.locator(".invitation .address")).to_have_text(f"{room.origin}/play")
     ada, layla = await room.join("Ada"), await room.join(ARABIC)
     bot = game.join("Bot", room.origin.replace(PUBLIC_NAME, game.venue.host), room.proxy.tls).client
@@ -275,16 +277,17 @@ async def test_two_rounds_with_a_kill_give_results_that_equal_the_fills(room: Cl
     await expect(projector.locator(".main dd")).to_have_text(["73.5", "YES"])
     await play_second_round(teacher, ada, layla, bot)
 
-    final = f"1 {ARABIC} +102.00", "2 Bot +55.00", "3 Ada \N{MINUS SIGN}157.00"
+    final = f"1 {ARABIC} +83.00", "2 Bot +74.00", "3 Ada \N{MINUS SIGN}157.00"
     for screen in (projector, ada):
         await expect_rows(screen, ".scores li", *final)
     await expect(projector.locator(".figures dl").last).to_have_text("ResultNOPays0Last price40")
     await expect(ada.locator(".contract-tabs")).to_contain_text("NO: pays 0")
-    await expect(teacher.locator("figcaption").last).to_contain_text("Rain ended with NO, so it paid 0")
+    await expect(teacher.locator("figcaption").last).to_contain_text("Rain? ended with NO, so it paid 0")
     await expect(teacher.locator(".flags")).to_have_count(0)
     await press(teacher, "Hints (not for the class)")
-    await expect(teacher.locator(".flags")).to_contain_text(f"{ARABIC}: 102.00 from Ada and Bot over the game may be")
+    await expect(teacher.locator(".flags")).to_contain_text(f"{ARABIC}: 40.50 from Ada in round 1 may be a gift.")
     await press(teacher, "Round 1")
+    await expect(teacher.locator("th.told")).to_have_text("Told in round 1")
     await expect(teacher.locator(".private-news b")).to_have_text(["73.5"] * 3)
     await expect(teacher.locator("figcaption").first).to_have_text("Beans was worth 73.5, and last traded at 60.0.")
     await expect(teacher.locator(".news-key li").first).to_contain_text("Private: You have counted … beans")
