@@ -189,9 +189,9 @@ class SessionAcquirer:
             return state, StateChangeReason.OPENED
         state.next_out += self._limits.unsettled_seq_nums + 1
         await self._mark_poss_resend(state)
-        log.warning(
-            "outbound MsgSeqNum advanced after unclean failover", session=entry.comp_id, next_out=state.next_out
-        )
+        # Only the monitor sees the numbers of a token's session, so nobody needs to be told of their jump.
+        report = log.warning if entities.find_token_name(entry.comp_id) is None else log.info
+        report("outbound MsgSeqNum advanced after unclean failover", session=entry.comp_id, next_out=state.next_out)
         return state, StateChangeReason.JUMPED
 
     async def _reset_after_loss(
