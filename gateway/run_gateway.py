@@ -1,7 +1,6 @@
 """The gateway service: FIX ports and their sessions."""
 
 import asyncio
-import ssl
 from collections import Counter
 from collections.abc import Callable, Collection, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
@@ -32,10 +31,9 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     SessionSet,
 )
-from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
-from ordinal.exchange.streams.tls import TlsEntry, Validity, read_validity, server_context, trust_own_certificate
+from ordinal.exchange.streams.tls import Validity, read_validity, server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import ClientEvent, GatewayCounters, GatewayStatus, SessionStatus, UnreadReports
 from ordinal.gateway.clock import instant
@@ -138,31 +136,11 @@ class Gateway:
         registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses, messages_per_s)
         passwords = Passwords(self._clients[SESSION])
         message_log = self._message_log if self._entry.message_log else None
-        return FixPort(
-            self._entry.comp_id,
-            registry,
-            passwords,
-            self._limits,
-            message_log,
-            self._is_upgrading,
-            self._is_in_safe_mode,
-        )
+        return FixPort(self._entry.comp_id, registry, passwords, self._limits, message_log, self._is_in_safe_mode)
 
     def _is_in_safe_mode(self) -> bool:
         is_recorded = any(reader.state.safe_mode is not None for reader in self._references.values())
         return is_recorded or has_request(Path(self._config.data_dir))
-
-    def _is_upgrading(self) -> bool:
-        """Return whether a monitor may still run release 1.0. The rules change once no process does (decision 157)."""
-        return all(reader.state.rules == Rules.RELEASE_1_0 for reader in self._references.values())
-
-    def _prepare_tls(self, entry: TlsEntry, purpose: str) -> Callable[[], ssl.SSLContext]:
-        """Return what selects a connection's context. A monitor of release 1.0 presents the venue's certificate."""
-        context = server_context(entry)
-        if purpose != "order_entry" or not self._is_upgrading():
-            return lambda: context
-        during_upgrade = trust_own_certificate(server_context(entry), entry)
-        return lambda: during_upgrade if self._is_upgrading() else context
 
     def open_hop(self) -> AbstractAsyncContextManager[None]:
         """Return a context in which monitors can connect for the member API, if this gateway serves order entry."""
@@ -371,7 +349,7 @@ class Gateway:
         self._validity = read_validity(entry.tls)
         for purpose, number in entry.ports.items():
             port = self.ports[purpose]
-            tls = None if entry.tls is None else self._prepare_tls(entry.tls, purpose)
+            tls = None if entry.tls is None else server_context(entry.tls)
             await port.acceptor.listen(entry.host, number, tls)
             port.hop.is_open = True
             log.info(

@@ -98,11 +98,6 @@ def streams_context(entry: TlsEntry, server_side: bool) -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_cert_chain(entry.certificate, entry.key)
-    return trust_own_certificate(context, entry)
-
-
-def trust_own_certificate(context: ssl.SSLContext, entry: TlsEntry) -> ssl.SSLContext:
-    """Make a context accept a peer that presents the venue's certificate, and return it. Raises OSError."""
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_verify_locations(cadata=_read_own_certificate(entry))
     return context

@@ -255,7 +255,7 @@ class DecoderStatus(Struct, kw_only=True):
     """Time since the last input, clock tick or audit pass."""
     version: str = ""
     emitted: int | None = None
-    """The records that a decoder has output for that input, in all of its streams. Release 1.0 does not report this."""
+    """The records that a decoder has output for that input, in all of its streams. None for other roles."""
     rewinds: int = 0
     stopped: str = ""
     """The reason that the role has stopped applying input. Empty while it runs."""

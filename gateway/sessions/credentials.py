@@ -204,8 +204,6 @@ def _lower_thread_priority() -> None:
 
 def verify_password(password_hash: str, password: bytes) -> bool:
     """Return whether a password has this hash. This takes tens of milliseconds."""
-    if password_hash.startswith(TOKEN_HASH_PREFIX):  # a monitor of release 1.0 sends the token's secret
-        return hmac.compare_digest(password_hash, TOKEN_HASH_PREFIX + sha256(password).hexdigest())
     try:
         return _hasher.verify(password_hash, password)
     except (VerificationError, InvalidHashError):

@@ -158,16 +158,15 @@ class Acceptor:
         connection.handler = self._create_handler(connection)
         return connection
 
-    async def listen(self, host: str, port: int, select_tls: Callable[[], ssl.SSLContext] | None = None) -> None:
-        """Start listening. `select_tls` gives each connection's context. Gateways on one node may share a port."""
-
+    async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
+        """Start listening. Gateways on one node may share a port."""
         lane = Lane(get_turns(), port)
 
         def accept() -> asyncio.Protocol:
             connection = self.create_connection()
-            if select_tls is None:
+            if tls is None:
                 return connection
-            return TlsHandshake(connection, self, select_tls(), lane, self._rejected)
+            return TlsHandshake(connection, self, tls, lane, self._rejected)
 
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(accept, host, port, reuse_port=True, backlog=_BACKLOG)

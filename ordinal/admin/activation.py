@@ -14,7 +14,7 @@ from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.replays import FindTakeover
 from ordinal.admin.replicas import RunningReplica, SilentNodeError, fetch_replica_status, poll_replica_status
-from ordinal.admin.rules import adopt_latest_rules
+from ordinal.admin.rules import adopt_latest_rules, check_upgrade_supported
 from ordinal.admin.writer import VenueWriter
 from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Venue
@@ -187,7 +187,8 @@ async def activate(
     if lost_node is not None:
         await _check_node_silent(venue, peer.statuses, lost_node)
         why = f"{why} (node {lost_node} is lost)"
-    await VenueWriter(venue, data_dir).log.update(peer)  # fails if the venue has rules that this release does not know
+    state = await VenueWriter(venue, data_dir).log.update(peer)  # fails for rules that this release does not know
+    await check_upgrade_supported(peer, state)
     await peer.open(COMMAND, STREAM)  # locks out other operators
     decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
     before = {affected: decisions_about(*affected, decision_records) for affected in pairs}

@@ -97,17 +97,13 @@ async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) ->
 
     `why` is public: market data shows it as the reason for the halt.
     """
-    why, by = body.split_reason_and_name()
-    who = f"{context.who} (by {by})" if by else context.who
-    command = InstrumentHalted(parameters.symbol, who, why)
+    who = f"{context.who} (by {body.by})" if body.by else context.who
+    command = InstrumentHalted(parameters.symbol, who, body.why)
     try:
         message = await run_emergency_command(context.deployment, command, context.names)
     except RejectedError as error:
         raise RejectedError([*error.lines, *_warn_of_payment(context, parameters.symbol)]) from error
-    message = "\n".join([message, *_warn_of_payment(context, parameters.symbol)])
-    if why != body.why:
-        message += f"\nwhy: {by!r} is recorded as a name, and is not public"
-    return Result(message)
+    return Result("\n".join([message, *_warn_of_payment(context, parameters.symbol)]))
 
 
 def _warn_of_payment(context: Context, symbol: str) -> list[str]:

@@ -244,7 +244,7 @@ def _split_body(model: type[Table], name: str, body: Keys) -> _Body:
 
 
 def _create_reader(context: Context) -> UpdateReader:
-    return UpdateReader(context.writer.log.state, context.venue.facts)
+    return UpdateReader(context.writer.log.state, context.venue.facts, context.is_from_old_client)
 
 
 def _read_entity(
@@ -266,7 +266,8 @@ def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> 
     kept = {name: value for name, value in msgspec.to_builtins(old).items() if name not in names}
     # A patch names every key that it changes, so there is nothing to confirm. Its nulls must not become defaults.
     removed = {name: None for name, key in list_keys(model).items() if key.default is None}
-    return _read_entity(context, model, body._replace(table=removed | merge_patch(model, kept, body.table)))[0]
+    patched = body._replace(table=removed | merge_patch(model, kept, body.table))
+    return _read_entity(context, model, patched, UpdateReader(context.writer.log.state, context.venue.facts))[0]
 
 
 def _reject_taken(context: Context, only_new: bool, key: str, problem: str) -> None:
@@ -430,11 +431,13 @@ async def put_session(context: Context, parameters: _PutSession, body: Keys) -> 
     async with claim_venue(context) as peer:
         exists = comp_id in context.writer.log.state.sessions
         outcome = _describe_upsert(context, "session", comp_id, exists, parameters.only_new)
-        session, unconfirmed = _read_entity(context, Session, request)
+        reader = _create_reader(context)
+        session, unconfirmed = _read_entity(context, Session, request, reader)
         wanted = Wanted(Entities(sessions=(session,)), {} if await _is_current(context, comp_id, password) else hashes)
         unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
-        planning = _plan(context, peer, wanted, request.why)
-        return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+        plan = await _plan_confirmed(_plan(context, peer, wanted, request.why), unconfirmed)
+        plan.notes += reader.notes
+        return await carry_out(context, peer, plan, outcome)
 
 
 async def patch_session(context: Context, parameters: _PatchSession, body: Keys) -> Result:

@@ -18,6 +18,7 @@ from ordinal.admin.context import (
     find_partition,
     find_session,
 )
+from ordinal.admin.old_clients import hide_new_keys
 from ordinal.admin.operator_peer import TIMEOUT_S
 from ordinal.admin.plan import RELEASE_1_1_KEYS
 from ordinal.admin.replays import ListCommands, ListOrders
@@ -38,12 +39,13 @@ from ordinal.api.admin_messages import (
 from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Instrument, Participant
+from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Instrument, Participant, Session
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.sessions.journal_reader import read_numbers
 
 _Entry = TypeVar("_Entry", InstrumentEntry, ParticipantEntry)
+_Entity = TypeVar("_Entity", Instrument, Session)
 _SessionEntry = TypeVar("_SessionEntry", SessionSettings, SessionEntry)
 _RELEASE_1_2_KEYS = ("min_settlement_delay_s", "fee_basis")
 """The keys of an instrument that clients of release 1.1 reject."""
@@ -66,9 +68,15 @@ async def dump_config(context: Context, parameters: Request) -> VenueEntities:
     """Return the venue's entities, without passwords and tokens. Applying them changes nothing."""
     state = await context.read_state()
     held = Entities.of(state)
-    tables = held.instruments, held.participants, held.accounts, held.sessions, held.assets
+    instruments = tuple(_adapt_to_client(context, it) for it in held.instruments)
+    sessions = tuple(_adapt_to_client(context, it) for it in held.sessions)
+    tables = instruments, held.participants, held.accounts, sessions, held.assets
     defaults = None if state.instrument_defaults == NO_INSTRUMENT_DEFAULTS else state.instrument_defaults
     return VenueEntities(*tables, state.calendar.calendar, defaults)
+
+
+def _adapt_to_client(context: Context, entity: _Entity) -> _Entity:
+    return hide_new_keys(entity) if context.is_from_old_client else entity
 
 
 def _create_entry(model: type[_Entry], entity: Instrument | Participant) -> _Entry:
@@ -96,7 +104,8 @@ async def list_instrument_settings(context: Context, parameters: Search) -> Inst
     state = await context.read_state()
     instruments = (record.instrument for record in state.instruments.values())
     page, total = parameters.select(instruments, lambda it: (it.symbol, it.name or ""))
-    return InstrumentList([_create_entry(InstrumentEntry, it) for it in page], [*state.delisted], total)
+    entries = [_create_entry(InstrumentEntry, _adapt_to_client(context, it)) for it in page]
+    return InstrumentList(entries, [*state.delisted], total)
 
 
 async def list_participants(context: Context, parameters: Search) -> Participants:
@@ -108,7 +117,7 @@ async def list_participants(context: Context, parameters: Search) -> Participant
 
 async def get_instrument_settings(context: Context, parameters: BySymbol) -> InstrumentEntry:
     """Return all settings of a listed instrument, as a PUT takes them."""
-    instrument = find_instrument(await context.read_state(), parameters.symbol)
+    instrument = _adapt_to_client(context, find_instrument(await context.read_state(), parameters.symbol))
     return _omit_nulls(InstrumentEntry(**asdict(instrument)), _RELEASE_1_2_KEYS)
 
 
@@ -119,12 +128,15 @@ async def get_participant(context: Context, parameters: ByName) -> ParticipantEn
 
 async def get_session(context: Context, parameters: ByCompId) -> SessionSettings:
     """Return all settings of a FIX session, as a PUT takes them."""
-    return _omit_unused_key(SessionSettings(**asdict(find_session(await context.read_state(), parameters.comp_id))))
+    session = _adapt_to_client(context, find_session(await context.read_state(), parameters.comp_id))
+    return _omit_unused_key(SessionSettings(**asdict(session)))
 
 
 async def list_tokens(context: Context, parameters: Request) -> Tokens:
     """List the tokens that are not revoked, without their secrets."""
     tokens = [record.token for record in (await context.read_state()).tokens.values()]
+    if context.is_from_old_client:  # no role that it knows would be true
+        tokens = [token for token in tokens if token.role != "onboarding"]
     sharing = [token.name for token in tokens if token.shared_references]
     return Tokens([replace(token, shared_references=False) for token in tokens], sharing)
 
@@ -139,7 +151,7 @@ async def list_stored_sessions(context: Context, parameters: Search) -> Sessions
         for name, record in page:
             async with asyncio.timeout(TIMEOUT_S):
                 next_in, next_out = await read_numbers(client, record.session, ends.get(name, 0))
-            values = asdict(record.session)
+            values = asdict(_adapt_to_client(context, record.session))
             entry = SessionEntry(**values, disabled=name in state.disabled, next_in=next_in, next_out=next_out)
             entries.append(_omit_unused_key(entry))
     return Sessions(entries, total)

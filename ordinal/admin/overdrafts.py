@@ -238,8 +238,7 @@ async def _wait_for_ledger(peer: OperatorPeer) -> End:
                 await _wait_for_decoder(peer, Matcher.kind, partition)
                 waiting_for = f"the clearing partitioner of {partition}"
                 clearer = await _wait_for_decoder(peer, ClearingPartitioner.kind, partition)
-                if clearer.emitted is None:
-                    raise _explain_unknown(f"{waiting_for} still runs release 1.0, and does not report its progress")
+                assert clearer.emitted is not None
                 async for _ in repeat_until_timeout():
                     if (await peer.stream_ends(CLEARING)).get(trades_stream(partition), 0) >= clearer.emitted:
                         break

@@ -75,6 +75,20 @@ _LEDGER_LIMITS = frozenset((RULES, REMEMBERED_TRADES, *(each.name for each in fi
 _Record = TypeVar("_Record", bound=RefdataRecord)
 
 
+def list_release_1_2_keys(entity: Table) -> list[str]:
+    """Return the keys of an instrument or a session that have a value which release 1.1 cannot read."""
+    is_new = {}
+    if isinstance(entity, Instrument):
+        is_new = {
+            "min_settlement_delay_s": entity.min_settlement_delay_s is not None,
+            "price_protection": entity.protection_bps is not None,
+            "fee_basis": entity.fee_basis is not None,
+        }
+    elif isinstance(entity, Session):
+        is_new = {"dialect": entity.dialect == "quickfixn", "occasional_reader": entity.occasional_reader}
+    return [name for name in is_new if is_new[name]]
+
+
 @dataclass(frozen=True, slots=True)
 class Wanted:
     """What to change. Whatever it does not name stays as it is.
@@ -273,12 +287,8 @@ class _Planner:
         for name in RELEASE_1_1_KEYS[Instrument]:
             if getattr(new, name) is not None:
                 self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
-        if new.min_settlement_delay_s is not None:
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.min_settlement_delay_s")
-        if new.protection_bps is not None:
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.price_protection")
-        if new.fee_basis is not None:
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.fee_basis")
+        for name in list_release_1_2_keys(new):
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")
         self._plan.notes += _describe_closing(old, new, now)
         if old is None:
             self._add(record, [Change(key, "added")])
@@ -396,10 +406,8 @@ class _Planner:
         password_hash = self._wanted.password_hashes.get(new.comp_id)
         changes = _describe(key, None if record is None else record.session, new)
         earlier_hashes = self._state.password_hashes.get(new.comp_id, [])
-        if new.dialect == "quickfixn":
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.dialect")
-        if new.occasional_reader:
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.occasional_reader")
+        for name in list_release_1_2_keys(new):
+            self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")
         if record is not None:
             for name in ("participant", "purpose", "home_partition"):
                 remedy = ", or remove the session first and then add it again"

@@ -5,14 +5,17 @@ import asyncio
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plan import Wanted
 from ordinal.admin.writer import VenueWriter
+from ordinal.errors import UsageError
 from ordinal.exchange.decoding.decisions import decisions_about
 from ordinal.exchange.hosting.process_config import INDEXER
+from ordinal.exchange.hosting.releases import find_old_processes
 from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import STREAM, FirstReleaseRetired, decode_decision
 from ordinal.exchange.records.trading.reference_data import CONFIG
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import HostStatus
 
@@ -20,6 +23,14 @@ log = logger()
 
 _STORAGE_SERVICES = frozenset(("committer", "sequencer", INDEXER))
 """They store records without reading them, so an upgrade need not restart them."""
+
+
+async def check_upgrade_supported(peer: OperatorPeer, state: VenueState) -> None:
+    """Raise UsageError if an upgrade is incomplete, and a process on any node is older than the previous release."""
+    if state.is_new or state.rules == LATEST_RULES:
+        return
+    if problem := await find_old_processes(peer.statuses, peer.venue.processes):
+        raise UsageError(f"{peer.venue.file}: {problem}")
 
 
 async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter) -> str:

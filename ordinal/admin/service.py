@@ -119,6 +119,7 @@ class OperatorService:
             is_onboarding=(token := authorize()) is not None and token.role == "onboarding",
             is_served_in_safe_mode=route.is_served_in_safe_mode,
             creates_only=call.creates_only,
+            is_from_old_client=call.is_from_old_client,
             idempotency_key=call.idempotency_key,
         )
         body = call.body or (b"" if route.body is None else b"{}")

@@ -10,6 +10,7 @@ from msgspec import structs
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.plan import Wanted, list_absent, plan_changes
+from ordinal.admin.rules import check_upgrade_supported
 from ordinal.admin.safe_mode import enter_if_requested, enter_safe_mode, tell_members
 from ordinal.admin.token_references import shares_by_default
 from ordinal.admin.writer import VenueWriter
@@ -54,10 +55,11 @@ async def publish_reference_data(
     First enter safe mode, if `safe_mode` is given or the data directory has a request for it.
 
     Return whether the venue is new: its log had no plan. Raises ConfigError if the deployment does not fit the venue's
-    entities, and UnreachableError if the sequencer does not respond.
+    entities, UsageError if a process is too old, and UnreachableError if the sequencer does not respond.
     """
     writer, errors = VenueWriter(venue, data_dir), ConfigErrors(venue.file)
     async with operator_peer(venue, data_dir) as peer:
+        await check_upgrade_supported(peer, await writer.log.update(peer))
         state = await writer.claim(peer)
         earlier_safe_mode = state.safe_mode
         await enter_if_requested(peer, writer)

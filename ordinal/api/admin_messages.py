@@ -39,6 +39,7 @@ class AdminCall(NamedTuple):
     """A request. `path` is that of its route, and `parameters` has the values of the path and the query.
 
     The server sets `creates_only` for the header `If-None-Match: *`. AdminClient sends `only_new` instead.
+    The server also sets `is_from_old_client`, for the Python clients before release 1.2.
     """
 
     method: str
@@ -47,6 +48,7 @@ class AdminCall(NamedTuple):
     body: bytes = b""
     idempotency_key: str = ""
     creates_only: bool = False
+    is_from_old_client: bool = False
 
 
 class Command(Request, frozen=True, kw_only=True):
@@ -55,33 +57,10 @@ class Command(Request, frozen=True, kw_only=True):
     why: str = ""
 
 
-def _is_phrase(text: str) -> bool:
-    """Return whether text reads like "order of the regulator". Any other text, such as "Ann of Ops", may be a name."""
-    words = text.split()
-    return text[:1].islower() and ("of" in words or "the" in words)
-
-
 class Halt(Command, frozen=True, kw_only=True):
-    """A halt. `why` is public. `by` is a name that is recorded after the author's, and is not public.
-
-    The command of release 1.0 has no `by`, and sends a `why` such as "news pending (by ann)" or "by ann". So if `by` is
-    omitted, such a name is taken from `why`, and the response says so. To publish `why` as it is, send an empty `by`.
-    """
+    """A halt. `why` is public. `by` is a name that is recorded after the author's, and is not public."""
 
     by: str | None = None
-
-    def split_reason_and_name(self) -> tuple[str, str]:
-        """Return the public reason and the name that is only recorded. Either may be empty."""
-        why = self.why
-        if self.by is not None:
-            return why, self.by
-        if " (by " in why and why.endswith(")"):
-            reason, _, name = why.removesuffix(")").rpartition(" (by ")
-        elif why.startswith("by "):
-            reason, name = "", why.removeprefix("by ")
-        else:
-            return why, ""
-        return (why, "") if _is_phrase(name) else (reason, name)
 
 
 class SetPhase(Command, frozen=True, kw_only=True):

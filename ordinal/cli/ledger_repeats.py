@@ -8,9 +8,8 @@ from datetime import datetime
 import msgspec
 
 from ordinal.api.errors import ApiError
-from ordinal.client.ledger import LedgerClient, may_reject_created_at
+from ordinal.client.ledger import LedgerClient
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.records.ledger.names import UNIX_USERS
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.gateway.ledger_api.converter import convert_batch
@@ -51,12 +50,7 @@ async def submit_once(
         # An item whose history is gone may be as old as any other. With that time, the ledger rejects it if in doubt.
         oldest = created_at or min((each.time for found in uses for each in found or ()), default=None)
         timed = [add_time([batch[it]], oldest)[0] if uses[it] is None else batch[it] for it in unused]
-        try:
-            submitted = await ledger.submit_batch(timed, wait, created_at)
-        except ApiError as error:  # until an upgrade is complete, only the references protect a repeat
-            if not may_reject_created_at(error):
-                raise
-            submitted = await ledger.submit_batch([batch[it] for it in unused], wait, created_at)
+        submitted = await ledger.submit_batch(timed, wait, created_at)
         outcomes |= zip(unused, submitted, strict=True)
     return [outcomes[index] for index in range(len(batch))]
 
@@ -85,8 +79,7 @@ async def _find_uses(ledger: LedgerClient, reference: str) -> list[Transaction] 
         if error.code not in ("history_removed", "history_damaged"):
             raise
         return None
-    # A service of release 1.0 does not report `shared_reference`.
-    return [each for each in found if each.shared_reference or (each.submitter or "").startswith(UNIX_USERS)]
+    return [each for each in found if each.shared_reference]
 
 
 async def _compare(

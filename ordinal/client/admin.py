@@ -7,10 +7,12 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
+from functools import reduce
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
 import msgspec
+from msgspec.inspect import CollectionType, Metadata, StructType, Type, UnionType, type_info
 
 from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
@@ -155,7 +157,7 @@ class AdminClient:
 
     async def add_participant(self, name: str, keys: Keys, why: str = "") -> Result:
         """Add a participant with these keys of its config table. Fails with `conflict` if the name is taken."""
-        parameters = {"name": name, "only_new": "true"}  # a monitor of release 1.0 would ignore If-None-Match
+        parameters = {"name": name, "only_new": "true"}
         body = msgspec.json.encode({"why": why} | keys)
         call = AdminCall("PUT", f"{PREFIX}/participants/{{name}}", parameters, body, self._key)
         return msgspec.json.decode(await self.send(call), type=Result)
@@ -264,9 +266,7 @@ class AdminClient:
 
     async def halt(self, symbol: str, why: str = "", by: str = "") -> Result:
         """Halt an instrument. Members and the public see `why`, but not the name `by`."""
-        body = Halt(why=why)  # a monitor of release 1.0 rejects `by`, so it is only sent if it makes a difference
-        if body.split_reason_and_name() != (why, by):
-            body = Halt(why=why, by=by)
+        body = Halt(why=why, by=by)  # without `by`, a monitor of release 1.1 would look for a name in `why`
         return await self._post("/instruments/{symbol}/halt", body, symbol=symbol)
 
     async def resume(self, symbol: str, why: str = "") -> Result:
@@ -477,7 +477,11 @@ class AdminClient:
             pause_s = min(2 * pause_s, _LAST_RETRY_S)
 
     async def _get(self, schema: type[_Response], path: str, **parameters: str) -> _Response:
-        return msgspec.json.decode(await self.send(AdminCall("GET", PREFIX + path, parameters)), type=schema)
+        content = await self.send(AdminCall("GET", PREFIX + path, parameters))
+        try:
+            return msgspec.json.decode(content, type=schema)
+        except msgspec.ValidationError:  # entities reject unknown keys, but a later release may have added some
+            return msgspec.convert(_drop_unknown_keys(msgspec.json.decode(content), type_info(schema)), schema)
 
     async def _post(self, path: str, body: Command, **parameters: str) -> Result:
         call = AdminCall("POST", PREFIX + path, parameters, msgspec.json.encode(body), self._key)
@@ -496,6 +500,20 @@ class AdminClient:
         parameters |= {"replace": keys} if (keys := ",".join(replace)) else {}
         call = AdminCall("PATCH", PREFIX + path, parameters, msgspec.json.encode({"why": why} | patch), self._key)
         return msgspec.json.decode(await self.send(call), type=Result)
+
+
+def _drop_unknown_keys(value: object, schema: Type) -> object:
+    """Return decoded JSON without the keys that its schema lacks, at any depth."""
+    match value, schema:
+        case dict() as keys, StructType(fields=fields):
+            return {it.name: _drop_unknown_keys(keys[it.name], it.type) for it in fields if it.name in keys}
+        case list() as items, CollectionType(item_type=item_type):
+            return [_drop_unknown_keys(item, item_type) for item in items]
+        case _, UnionType(types=alternatives):
+            return reduce(_drop_unknown_keys, alternatives, value)
+        case _, Metadata(type=annotated):
+            return _drop_unknown_keys(value, annotated)
+    return value
 
 
 @asynccontextmanager

@@ -11,6 +11,8 @@ from ordinal.api.errors import reason_of
 if TYPE_CHECKING:
     import aiohttp  # every command loads this package, and importing aiohttp would slow them all
 
+USER_AGENT = "ordinal-client/1.2"
+"""Names the release, so that a later venue can leave out what this client cannot read."""
 _KEEPALIVE_S = 5
 """Below the servers' default timeouts, so that the client closes an idle connection first."""
 _CERTIFICATE_ALERTS = (
@@ -64,7 +66,8 @@ def create_session(token: str, tls: ssl.SSLContext | None, socket_path: str | No
         connector = aiohttp.TCPConnector(ssl=tls or True, keepalive_timeout=_KEEPALIVE_S, resolver=resolver)
     else:
         connector = aiohttp.UnixConnector(socket_path, keepalive_timeout=_KEEPALIVE_S)
-    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+    headers = {"Content-Type": "application/json", "User-Agent": USER_AGENT}
+    headers |= {"Authorization": f"Bearer {token}"} if token else {}
     return aiohttp.ClientSession(connector=connector, headers=headers, timeout=aiohttp.ClientTimeout())
 
 

@@ -77,9 +77,8 @@ class LedgerClient:
         and pass both again, so that the repeat is safe even after the ledger has forgotten the reference.
         """
         reference = generate_reference() if reference is None else reference
-        submission = Submission(operation, reference, memo, created_at)
-        (timed,) = add_time([submission], datetime.now(UTC))
-        return await self._post(Outcome, "/v1/operations", wait, timed, submission)
+        submission = Submission(operation, reference, memo, created_at or datetime.now(UTC))
+        return await self._post(Outcome, "/v1/operations", wait, submission)
 
     async def submit_batch(
         self, batch: Iterable[Submission | Operation], wait: Wait = "readable", created_at: datetime | None = None
@@ -88,9 +87,8 @@ class LedgerClient:
 
         An item without a time of its own gets `created_at`, as in `submit`.
         """
-        submissions = add_references(batch, generate_reference())
-        timed = add_time(submissions, created_at or datetime.now(UTC))
-        return await self._post(list[Outcome], "/v1/batches", wait, timed, timed if created_at else submissions)
+        submissions = add_time(add_references(batch, generate_reference()), created_at or datetime.now(UTC))
+        return await self._post(list[Outcome], "/v1/batches", wait, submissions)
 
     async def get_balances(self, account: str) -> Balances:
         """Return an account's balances."""
@@ -169,28 +167,13 @@ class LedgerClient:
         """Return a page of a function's key-value state."""
         return await self._get(Page[FunctionValue], "/v1/functions/{name}/state", name=name, cursor=cursor, limit=limit)
 
-    async def _post(self, schema: type[_Response], path: str, wait: Wait, timed: object, given: object) -> _Response:
-        """Submit the body `timed` or, if the venue takes no times yet, the body with only the caller's own times."""
-        try:
-            response = await self._send(LedgerCall(path, {"wait": wait}, msgspec.json.encode(timed)))
-        except ApiError as error:
-            if not may_reject_created_at(error) or given == timed:
-                raise
-            response = await self._send(LedgerCall(path, {"wait": wait}, msgspec.json.encode(given)))
+    async def _post(self, schema: type[_Response], path: str, wait: Wait, body: object) -> _Response:
+        response = await self._send(LedgerCall(path, {"wait": wait}, msgspec.json.encode(body)))
         return msgspec.json.decode(response, type=schema)
 
     async def _get(self, schema: type[_Response], path: str, **parameters: str | int) -> _Response:
         call = LedgerCall(path, {name: str(value) for name, value in parameters.items()})
         return msgspec.json.decode(await self._send(call), type=schema)
-
-
-def may_reject_created_at(error: ApiError) -> bool:
-    """Return whether nothing was submitted, possibly because the venue does not take `created_at` yet.
-
-    A service of release 1.0 reports the unknown field as `invalid_request`, like any other fault of a request. It is
-    safe to send the request again without the time: if it has another fault, it just fails again.
-    """
-    return error.code in ("upgrade_incomplete", "invalid_request")
 
 
 @asynccontextmanager

@@ -18,6 +18,7 @@ from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER, ProcessConfig, Role, SupervisionLimits
+from ordinal.exchange.hosting.releases import explain_old_processes
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
@@ -446,9 +447,11 @@ def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Check]:
 
 
 def _check_installations(polled: Mapping[str, PollResult]) -> Iterator[Check]:
-    """Yield a check that names the processes whose files have been replaced or removed, if there are any."""
+    """Yield a check that names the processes that are too old, or whose files have been replaced or removed."""
     statuses = select_statuses(polled, ProcessStatus)
-    if changes := {name: status.changed_files for name, status in statuses.items() if status.changed_files}:
+    if problem := explain_old_processes({name: result.status for name, result in polled.items()}):
+        yield Check("installation", True, True, False, 0.0, problem)
+    elif changes := {name: status.changed_files for name, status in statuses.items() if status.changed_files}:
         problem = f"the files of {', '.join(changes)} have changed since their start ({next(iter(changes.values()))})"
         remedy = "restart them, or install their release again (docs/venue/upgrade.md, Install the release)"
         yield Check("installation", True, True, False, 0.0, f"{problem}; {remedy}")

@@ -20,7 +20,9 @@ from ordinal.exchange.hosting.process_config import (
     SupervisionLimits,
     load_process_config,
 )
+from ordinal.exchange.hosting.releases import find_old_processes
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART, Body, Process, Service
+from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.hosting.termination import STOP_GATEWAY, exit_with_supervisor, handle_stop_signals
 from ordinal.exchange.operating_system import raise_descriptor_limit
 from ordinal.exchange.records.trading.rules import LATEST_RULES
@@ -49,6 +51,8 @@ _LOG_KEEPERS = ("committer", "sequencer", INDEXER)
 """After a failure of one of these, only a new process can determine what is durable."""
 _CYCLE_MAKERS = ("ledger", "monitor", AUDITOR)
 """The services that create reference cycles, mostly in aiohttp. Their process needs garbage collection."""
+_NEIGHBOUR_TIMEOUT_S = 0.25
+"""How long a start waits for the status of the other processes. One that hangs must not delay a restart for long."""
 
 
 class Host:
@@ -255,6 +259,12 @@ def main(replacements: Mapping[str, Body] | None = None, log_level: str = "info"
 
 
 async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
+    run_dir = Path(config.run_dir)
+    neighbours = (path.stem for path in run_dir.glob("*.json"))  # each process has its config there
+    if problem := await find_old_processes(StatusClient(run_dir), neighbours, _NEIGHBOUR_TIMEOUT_S):
+        log.error("cannot start", reason=problem)
+        _write_reason(config, problem)
+        return EXIT_NO_RESTART
     # The start-up checks need only the log. Until they pass, the other services would act on outdated reference data.
     held = [name for name in config.services if name not in _LOG_KEEPERS]
     host = Host(config, bodies, held)
@@ -263,18 +273,22 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
     asyncio.get_running_loop().add_signal_handler(STOP_GATEWAY, host.stop_gateway)
 
     async def release_after_checks() -> None:
-        await wait_for_start_lock(Path(config.run_dir))
+        await wait_for_start_lock(run_dir)
         host.release(*held)
 
     releasing = spawn(release_after_checks())
     exit_code = await host.run()
     releasing.cancel()
     if exit_code not in (0, EXIT_RESTART):
-        # In a file, so that the supervisor can show the reason without searching the log.
-        with suppress(OSError):
-            config.reason_path.touch(0o600)
-            config.reason_path.write_text(host.reason or last_error())
+        _write_reason(config, host.reason or last_error())
     return exit_code
+
+
+def _write_reason(config: ProcessConfig, reason: str) -> None:
+    """Leave the reason for a failure in a file, so that the supervisor can show it without searching the log."""
+    with suppress(OSError):
+        config.reason_path.touch(0o600)
+        config.reason_path.write_text(reason)
 
 
 if __name__ == "__main__":

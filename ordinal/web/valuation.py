@@ -342,10 +342,6 @@ class Valuer:
 
     async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Booked:
         """Return a participant's balances, once they satisfy any `is_current`. This needs no market data."""
-        if self._monitor.entities.rules < Rules.RELEASE_1_1:  # release 1.0 lacks `get_booked`
-            return Booked(
-                await self.ledger.read(lambda ledger: read_member_balances(ledger, participant)), {}, {}, None
-            )
         return await self.ledger.wait_for_balances(participant, is_current or (lambda booked: True))
 
     async def rank_members(self) -> Standings:

@@ -1,4 +1,4 @@
-"""Calls every method of release 1.0.0's Python clients. Run it with that release's sources, and the venue's two URLs.
+"""Calls every method of the Python clients of release 1.0.0 or 1.1.0. Run it with their sources and the venue's URLs.
 
 It prints the methods that it has not called.
 """
@@ -11,6 +11,8 @@ import urllib.request
 from collections.abc import Awaitable
 from datetime import UTC, datetime
 from typing import Any
+
+import msgspec
 
 from ordinal.client import (
     Account,
@@ -31,6 +33,8 @@ from ordinal.client import (
     connect_admin,
 )
 from ordinal.client.member import AsyncClient
+
+IS_RELEASE_1_1 = hasattr(AsyncClient, "list_news")
 
 
 class Recorder:
@@ -136,12 +140,73 @@ async def use_ledger(ledger: Recorder) -> None:
 
 
 def send(method: str, url: str, **body: object) -> Any:
-    """Call a route, or use a key, that the clients of release 1.0.0 do not know."""
+    """Call a route, or use a key, that the clients may not know."""
     headers = {"Authorization": "Bearer demo", "Content-Type": "application/json"}
-    with urllib.request.urlopen(
-        urllib.request.Request(url, json.dumps(body).encode(), headers, method=method)
-    ) as reply:
+    data = json.dumps(body).encode() if body else None
+    with urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method)) as reply:
         return json.load(reply)
+
+
+async def change_entities_with_new_keys(url: str, admin: Recorder) -> None:
+    """Read entities that have what release 1.2 adds, and write them back in every way. They must keep all of it."""
+    api, replace = f"{url}/api/v1/admin", msgspec.structs.replace
+    new_terms = {"min_settlement_delay_s": 600, "price_protection": "5%"}
+    terms = {"tick": "0.01", "lot": "1", "largest_order": "100", "cash_settled": True}
+    if IS_RELEASE_1_1:  # the AdminClient of release 1.0 cannot list an instrument that has `max_price`
+        new_terms, terms = new_terms | {"fee_basis": "symmetric"}, terms | {"max_price": "1"}
+    new_settings = {"dialect": "quickfixn", "occasional_reader": True}
+    send("PUT", f"{api}/instruments/HAIL", **terms, **new_terms)
+    send("PATCH", f"{api}/sessions/BOLT-DC", **new_settings)
+    send("PUT", f"{api}/tokens/signup", role="onboarding")
+    send("POST", f"{api}/apply", instrument_defaults={"price_protection": "10%"})
+
+    assert [it.name for it in (await admin.list_tokens()).tokens if it.name in ("demo", "signup")] == ["demo"]
+    assert "BOLT-DC" in [session.comp_id for session in (await admin.list_sessions()).sessions]
+    (listed,) = (it for it in (await admin.list_instruments()).instruments if it.symbol == "HAIL")
+    result = await admin.set_instrument(replace(listed, largest_order="200"))
+    assert len(result.changes) == 1 and "keeps min_settlement_delay_s, price_protection" in result.message, result
+    dump = await admin.dump_config()
+    (session,) = (it for it in dump.session if it.comp_id == "BOLT-DC")
+    assert len((await admin.set_session(replace(session, feed_heartbeat_s=5))).changes) == 1
+    tables = msgspec.to_builtins(await admin.dump_config())
+    assert (await admin.apply(Apply(**tables))).changes == []
+    if IS_RELEASE_1_1:
+        assert (await admin.set_instrument(await admin.get_instrument("HAIL"), confirm=True)).changes == []
+        assert (await admin.set_session(await admin.get_session("BOLT-DC"), confirm=True)).changes == []
+
+    assert send("GET", f"{api}/instruments/HAIL").items() >= (new_terms | {"largest_order": "200"}).items()
+    assert send("GET", f"{api}/sessions/BOLT-DC").items() >= (new_settings | {"feed_heartbeat_s": 5}).items()
+    assert send("GET", f"{api}/config")["instrument_defaults"] == {"price_protection": "10%"}
+    if IS_RELEASE_1_1:  # a patch names what it changes
+        assert len((await admin.change_instrument("HAIL", {"price_protection": None})).changes) == 1
+        assert len((await admin.change_session("BOLT-DC", {"dialect": "strict"})).changes) == 1
+
+
+async def use_additions_of_release_1_1(url: str, admin: Recorder, ledger: Recorder, acme: Recorder) -> None:
+    await admin.add_participant("WEST", {"credit_check": True})
+    await admin.change_participant("WEST", {"display_name": "West"})
+    assert (await admin.get_participant("WEST")).display_name == "West"
+    await admin.reset_budgets("WEST")
+    code = (await admin.open_joining({"credit_check": True})).code
+    await (await acme.join(url, code, "Ada")).close()
+    await admin.close_joining()
+    assert (await admin.get_joining()).joined == 1
+
+    news = acme.follow_news(await acme.get_cursor())
+    await admin.publish_news("Hail is forecast")
+    await anext(news)
+    await news.aclose()
+    await admin.settle("HAIL", "1")  # this only announces the result
+    send("POST", f"{url}/api/v1/admin/instruments/HAIL/withdraw-result", why="too early")
+    assert (await admin.list_news()).news and await acme.list_news()
+    assert (await acme.get_instrument("HAIL")).symbol in [it.symbol for it in await acme.list_instruments()]
+    assert (await admin.list_trades()).trades and (await admin.list_commands()).commands
+    assert await acme.list_trades("SNOW") and await acme.list_candles("SNOW", "1m")
+    books = acme.follow_book("HAIL")
+    assert (await anext(books)).symbol == "HAIL"
+    await books.aclose()
+    assert (await acme.get_statement()).entries
+    assert (await ledger.get_booked("ACME")).balances and (await ledger.list_overdrawn()).items
 
 
 async def trade_beside_new_features(url: str, admin: Recorder, acme: AsyncClient, bolt: Recorder) -> None:
@@ -166,7 +231,8 @@ async def trade_beside_new_features(url: str, admin: Recorder, acme: AsyncClient
         while (await acme.get_balances())["SNOW"].total:  # noqa: ASYNC110 - it polls the ledger
             await asyncio.sleep(0.1)
     await acme.buy("ALFA", 1, "1.00")
-    assert [(await anext(events)).event for _ in range(5)] == ["rejected", "accepted", "fill", "canceled", "accepted"]
+    kinds = [(await anext(events)).event for _ in range(5)]
+    assert kinds == ["rejected", "accepted", "fill", "canceled", "settled" if IS_RELEASE_1_1 else "accepted"], kinds
     await events.aclose()
     assert [fill.quantity for fill in await acme.list_fills("SNOW")] == [2]
     assert (await acme.get_positions()).positions and (await acme.get_identity()).participant == "ACME"
@@ -199,10 +265,15 @@ async def main(url: str, ledger_url: str) -> None:
         await trade(url, admin, acme, Recorder(bolt_client))
         await control_market(admin)
         await use_ledger(ledger)
+        await change_entities_with_new_keys(url, admin)
         async with AsyncClient(url, "acme") as acme_again:
             await trade_beside_new_features(url, admin, acme_again, Recorder(bolt_client))
         await read_new_transactions(ledger_url, ledger)
-        print(sorted(admin.uncalled | ledger.uncalled | acme.uncalled))
+        async with AsyncClient(url, "acme") as acme_again:
+            later = Recorder(acme_again)
+            if IS_RELEASE_1_1:
+                await use_additions_of_release_1_1(url, admin, ledger, later)
+        print(sorted(admin.uncalled | ledger.uncalled | (acme.uncalled & later.uncalled)))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/upgrade.md.
 
-The tests take the releases from the git history. Most start from 1.0.0, whose upgrade has the most steps.
+The tests take the releases from the git history. They upgrade 1.1.0 during trading, and both it and 1.0.0 with a stop.
 """
 
 import os
@@ -50,17 +50,27 @@ WITHDRAWAL = {
     "reference": "wire-7",
     "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
 }
+TOO_OLD = "release 1.2 cannot run beside release 1.0, which runs in "
+
+
+def provide_release(commit: str, matcher_version: int, directory: Path) -> Iterator[Path]:
+    extract_release(commit, directory)
+    probe = [sys.executable, "-P", "-c", "from ordinal.exchange.matching import matcher; print(matcher.VERSION)"]
+    assert subprocess.check_output(probe, env=environment(directory), text=True) == f"{matcher_version}\n"
+    with forked_commands(directory):
+        yield directory
 
 
 @pytest.fixture(scope="module")
-def old_release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+def release_1_0(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Return a directory with the sources and configs of release 1.0.0."""
-    directory = tmp_path_factory.mktemp("release")
-    extract_release(RELEASE_1_0_0, directory)
-    probe = [sys.executable, "-P", "-c", "from ordinal.exchange.matching import matcher; print(matcher.VERSION)"]
-    assert subprocess.check_output(probe, env=environment(directory), text=True) == "11\n"
-    with forked_commands(directory):
-        yield directory
+    yield from provide_release(RELEASE_1_0_0, 11, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module")
+def release_1_1(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Return a directory with the sources and configs of release 1.1.0."""
+    yield from provide_release(RELEASE_1_1_0, 12, tmp_path_factory.mktemp("release"))
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
@@ -122,17 +132,19 @@ async def fill(client: FixClient, cl_ord_id: str, terms: str) -> None:
 
 @dataclass
 class History:
-    """What the members and the operator have kept from the time of release 1.0.0."""
+    """What the members and the operator have kept from the time of the old release."""
 
     dune: FixClient
     bolt: FixClient
     crux: FixClient
+    has_debtor: bool
+    """Whether CRUX is overdrawn and has an open order, which only release 1.0 allows."""
     tokens: dict[str, str]
     withdrawal: int
     """The id of its transaction."""
 
 
-async def write_history(venue: RunningVenue, sources: Path) -> History:
+async def write_history(venue: RunningVenue, sources: Path, has_debtor: bool = False) -> History:
     """Leave DUNE with a short position on a line, a carried fee, and open orders with budgets in both partitions."""
 
     def admin(*arguments: str, stdin: str | None = None) -> str:
@@ -157,18 +169,18 @@ async def write_history(venue: RunningVenue, sources: Path) -> History:
     wait_for_totals(venue, tokens["treasury"], USD="1295.02", ALFA="-40", BETA="2")
     await bolt.until("|32=2|")
 
-    # CRUX sells more than it has, and is checked only afterwards. Release 1.0 lets it go on.
     crux = await venue.logged_on("CRUX-1")
-    await rest(crux, "TOO-MUCH", "sell 100005 DLTA 1.00")
-    await fill(bolt, "ALL", "buy 100005 DLTA 1.00")
-    admin("participant", "change", "CRUX", "--set", "credit_check=true")
-    assert "|150=0|" in await rest(crux, "DEBTOR", "buy 1 GAMA 1.00")
+    if has_debtor:  # CRUX sells more than it has, and is checked only afterwards
+        await rest(crux, "TOO-MUCH", "sell 100005 DLTA 1.00")
+        await fill(bolt, "ALL", "buy 100005 DLTA 1.00")
+        admin("participant", "change", "CRUX", "--set", "credit_check=true")
+        assert "|150=0|" in await rest(crux, "DEBTOR", "buy 1 GAMA 1.00")
 
     for client in (dune, bolt, crux):
         await client.heartbeat("JOURNALED")  # a killed gateway could otherwise ask for the last order again
     audit, _ = BACK_UP.splitlines()
     follow(venue, audit if "jetstream" in venue.config.read_text() else BACK_UP, sources)
-    return History(dune, bolt, crux, tokens, paid["transaction"])
+    return History(dune, bolt, crux, has_debtor, tokens, paid["transaction"])
 
 
 async def continue_history(venue: RunningVenue, history: History) -> None:
@@ -193,12 +205,13 @@ async def continue_history(venue: RunningVenue, history: History) -> None:
     wait_for_totals(venue, treasury, USD="1423.53", ALFA="-70", BETA="5", GAMA="10")
 
     crux = await venue.logged_on_again(history.crux)
-    assert values(await crux.until("|150=4|"), 11) == ["DEBTOR"]
-    payout = {"type": "withdrawal", "account": "CRUX", "amount": "1", "asset": "USD"}
-    _, refused = call(operations, treasury, {"reference": "wire-8", "operation": payout})
-    assert refused["code"] == "account_overdrawn", refused
+    if history.has_debtor:
+        assert values(await crux.until("|150=4|"), 11) == ["DEBTOR"]
+        payout = {"type": "withdrawal", "account": "CRUX", "amount": "1", "asset": "USD"}
+        _, refused = call(operations, treasury, {"reference": "wire-8", "operation": payout})
+        assert refused["code"] == "account_overdrawn", refused
 
-    run(venue, "admin", "news", "Hello", "--to", "CRUX")  # the access tables may still be those of release 1.0
+    run(venue, "admin", "news", "Hello", "--to", "CRUX")  # the access tables may still be those of the old release
     await crux.until("|148=Hello|")
 
     assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
@@ -209,6 +222,18 @@ def install(directory: Path, sources: Path) -> Path:
     """Return a link to `sources`. A venue that runs from it loads them into each process that it starts from now on."""
     (directory / "next").symlink_to(sources)
     return (directory / "next").replace(directory / "installed")
+
+
+def restart_process(venue: RunningVenue, name: str) -> None:
+    """Stop a process, and wait until the supervisor has started it again."""
+    pid = venue.pids()[name]
+    os.kill(pid, signal.SIGTERM)
+    wait_until(lambda: venue.children()[name], lambda child: child.pid != pid and child.state == "running")
+
+
+def list_nodes(venue: RunningVenue) -> dict[str, int]:
+    """Return the pid of each node's first supervisor."""
+    return {name: int(pid) for name, pid in re.findall(r"node (n\d) +pid (\d+)", venue.printed)}
 
 
 def restart_node(venue: RunningVenue, pid: int) -> None:
@@ -251,11 +276,18 @@ def test_every_command_of_the_guide_is_followed() -> None:
     assert GUIDE.list_untested() == []
 
 
-@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
-async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: signal.Signals) -> None:
+@pytest.mark.parametrize(
+    ("release", "stop"),
+    [("release_1_0", signal.SIGTERM), ("release_1_0", signal.SIGKILL), ("release_1_1", signal.SIGTERM)],
+    ids=["1.0 stopped", "1.0 killed", "1.1 stopped"],
+)
+async def test_upgrade_with_downtime(
+    request: pytest.FixtureRequest, tmp_path: Path, release: str, stop: signal.Signals
+) -> None:
+    old_release = request.getfixturevalue(release)
     config, data = write_config(old_release, tmp_path), tmp_path / "data"
     with running_venue(data, config, old_release) as venue:
-        history = await write_history(venue, old_release)
+        history = await write_history(venue, old_release, has_debtor=release == "release_1_0")
         processes = [Path(f"/proc/{pid}/cwd") for pid in venue.pids().values()]
         venue.stop(stop)
         wait_until(lambda: not any(process.exists() for process in processes))
@@ -264,6 +296,7 @@ async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: si
         events = [event["event"] for event in venue.events() if event["event"] in ("rules adopted", "venue open")]
         assert events == ["venue open", "rules adopted", "venue open"]
         await continue_history(venue, history)
+        check_old_command_cannot_activate(venue, old_release)
 
     port_base = str(venue.port_base)
     downgrade = ordinal("run", str(config), "--data", str(data), "--port-base", port_base, sources=old_release)
@@ -271,7 +304,7 @@ async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: si
     assert "command holds reference data that this version cannot read" in downgrade.stderr
     venue.output("audit", "--verify", str(tmp_path / "digests.txt"))
 
-    if stop == signal.SIGTERM:  # one test of going back is enough
+    if release == "release_1_1":  # one test of going back is enough
         data.rename(tmp_path / "upgraded")
         follow(venue, GO_BACK, old_release)
         with running_venue(data, config, old_release) as venue:
@@ -279,75 +312,67 @@ async def test_upgrade_with_downtime(old_release: Path, tmp_path: Path, stop: si
         follow(venue, CHECK)  # the digests must serve the next attempt too
 
 
-async def test_upgrade_during_trading(old_release: Path, tmp_path: Path) -> None:
-    installed = install(tmp_path, old_release)
-    with running_venue(tmp_path / "data", write_config(old_release, tmp_path), installed) as venue:
-        history = await write_history(venue, old_release)
+def check_old_command_cannot_activate(venue: RunningVenue, old_release: Path) -> None:
+    decisions = records(venue, "command", "operator")
+    for version in ("11", "12"):
+        arguments = "activate", "matcher", "sym-2", "--version", version, "--why", "x"
+        assert venue.run("admin", *arguments, sources=old_release).returncode != 0
+    assert records(venue, "command", "operator") == decisions
+
+
+def test_no_process_starts_beside_release_1_0(release_1_0: Path, tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_config(release_1_0, tmp_path), install(tmp_path, release_1_0)) as venue:
         install(tmp_path, ROOT)
         venue.kill("services")
-        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+        (refusal,) = wait_until(lambda: venue.events("cannot start"))
+        assert refusal["reason"].startswith(TOO_OLD)
+        remedy = "; stop the whole venue and start it with release 1.2, or first upgrade every process to release 1.1 "
+        assert remedy in refusal["reason"]
 
-        install(tmp_path, old_release)  # until the first activation, the operator can go back
-        venue.kill("services")
-        wait_for(lambda: read_missing_steps(venue), "")
-        venue.wait_until_healthy()
-        install(tmp_path, ROOT)
-        venue.kill("services")
-        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
-
-        follow(venue, ACTIVATE)
-        wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
-        wait_for(lambda: venue.health()["status"], "degraded")  # once the new versions have caught up
-        check_member_api(venue, history, venue.http_port)  # a new monitor and an old gateway
-        assert "needs the rules of release 1.1" in venue.run("admin", "news", "Hello").stderr
-
-        venue.kill("gateway-1")
-        check_member_api(venue, history, venue.http_port)
-        await continue_history(venue, history)
-
-        install(tmp_path, old_release)
         decisions = records(venue, "command", "operator")
-        rollback = venue.run(
-            "admin", "activate", "matcher", "sym-2", "--version", "11", "--why", "x", sources=old_release
-        )
-        assert rollback.returncode != 0
+        status, error = run_activate(venue, "matcher", "sym-1", "--version", str(VERSION), "--why", "release")
+        assert (status, TOO_OLD in error) == (2, True), error
+        operator = venue.run("process", "operator", "--port-base", str(venue.port_base))
+        assert (operator.returncode, TOO_OLD in operator.stderr) == (2, True), operator.stderr
         assert records(venue, "command", "operator") == decisions
 
 
-async def test_release_1_1_is_upgraded_during_trading(tmp_path: Path) -> None:
-    (previous := tmp_path / "release").mkdir()
-    extract_release(RELEASE_1_1_0, previous)
-    config, data = write_config(previous, tmp_path), tmp_path / "data"
-    with running_venue(data, config, install(tmp_path, previous)) as venue:
-        acme = await venue.logged_on("ACME-1")
-        assert "|150=0|" in await rest(acme, "OLD", "sell 5 ALFA 10.00")
-        await acme.heartbeat("JOURNALED")
-        follow(venue, BACK_UP, previous)
-        install(tmp_path, ROOT)
-        venue.kill("services")
-        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+async def test_upgrade_during_trading(release_1_0: Path, release_1_1: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_1, tmp_path, append=FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_1)) as venue:
+        history = await write_history(venue, release_1_1)
+        with trading(venue, release_1_0, nodes=1) as flow:
+            flow.wait_for_trades()
+            install(tmp_path, ROOT)
+            restart_process(venue, "services")
+            wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
 
-        follow(venue, ACTIVATE)
-        wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
-        venue.kill("gateway-1")
-        venue.wait_until_healthy()
-        acme = await venue.logged_on_again(acme)
-        await fill(await venue.logged_on("BOLT-1"), "NEW", "buy 5 ALFA 10.00")
-        assert values(await acme.until("|39=2|"), 11) == ["OLD"]
-        follow(venue, CHECK)
+            install(tmp_path, release_1_1)  # until the first activation, the operator can go back
+            restart_process(venue, "services")
+            venue.wait_until_healthy()
+            install(tmp_path, ROOT)
+            restart_process(venue, "services")
+            wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+            flow.wait_for_trades()
 
-    downgrade = ordinal("run", str(config), "--data", str(data), "--port-base", str(venue.port_base), sources=previous)
-    assert downgrade.returncode == 1
-    assert "command holds reference data that this version cannot read" in downgrade.stderr
+            follow(venue, ACTIVATE)
+            wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
+            wait_for(lambda: venue.health()["status"], "degraded")  # once the new versions have caught up
+            flow.wait_for_trades()  # a new monitor and an old gateway
+            refused = venue.run("admin", "token", "add", "signup", "--role", "onboarding")
+            assert "needs the rules of release 1.2" in refused.stderr
+
+            restart_process(venue, "gateway-1")
+            venue.wait_until_healthy()
+            flow.wait_for_trades()
+        await continue_history(venue, history)
 
 
-async def test_cluster_is_upgraded_node_by_node_while_it_trades(old_release: Path, tmp_path: Path) -> None:
-    installed = install(tmp_path, old_release)
-    config = write_config(old_release, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, installed) as venue:
-        history = await write_history(venue, old_release)
-        nodes = {name: int(pid) for name, pid in re.findall(r"node (n\d) +pid (\d+)", venue.printed)}
-        with trading(venue, old_release) as flow:
+async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_1: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_1, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_1)) as venue:
+        history, nodes = await write_history(venue, release_1_1), list_nodes(venue)
+        with trading(venue, release_1_1, nodes=3) as flow:
             flow.wait_for_trades()
             install(tmp_path, ROOT)
             restart_node(venue, nodes["n1"])
@@ -375,11 +400,10 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(old_release: Pat
         await continue_history(venue, history)
 
 
-async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(old_release: Path, tmp_path: Path) -> None:
-    installed = install(tmp_path, old_release)
-    with running_venue(tmp_path / "data", write_config(old_release, tmp_path, CLUSTER), installed) as venue:
-        history = await write_history(venue, old_release)
-        nodes = {name: int(pid) for name, pid in re.findall(r"node (n\d) +pid (\d+)", venue.printed)}
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_1: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_1, tmp_path, CLUSTER)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_1)) as venue:
+        history, nodes = await write_history(venue, release_1_1), list_nodes(venue)
         install(tmp_path, ROOT)
         restart_node(venue, nodes["n1"])
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
@@ -414,10 +438,16 @@ def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
     return done.returncode, done.stderr
 
 
-async def test_cluster_is_upgraded_all_at_once(old_release: Path, tmp_path: Path) -> None:
-    config, data = write_config(old_release, tmp_path, CLUSTER), tmp_path / "data"
-    with running_venue(data, config, old_release) as venue:
-        history = await write_history(venue, old_release)
+async def test_cluster_of_release_1_0_is_upgraded_only_all_at_once(release_1_0: Path, tmp_path: Path) -> None:
+    config, data = write_config(release_1_0, tmp_path, CLUSTER), tmp_path / "data"
+    with running_venue(data, config, install(tmp_path, release_1_0)) as venue:
+        history = await write_history(venue, release_1_0, has_debtor=True)
+        install(tmp_path, ROOT)
+        os.kill(list_nodes(venue)["n1"], signal.SIGTERM)
+        wait_until(lambda: TOO_OLD in venue.log.read_text())
+        opened = len(venue.events("venue open"))
+        install(tmp_path, release_1_0)  # the refused start has changed nothing that the old release needs
+        wait_until(lambda: len(venue.events("venue open")) > opened)
 
     with running_venue(data, config) as venue:
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
@@ -425,12 +455,12 @@ async def test_cluster_is_upgraded_all_at_once(old_release: Path, tmp_path: Path
         await continue_history(venue, history)
 
 
-def test_ingestion_books_each_fill_once_across_both_upgrades(old_release: Path, tmp_path: Path, postgres) -> None:  # noqa: F811
-    config, data = write_config(old_release, tmp_path, append=CONTRACT), tmp_path / "data"
+def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, tmp_path: Path, postgres) -> None:  # noqa: F811
+    config, data = write_config(release_1_0, tmp_path, append=CONTRACT), tmp_path / "data"
     with ExitStack() as stack:
-        venue = stack.enter_context(running_venue(data, config, old_release))
+        venue = stack.enter_context(running_venue(data, config, release_1_0))
         databases = {"STAYS-OLD": None, "SQLITE": None, "POSTGRES": postgres.create_schema()}
-        members = [stack.enter_context(start_ingestion(venue, old_release, *each)) for each in databases.items()]
+        members = [stack.enter_context(start_ingestion(venue, release_1_0, *each)) for each in databases.items()]
         _, on_sqlite, on_postgres = members
         for member in members:
             member.wait_until_healthy()
@@ -464,45 +494,12 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(old_release: Path, 
             check_books(member, exec_ids, fills, positions=["ALFA 29 0", "RAIN 0 60"])
 
 
-def test_clients_of_the_old_release_work_with_this_one(old_release: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", ["release_1_0", "release_1_1"])
+def test_old_clients_work_with_this_release(request: pytest.FixtureRequest, tmp_path: Path, release: str) -> None:
+    old_release = request.getfixturevalue(release)
     with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:
         venue.wait_until_healthy()
         program = Path(__file__).with_name("old_clients.py")
         command = [sys.executable, "-P", str(program), f"http://{venue.host}:{venue.http_port}", venue.ledger_url]
         done = subprocess.run(command, env=environment(old_release), capture_output=True, text=True, check=False)
         assert (done.returncode, done.stdout) == (0, "[]\n"), done.stderr
-
-
-def test_halt_by_the_old_command_does_not_publish_the_name(
-    old_release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("ORDINAL_TOKEN", "demo")
-    with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:
-        venue.wait_until_healthy()
-        url = f"http://{venue.host}:{venue.http_port}"
-        answers = []
-        for options in (
-            "--why 'news pending' --by ann",
-            "--by 'ann lee'",
-            "--why news --by 'Juan de la Cruz (head of ops)'",
-            "--why 'by order of the regulator'",
-            "--why 'suspended (by order of the regulator)'",
-        ):
-            halt = ["admin", str(venue.config), "instrument", "halt", "ALFA", "--url", url, *shlex.split(options)]
-            answers.append(ordinal(*halt, sources=old_release))
-            venue.output("admin", "instrument", "resume", "ALFA")
-        assert [it.returncode for it in answers] == [0, 0, 0, 0, 0]
-        assert answers[0].stdout.splitlines()[1:] == ["why: 'ann' is recorded as a name, and is not public"]
-        for reason in ("suspended (by regulator)", "by request"):  # the new command's reason is published as it is
-            halt = ["admin", str(venue.config), "instrument", "halt", "ALFA", "--url", url, "--why", reason]
-            assert len(ordinal(*halt).stdout.splitlines()) == 1
-            venue.output("admin", "instrument", "resume", "ALFA")
-        assert [(it["who"], it["why"]) for _, _, it in records(venue, "sym-1", "emergency/operator")] == [
-            ("token:demo (by ann)", "news pending"),
-            ("token:demo (by ann lee)", ""),
-            ("token:demo (by Juan de la Cruz (head of ops))", "news"),
-            ("token:demo", "by order of the regulator"),
-            ("token:demo", "suspended (by order of the regulator)"),
-            ("token:demo", "suspended (by regulator)"),
-            ("token:demo", "by request"),
-        ]

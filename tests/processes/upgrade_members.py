@@ -26,10 +26,10 @@ FLOW_INSTRUMENTS = "".join(
 
 
 class OrderFlow:
-    """Trades in both partitions of a cluster: with a FIX session on each gateway, and with `old_bot.py`."""
+    """Trades in both partitions: with two FIX sessions, in a cluster on different gateways, and with `old_bot.py`."""
 
-    def __init__(self, venue: RunningVenue) -> None:
-        ports = {"ACME-1": venue.order_entry_port, "ACME-2": venue.order_entry_port + 10}
+    def __init__(self, venue: RunningVenue, nodes: int) -> None:
+        ports = {"ACME-1": venue.order_entry_port, "ACME-2": venue.order_entry_port + (10 if nodes > 1 else 0)}
         self.traders = [Trader(name, venue.host, port, 0, ("FIX1", "FIX2")) for name, port in ports.items()]
         for trader in self.traders:
             trader.password = "demo"
@@ -73,10 +73,10 @@ class OrderFlow:
 
 
 @contextmanager
-def trading(venue: RunningVenue, old_release: Path) -> Iterator[OrderFlow]:
+def trading(venue: RunningVenue, old_release: Path, nodes: int) -> Iterator[OrderFlow]:
     """Trade during the block. Then check that every request was answered, and every trade reported once."""
-    flow = OrderFlow(venue)
-    urls = [f"http://{venue.host}:{venue.http_port + node}" for node in range(3)]
+    flow = OrderFlow(venue, nodes)
+    urls = [f"http://{venue.host}:{venue.http_port + node}" for node in range(nodes)]
     command = [sys.executable, "-P", str(Path(__file__).with_name("old_bot.py")), *urls]
     with flow.bot_output.open("w") as output, ThreadPoolExecutor(1) as thread:  # the test blocks its own event loop
         bot = subprocess.Popen(command, env=environment(old_release), stdin=subprocess.PIPE, stdout=output)

@@ -33,7 +33,6 @@ from ordinal.exchange.streams.local.protocol.wire import (
     FrameType,
     PassedRuns,
     ProtocolError,
-    control_fields,
     records_frame,
     reply_frame,
     typed_fields,
@@ -157,12 +156,9 @@ class PeerWriter:
 
     def own(self, body: bytes) -> None:
         """Handle an ownership claim. It is confirmed once it is settled."""
-        request, name, stream_name, fencing_token, acknowledged, is_wanted = typed_fields(
-            body, int, str, str, int, bool, bool
+        request, name, stream_name, fencing_token, acknowledged, is_wanted, preempts, participant = typed_fields(
+            body, int, str, str, int, bool, bool, bool, str
         )
-        preempts, participant = False, ""
-        if len(control_fields(body, 0)) > 6:  # a client of release 1.0 does not send these fields
-            *_, preempts, participant = typed_fields(body, int, str, str, int, bool, bool, bool, str)
         appender = _find_appender(self._sequencer, name)
         stream = self._bind_for_writing(request, appender, stream_name)
         holder = stream.writers.get(None)

@@ -31,10 +31,7 @@ log = logger()
 
 
 class LogonHandler:
-    """Identifies and authenticates one client, acquires its session, and hands the connection over to that session.
-
-    `is_upgrading` returns whether a monitor of release 1.0 may still run. It logs on here for its member tokens.
-    """
+    """Identifies and authenticates one client, acquires its session, and hands the connection over to that session."""
 
     _preempts = False
     """Whether a Logon takes its session from another gateway."""
@@ -48,10 +45,8 @@ class LogonHandler:
         passwords: Passwords,
         rejected: RejectedLogons,
         limits: GatewayLimits,
-        is_upgrading: Callable[[], bool],
         is_in_safe_mode: Callable[[], bool],
     ) -> None:
-        self._is_upgrading = is_upgrading
         self._is_in_safe_mode = is_in_safe_mode
         self._connection = connection
         self._comp_id = comp_id
@@ -116,7 +111,7 @@ class LogonHandler:
     def _screen(self, session: SessionContext, logon: LogonReceived) -> None:
         """Apply the checks that need no password, and start the others."""
         address = self._connection.address
-        if find_token_name(session.name) is not None and not self._is_upgrading():
+        if find_token_name(session.name) is not None:
             self._reject(session.name, GatewayRejectReason.TOKEN_SESSION.format())
         elif logon.target_comp_id.decode("ascii", "replace") != self._comp_id:
             target = escape_value(logon.target_comp_id)

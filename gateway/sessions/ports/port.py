@@ -23,7 +23,7 @@ _LOGOUT_S = 2.0
 class FixPort:
     """One FIX port of a gateway. Each has its own connection limits and password threads. `comp_id` is the venue's.
 
-    The sessions of member tokens connect through `hop` instead of `acceptor`. For `is_upgrading`, see LogonHandler.
+    The sessions of member tokens connect through `hop` instead of `acceptor`.
     """
 
     def __init__(
@@ -33,7 +33,6 @@ class FixPort:
         passwords: Passwords,
         limits: GatewayLimits,
         message_log: MessageLog | None,
-        is_upgrading: Callable[[], bool],
         is_in_safe_mode: Callable[[], bool],
     ) -> None:
         self.registry = registry
@@ -42,17 +41,7 @@ class FixPort:
         rejected = self.rejected_logons
 
         def create_handler(kind: type[LogonHandler], connection: FixConnection) -> LogonHandler:
-            return kind(
-                connection,
-                comp_id,
-                registry,
-                self.authenticator,
-                passwords,
-                rejected,
-                limits,
-                is_upgrading,
-                is_in_safe_mode,
-            )
+            return kind(connection, comp_id, registry, self.authenticator, passwords, rejected, limits, is_in_safe_mode)
 
         self.acceptor = Acceptor(limits, rejected, partial(create_handler, LogonHandler), message_log)
         self.hop = HopAcceptor(limits, rejected, partial(create_handler, HopLogonHandler), message_log)

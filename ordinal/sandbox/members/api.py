@@ -189,7 +189,7 @@ class _ProxyGateway(Gateways):
         own, other = socket.socketpair()
         proxy.connections.add(TokenRelay(proxy, other, self._monitor))
         reader, writer = await asyncio.open_unix_connection(sock=own)
-        return Link(reader, writer, lambda: None, is_first_release=False)
+        return Link(reader, writer, lambda: None)
 
 
 class _FaultyReports(MemberReports):

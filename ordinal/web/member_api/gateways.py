@@ -21,7 +21,6 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, locate_hop_socket
 from ordinal.gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
 from ordinal.monitor.monitor import Monitor
-from ordinal.web.member_api.first_release import FirstReleasePorts
 
 log = logger()
 
@@ -35,8 +34,6 @@ _ATTEMPTS_PER_GATEWAY = 5
 _CONNECTS_AT_ONCE = 8
 """A gateway accepts one connection per iteration of its loop. A whole class in its backlog would time out a probe."""
 _WELCOME_BYTES = 4_096
-_FIRST_RELEASE = Welcome(True)
-"""Stands in for the reply of a gateway of release 1.0. Compare it by identity."""
 
 
 @dataclass(eq=False)
@@ -60,8 +57,6 @@ class Link(NamedTuple):
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
     release: Callable[[], None]
-    is_first_release: bool
-    """Whether it leads to the public port of a gateway of release 1.0."""
 
 
 class Gateways:
@@ -76,11 +71,9 @@ class Gateways:
         monitor: str,
         sockets: Iterable[tuple[str, Path | None]],
         relay: Relay | None = None,
-        first_release: FirstReleasePorts | None = None,
     ) -> None:
         self.comp_id = comp_id
         self._monitor = monitor
-        self._first_release = first_release
         self._gateways = sorted((_Gateway(*each) for each in sockets), key=lambda each: each.path is None)
         self._tunnels = None if relay is None else Tunnels(relay, monitor)
         self._connecting = asyncio.Semaphore(_CONNECTS_AT_ONCE)
@@ -117,12 +110,9 @@ class Gateways:
             raise ConnectionError(self.describe_outage() or "the venue has no gateway with an order-entry port")
         candidates = [gateway for gateway in self._gateways if gateway.rank == best]
         gateway = candidates[failures // _ATTEMPTS_PER_GATEWAY % len(candidates)]
-        old_ports = self._first_release if gateway.welcome is _FIRST_RELEASE else None
         try:
             async with asyncio.timeout(HOP_TIMEOUT_S):
-                if old_ports is not None:
-                    reader, writer = await old_ports.connect(gateway.name)
-                elif gateway.path is None:
+                if gateway.path is None:
                     reader, writer = await self._open_tunnel(gateway.name)
                 else:
                     reader, writer = await self._open_socket(gateway.path)
@@ -132,7 +122,7 @@ class Gateways:
                 self._update(gateway, Welcome(False, problem))
             raise ConnectionError(f"{gateway.name} {problem}") from error
         gateway.transports.add(writer.transport)
-        return Link(reader, writer, lambda: gateway.transports.discard(writer.transport), old_ports is not None)
+        return Link(reader, writer, lambda: gateway.transports.discard(writer.transport))
 
     async def _open_socket(self, path: Path) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         connection = connect_unix(path)
@@ -172,8 +162,6 @@ class Gateways:
 
     async def _probe(self, gateway: _Gateway) -> Welcome:
         """Ask a gateway how it is, in the same way as a token's session would connect to it."""
-        if self._first_release is not None and self._first_release.is_open(gateway.name):
-            return _FIRST_RELEASE
         try:
             if gateway.path is None:
                 return await self._greet_through_nats(gateway.name, Hello())
@@ -203,7 +191,7 @@ def locate_gateways(venue: Venue, monitor: Monitor) -> Gateways:
         for it in venue.processes_running("gateway")
         if "order_entry" in it.ports
     ]
-    return Gateways(venue.comp_id, config.name, sockets, monitor.relay, FirstReleasePorts(venue, monitor))
+    return Gateways(venue.comp_id, config.name, sockets, monitor.relay)
 
 
 class _RefusedError(ConnectionError):
@@ -229,8 +217,6 @@ def _explain_failure(gateway: _Gateway, error: Exception) -> str:
         return str(error)
     if isinstance(error, TimeoutError):
         return f"did not answer within {HOP_TIMEOUT_S} s"
-    if gateway.welcome is _FIRST_RELEASE:
-        return f"runs release 1.0, and cannot be reached on its order-entry port: {reason_of(error)}"
     if gateway.path is None:
         return f"does not answer through NATS: {reason_of(error)}"
     if isinstance(error, FileNotFoundError | ConnectionError):

@@ -97,7 +97,7 @@ class Members:
             reports = self._open_reports(present_member(token).participant)
             comp_id = name_token_session(token.name, self._monitor.config.name)
             session = TokenSession(
-                comp_id, secret, self.gateways, reports, lambda: comp_id in self._monitor.entities.disabled
+                comp_id, token_hash, self.gateways, reports, lambda: comp_id in self._monitor.entities.disabled
             )
             self._accesses[token_hash] = TokenAccess(token, reports, session, self._attempts.setdefault(reports, {}))
         return self._accesses[token_hash]

@@ -7,11 +7,9 @@ from functools import partial
 
 from aiohttp import web
 
-from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import STREAM_PATH, Authenticate
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.rules import Rules
 from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
 from ordinal.gateway.http.limits import RequestLimits
 from ordinal.gateway.http.routes import CsvFile, Route
@@ -74,8 +72,6 @@ class MemberApi:
         access = self._open_access(token, hello.token.strip(), request)
         if hello.cancel_on_disconnect:
             check_role(access.token, "trader")
-            if self._monitor.entities.rules < Rules.RELEASE_1_1:  # a gateway of release 1.0 could omit the cancel
-                raise ApiError("not_ready", f"cancel_on_disconnect: {Rules.RELEASE_1_1.requirement}")
         return access
 
     async def _call(

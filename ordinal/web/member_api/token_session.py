@@ -18,7 +18,6 @@ from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.initiator import Initiator
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.gateway.transport.tunnel import Tunnel
@@ -54,12 +53,12 @@ class TokenSession:
     """Logs on when it is needed, with a sequence reset. The Logon has the token's hash, which must be current."""
 
     def __init__(
-        self, comp_id: str, secret: str, gateways: Gateways, reports: MemberReports, is_disabled: Callable[[], bool]
+        self, comp_id: str, token_hash: str, gateways: Gateways, reports: MemberReports, is_disabled: Callable[[], bool]
     ) -> None:
         self.problem = ""
         """Why the last connection failed, or empty while the session is ready."""
         self._comp_id = comp_id
-        self._secret = secret
+        self._password = (TOKEN_HASH_PREFIX + token_hash).encode()
         self._gateways = gateways
         self._failures = 0
         """The attempts to connect since the session was last ready."""
@@ -157,11 +156,10 @@ class TokenSession:
             link = await gateways.connect(self._failures - 1)
             try:
                 initiator.attach(link.reader, link.writer)
-                password = self._secret if link.is_first_release else TOKEN_HASH_PREFIX + hash_token(self._secret)
                 self._transport, cancels = cast(asyncio.Transport, link.writer.transport), self.cancels_on_disconnect
                 reason = await initiator.run(
                     _WATCHED_HEART_BT_INT if cancels else _HEART_BT_INT,
-                    password=password.encode(errors="surrogateescape"),
+                    password=self._password,
                     reset=True,
                     extra_fields=_CANCEL_ON_DISCONNECT if cancels else b"",
                 )

@@ -11,11 +11,10 @@ from pathlib import Path
 import pytest
 
 from ordinal.cli.app import run_command
-from ordinal.client import ApiError, Deposit, FreezeAccount, Submission, Withdrawal
+from ordinal.client import ApiError, Deposit, Submission, Withdrawal
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.config.loader import load_venue
 from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.gateway.ledger_api.calls import LedgerCall
 from tests.gateway.ledger_api.conftest import Api
 from tests.kit.clearing_partition import SECOND
 from tests.kit.configs import LEDGER
@@ -101,23 +100,6 @@ async def test_old_rules_accept_only_what_they_can_honour(api: Api) -> None:
     assert await api.fail("/v1/operations", {"operation": JSON, "created_at": old}) == (409, "upgrade_incomplete")
     assert await api.fail("/v1/operations", {"operation": JSON}, "bank") == (503, "not_ready")
     assert (await (await api.connect()).submit(WITHDRAWAL)).transaction == 5
-
-
-async def test_client_works_with_a_service_of_release_1_0(api: Api) -> None:
-    client = await api.connect()
-
-    async def send(call: LedgerCall) -> bytes:
-        if b"created_at" in call.body:
-            raise ApiError("invalid_request", "Object contains unknown field `created_at`")
-        return await client._send(call)
-
-    old = LedgerClient(send)
-    assert (await old.submit(WITHDRAWAL)).transaction == 5
-    assert [outcome.status for outcome in await old.submit_batch([WITHDRAWAL, FreezeAccount("alice")])] == ["ok"] * 2
-    now = datetime.now(UTC)
-    for call in (old.submit(WITHDRAWAL, created_at=now), old.submit_batch([WITHDRAWAL], created_at=now)):
-        with pytest.raises(ApiError, match="created_at"):
-            await call
 
 
 @pytest.fixture

@@ -42,7 +42,7 @@ class Api:
 
     async def send(self, request: str, body: Any = None, headers: dict[str, str] | None = None) -> tuple[int, Any]:
         method, path = request.split()
-        headers = {"Authorization": f"Bearer {self.token}", **(headers or {})}
+        headers = {"Authorization": f"Bearer {self.token}", "User-Agent": "test", **(headers or {})}
         async with aiohttp.request(method, f"{self.url}/api/v1/admin/{path}", json=body, headers=headers) as response:
             return response.status, await response.json()
 
@@ -307,13 +307,6 @@ async def test_new_participant_does_not_take_a_ledger_account(demo: Api, monkeyp
     with pytest.raises(ApiError, match=r"participant\[treasury]: the ledger has an account"):
         await demo.create_direct_client().add_participant("treasury", {})
     await demo.expect("PUT participants/treasury", {"confirm": True})
-
-
-async def test_add_is_safe_with_a_monitor_that_ignores_the_header(demo: Api) -> None:
-    direct = demo.create_direct_client()
-    client = AdminClient(lambda call: direct.send(call._replace(creates_only=False)))
-    with pytest.raises(ApiError, match=r"participant\[ACME]: already exists"):
-        await client.add_participant("ACME", {"confirm": True})
 
 
 async def test_name_of_a_revoked_submitter_goes_only_to_its_replacement(demo: Api) -> None:

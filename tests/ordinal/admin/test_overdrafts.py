@@ -13,7 +13,6 @@ from pathlib import Path
 from types import FrameType
 
 import aiohttp
-import msgspec
 import pytest
 
 from ordinal import AsyncClient
@@ -39,8 +38,6 @@ from ordinal.client import (
 from ordinal.client.admin import AdminClient
 from ordinal.client.ledger import LedgerClient
 from ordinal.config.deployment import load_deployment
-from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.polling import poll_statuses
 from tests.kit.configs import write_demo
 from tests.kit.macos import needs_linux
 from tests.kit.operations import admin as run_command
@@ -284,20 +281,6 @@ async def test_command_needs_the_flag_while_the_ledger_is_not_current(
             assert (await refuse(command)).startswith("the ledger is not current (")
         await admin.bust(of_unchecked)
         await admin.bust(of_checked, allow_overdraft=True)
-
-
-async def test_command_needs_the_flag_while_a_clearer_runs_release_1_0(
-    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def poll_release_1_0(client: StatusClient, names: list[str], kind: type) -> object:
-        statuses = msgspec.json.encode(await poll_statuses(client, names, kind))
-        return msgspec.json.decode(statuses.replace(b'"emitted"', b'"unknown"'), type=dict[str, kind])
-
-    rain = await desk.add_instrument(cash_settled=True)
-    await desk.add_member({})
-    monkeypatch.setattr(overdrafts, "poll_statuses", poll_release_1_0)
-    admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
-    assert "partitioner of sym-1 still runs release 1.0" in await refuse(admin.settle(rain, "1", confirm=True))
 
 
 @contextmanager

@@ -187,17 +187,18 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         await writer.reconcile(peer)
         before = len(await peer.read("sym-1", "refdata"))
         adopt = partial(adopt_latest_rules, peer, writer)
-        old_status = partial(HostStatus, ready=True, services={})
+        old_status = partial(HostStatus, ready=True, services={}, known_rules=2)
         waiting = "the rules of release 1.0 still apply; those of 1.2 follow once you "
 
+        too_old = await serve_status(run / "sequencer.sock", "sequencer", partial(old_status, known_rules=1))
+        with closing(too_old), pytest.raises(UsageError, match=r"beside release 1\.0, which runs in sequencer; stop"):
+            await publish_reference_data(VENUE, tmp_path)
         with closing(await serve_status(run / "sequencer.sock", "sequencer", old_status)):
             await activate(peer, matcher_version="11")
             version = VENUE.decoders["matcher"].factory("sym-1").version
             assert await adopt() == waiting + ", ".join(f"activate matcher sym-{n} --version {version}" for n in (1, 2))
             await activate(peer)
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", old_status)):
-                assert await adopt() == waiting + "restart gateway-1"
-            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=2))):
                 assert await adopt() == waiting + "restart gateway-1"
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=3))):
                 assert [await adopt(), await adopt()] == ["", ""]

@@ -5,6 +5,7 @@ from pathlib import Path
 from ordinal.config.process_plan import plan_processes
 from ordinal.exchange.hosting.process_config import ProcessConfig, Role
 from ordinal.exchange.hosting.status_client import NODE
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.telemetry.status import (
     DecoderHostStatus,
     DecoderStatus,
@@ -73,7 +74,7 @@ def process_status(process: str, end: int) -> ProcessStatus:
 
 def hosted(service: str, status: ProcessStatus) -> HostStatus:
     """Return the document of a process that runs only this service."""
-    return HostStatus({service: status}, ready=status.ready, sequencers=status.sequencers)
+    return HostStatus({service: status}, ready=status.ready, sequencers=status.sequencers, known_rules=LATEST_RULES)
 
 
 def sequencer_status(end: int) -> SequencerStatus:

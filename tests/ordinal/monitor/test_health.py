@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from msgspec import structs, to_builtins
 
@@ -17,6 +18,7 @@ from ordinal.exchange.telemetry.status import (
     DecoderStatus,
     FollowerStatus,
     Health,
+    HostStatus,
     LinkStatus,
     NodeStatus,
     ReaderStatus,
@@ -64,6 +66,17 @@ def decoders_of(results: Round, process: str) -> list[DecoderStatus]:
     status = results[process].status
     assert status is not None
     return status.decoders
+
+
+def test_process_of_release_1_0_that_has_started_later_is_named() -> None:
+    def run_release(known_rules: int, results: Round, now: float) -> None:
+        gateway = {"gateway": results["gateway-1"].status}
+        results["gateway-1"] = PollResult(HostStatus(gateway, ready=True, known_rules=known_rules), "", now)
+
+    assert evaluate_with(partial(run_release, 2)).status == "ok"
+    health = evaluate_with(partial(run_release, 1))
+    assert (health.status, [check.name for check in unhealthy(health)]) == ("degraded", ["installation"])
+    assert unhealthy(health)[0].reason.startswith("release 1.2 cannot run beside release 1.0, which runs in gateway-1;")
 
 
 def test_idle_venue_is_ok_with_a_check_per_partition_replica_and_gateway() -> None:

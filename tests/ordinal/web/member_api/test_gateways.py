@@ -16,8 +16,6 @@ from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Venue as VenueConfig
 from ordinal.exchange.hosting.engine import open_relay
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.gateway.transport import acceptor
 from ordinal.gateway.transport.fix_connection import PauseReason
 from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, serve_hop
@@ -114,15 +112,11 @@ async def test_a_logon_after_the_loss_of_the_gateway_does_not_prevent_cancel_on_
             await second.reader.readuntil(b"\x0158=CANCEL_ON_DISCONNECT")
 
 
-async def test_the_public_port_accepts_a_monitor_of_release_1_0_until_the_rules_change() -> None:
+async def test_the_public_port_rejects_the_session_of_a_token() -> None:
     async with venue() as running:
         await add_token_session(running)
-        logon = f"98=0|108=30|141=Y|554={SECRET}|"
-        old_monitor = await running.logging_on(SESSION, body=logon)
-        assert (await old_monitor.first_frame()).startswith("35=A|")
-        await old_monitor.log_off()
-        await running.publish(LimitSet(RULES, Rules.RELEASE_1_1.value, "config", "upgrade"))
-        assert await (await running.logging_on(SESSION, body=logon)).until_closed() == []
+        outsider = await running.logging_on(SESSION, body=f"98=0|108=30|141=Y|554={SECRET}|")
+        assert await outsider.until_closed() == []
         assert rejected_logons(running) == [(SESSION, "TOKEN_SESSION: the session belongs to a member token")]
 
 

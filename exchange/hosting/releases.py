@@ -1,0 +1,41 @@
+"""Finds the processes of a release that this one cannot run beside (docs/venue/upgrade.md).
+
+A venue is upgraded during trading only from the previous release. A process shows its release in its status, as the
+latest rules that it knows.
+"""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+
+from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
+from ordinal.exchange.telemetry.status import HostStatus, ProcessStatus
+
+PREVIOUS_RELEASE = Rules.RELEASE_1_1
+
+
+def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:
+    """Return the problem and its remedy if any of these processes is older than the previous release, or else ""."""
+    known_rules = {name: it.known_rules for name, it in statuses.items() if isinstance(it, HostStatus)}
+    old = sorted(name for name, rules in known_rules.items() if rules < PREVIOUS_RELEASE)
+    if not old:
+        return ""
+    oldest, latest = Rules(min(known_rules.values())).release, LATEST_RULES.release
+    return (
+        f"release {latest} cannot run beside release {oldest}, which runs in {', '.join(old)}; "
+        f"stop the whole venue and start it with release {latest}, or first upgrade every process to "
+        f"release {PREVIOUS_RELEASE.release} (docs/venue/upgrade.md, Upgrade from release {oldest})"
+    )
+
+
+async def find_old_processes(client: StatusClient, names: Iterable[str], timeout_s: float | None = None) -> str:
+    """Ask the named processes, and return what `explain_old_processes` says of those that respond in time."""
+    statuses: dict[str, ProcessStatus] = {}
+
+    async def fetch(name: str) -> None:
+        with suppress(OSError, ValueError):
+            statuses[name] = await asyncio.wait_for(client.fetch(name), timeout_s)
+
+    await asyncio.gather(*map(fetch, names))
+    return explain_old_processes(statuses)
