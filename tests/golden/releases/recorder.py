@@ -6,6 +6,7 @@ removed records.
 """
 
 import asyncio
+import json
 import shlex
 import shutil
 import subprocess
@@ -13,19 +14,18 @@ import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import datetime, timedelta
+from datetime import timedelta
 from importlib.metadata import version
 from pathlib import Path
 from unittest import mock
 
-import pytest
 from packaging.version import Version
 
-from ordinal import Client, RejectError
-from ordinal.admin.attribution import Attribution
-from ordinal.admin.budgets import suspend_budgets
+from ordinal import Client
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.config.loader import load_venue
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading import scripts
 from tests.kit import fix_client
 from tests.kit.fake_clock import FakeClock
 from tests.kit.operations import edit_config
@@ -36,6 +36,8 @@ from tests.tidy.sources import ROOT
 
 DIRECTORY = Path(__file__).parent
 RELEASES = sorted((path.name.removesuffix(".tar.xz") for path in DIRECTORY.glob("*.tar.xz")), key=Version)
+PROJECTION = '[projection.notices]\npartition = "sym-1"\naccount = "UNUSED"\n'
+"""Its filter changes later. The audit has only the second one, so neither may match a record before that."""
 
 
 def unpack(name: str, directory: Path) -> Path:
@@ -65,95 +67,102 @@ def join(venue: RunningVenue, name: str) -> tuple[str, Client]:
     return joined["participant"], client
 
 
-def trade_contract(venue: RunningVenue, ada: Client, bob: Client, cy: Client) -> None:
-    """List a collateralized contract, move it to another partition with open positions, and settle it."""
-    terms = "--max-price 1 --max-position 150 --description 'Snow in Oslo' --closes-at 2031-03-06T12:00:00Z"
-    admin(venue, f"instrument add SNOW --tick 0.01 --lot 1 --largest-order 1000 --cash-settled {terms}")
-    ada.sell("SNOW", 100, "0.40")
-    bob.buy("SNOW", 100, "0.40")
-    cy.buy("SNOW", 10, "0.30")
-    admin(venue, f"participant change {cy.get_identity().participant} --set credit_check=false")
-    for client, quantity, price in ((bob, 1, "1.01"), (bob, 51, "0.40"), (cy, 1, "0.40")):
-        with pytest.raises(RejectError):
-            client.buy("SNOW", quantity, price)
-    admin(venue, "instrument halt SNOW")
-    admin(venue, "instrument change SNOW --set partition=sym-2")
-    admin(venue, "instrument resume SNOW")
-    bob.sell("SNOW", 10, "0.90")
-    admin(venue, "instrument settle SNOW --price 1 --after 3600")
-    with pytest.raises(RejectError):
-        bob.sell("SNOW", 10, "0.90")
-    admin(venue, "instrument settle SNOW --price 1 --confirm")
+def post(venue: RunningVenue, path: str, body: object) -> None:
+    status, reply = call(f"http://{venue.host}:{venue.http_port}/api/v1/admin/{path}", "demo", body)
+    assert status == 200, reply
 
 
-async def suspend(venue: RunningVenue, participant: str) -> None:
-    """Publish what `quarantine` does for a record about credit. The command itself needs a decoder that crashes."""
-    async with operator_peer(load_venue(venue.config, venue.port_base), venue.data) as peer:
-        await suspend_budgets(peer, [participant], Attribution("recorder", "for the golden log"))
+def trade_contract(venue: RunningVenue, dan: Client, eve: Client) -> None:
+    """List a contract with the venue's defaults, trade it with symmetric fees, reword it and move it."""
+    fees = {"maker_fee": "-0.1", "taker_fee": "2", "fee_basis": "symmetric"}
+    limits = {"price_protection": "5%", "max_position": "1000", "min_settlement_delay_s": 1}
+    post(venue, "apply", {"instrument_defaults": fees | limits})
+    admin(venue, "instrument add HAIL --tick 0.01 --lot 1 --largest-order 1000 --cash-settled --max-price 1")
+    dan.sell("HAIL", 110, "0.40")
+    eve.buy("HAIL", 100, "0.40")
+    admin(venue, "instrument change HAIL --set 'description=Hail in Oslo' --confirm")
+    admin(venue, "instrument halt HAIL")
+    admin(venue, "instrument change HAIL --set partition=sym-2")
+    admin(venue, "instrument resume HAIL")
 
 
-def strain_credit(venue: RunningVenue, name: str, bob: Client, cy: Client) -> None:
-    """Have the orders of a checked participant canceled at an uncross, by a suspension and by a chargeback."""
-    cy.sell("BETA", 1, "1.00")
-    bob.buy("BETA", 1, "1.00")
-    admin(venue, "phase reopening-auction BETA")
-    bob.buy("BETA", 5)
-    cy.sell("BETA", 5, "900.00")
-    # Before the next clock tick, at which the matcher would ask the ledger for the funds.
-    uncross = {"phase": "continuous", "symbols": ["BETA"]}
-    assert call(f"http://{venue.host}:{venue.http_port}/api/v1/admin/phase", "demo", uncross)[0] == 200
-
-    bob.buy("BETA", 1, "1.00")
-    asyncio.run(suspend(venue, name))
-    admin(venue, f"reset-budgets {name}")
+def strain_limits(venue: RunningVenue, name: str, eve: Client, fay: Client) -> None:
+    """Have a market order exceed `max_notional` at an uncross. Then overdraw its participant, and close it out."""
+    admin(venue, "instrument add EPSI --tick 0.01 --lot 1 --largest-order 1000")
+    admin(venue, f"participant change {name} --set max_notional=100")
+    fay.sell("EPSI", 1, "1.00")
+    eve.buy("EPSI", 1, "1.00")
+    admin(venue, "phase reopening-auction EPSI")
+    eve.buy("EPSI", 5)
+    fay.sell("EPSI", 5, "30.00")
+    admin(venue, "phase continuous EPSI")
 
     deposit = venue.report("ledger", "deposit", name, "50", "GAMA")["transaction"]
     venue.output("ledger", "withdraw", name, "50", "GAMA")
-    bob.buy("BETA", 1, "1.00")
     venue.output("ledger", "reverse", str(deposit), "--force")
-    assert venue.report("ledger", "withdraw", name, "1", "USD")["status"] == "account_overdrawn"
+    fay.buy("EPSI", 1, "0.90")
+    admin(venue, f"close-out {name} EPSI --price 0.90")
+    venue.output("ledger", "deposit", name, "50", "GAMA")
 
 
-def retry_operations(venue: RunningVenue) -> None:
-    """Submit a batch with shared references, and operations whose times are out of range."""
-    token = venue.output("admin", "token", "add", "bank", "--role", "administrator", "--shared-references").split()[-1]
-    deposit = {"type": "deposit", "account": "CRUX", "amount": "1", "asset": "USD"}
-    operations = [
-        deposit,
-        {"type": "freeze_account", "account": "CRUX"},
-        {"type": "unfreeze_account", "account": "CRUX"},
-    ]
-    now = datetime.strptime(f"{fix_client.utc_now()}Z", "%Y%m%d-%H:%M:%S%z").isoformat()
-    batch = [{"reference": each["type"], "operation": each, "created_at": now} for each in operations]
-    status, reply = call(f"{venue.ledger_url}/v1/batches", token, batch)
-    assert status == 200, reply
-    for created_at, code in (("2031-03-05T00:00:00Z", "too_old"), ("2032-01-01T00:00:00Z", "created_in_future")):
-        late = {"reference": code, "operation": deposit, "created_at": created_at}
-        assert call(f"{venue.ledger_url}/v1/operations", token, late)[1]["code"] == code
+async def take_over(venue: RunningVenue, participant: str, order_id: str) -> None:
+    """Publish a sandbox's step that takes an order over. The sequencer is restarted with a sandbox's access table."""
+    path = venue.data / "run" / f"{venue.find('sequencer')}.json"
+    config = json.loads(path.read_text())
+    for row in config["access"]:
+        if (row["process"], row["partition"]) == ("operator", "sym-1"):
+            row["writes"].append(scripts.STREAM)
+    path.write_text(json.dumps(config))
+    venue.kill(path.stem)
+    position, message = int(order_id.removeprefix("sym-1-")), b"35=j\x01372=D\x01380=0\x01"
+    step = scripts.SendMessage(participant, position, b"", None, "", b"", message, False, False, None, None)
+    async with operator_peer(load_venue(venue.config, venue.port_base), venue.data) as peer:
+        await peer.open("sym-1", scripts.STREAM)
+        await peer.publish("sym-1", scripts.STREAM, [encode(step)], await_matcher=True)
 
 
-def use_additions(venue: RunningVenue) -> None:
-    """Write each record kind, option and enumeration value that this release adds."""
-    keys = "--set credit_check=true --set opening_balances.USD=1000 --set self_trade_prevention=cancel_newest"
-    admin(venue, f"joining open --code GOLDEN {keys}")
-    (_, ada), (name, bob), (_, cy) = (join(venue, each) for each in ("Ada", "Bob", "Cy"))
-    admin(venue, "joining close")
-    venue.output("admin", "news", "Snow is forecast", "--text", "Up to 20 cm.")
-    venue.output("admin", "news", "A private hint", "--to", name)
-    with ada, bob, cy:
-        trade_contract(venue, ada, bob, cy)
-        strain_credit(venue, name, bob, cy)
-    retry_operations(venue)
+async def hold_payment(venue: RunningVenue) -> None:
+    """In safe mode, have an order rejected and a payment held. Then withdraw the result, and leave safe mode."""
+    crux = await venue.logged_on("CRUX-2")
+    await crux.order("IN-SAFE-MODE", "buy 1 HAIL 0.40")
+    await crux.until("|58=SAFE_MODE")
+    await crux.log_off()
+    admin(venue, "instrument settle HAIL --price 1")
+    wait_until(lambda: venue.events("payment held"))
+    admin(venue, "instrument withdraw-result HAIL")
+    admin(venue, "leave-safe-mode --confirm")
+
+
+def use_additions(data: Path, config: Path) -> RunningVenue:
+    """Write each record kind, option and enumeration value that this release adds. Return the stopped venue."""
+    edit_config(config, append=f"\n{PROJECTION}")
+    with running_venue(data, config) as venue:
+        admin(venue, "session change CRUX-DC --set dialect=quickfixn --set occasional_reader=true")
+        admin(venue, "token add signup --role onboarding")
+        admin(venue, "joining open --code GOLDEN --set credit_check=true --set opening_balances.USD=1000 --confirm")
+        (_, dan), (debtor, eve), (unchecked, fay) = (join(venue, each) for each in ("Dan", "Eve", "Fay"))
+        admin(venue, "joining close")
+        admin(venue, f"participant change {unchecked} --set credit_check=false")
+        with dan, eve, fay:
+            strain_limits(venue, debtor, eve, fay)
+            trade_contract(venue, dan, eve)
+            order = fay.buy("EPSI", 1, "0.50")
+        asyncio.run(take_over(venue, unchecked, order.order_id))
+        venue.wait_until_healthy()
+
+    edit_config(config, ('account = "UNUSED"', 'records = "safe_mode_set"'))
+    with running_venue(data, config, None, "--safe-mode") as venue:
+        asyncio.run(hold_payment(venue))
+        venue.wait_until_healthy()
+    return venue
 
 
 def record(directory: Path, previous: Path, release: Path) -> None:
     shutil.copytree(previous / "backup/log", directory / "data/log")
     config = shutil.copytree(previous / "backup/config", directory / "config") / "venue.toml"
-    # Rare checkpoints keep the log small. With a small window, a retry can be too old.
-    edit_config(config, ("checkpoint_s = 10\n", "checkpoint_s = 3600\ndeduplication_window = 4\n"))
-    with running_venue(directory / "data", config) as venue:
-        venue.output("apply")
-        use_additions(venue)
+    edit_config(config, ("history_s = 1\n", "history_s = 3600\n"))  # leaves segments for retention to remove below
+    venue = use_additions(directory / "data", config)
+    edit_config(config, ("history_s = 3600\n", "history_s = 1\n"))
     venue.output("backup", str(release / "backup"))
     audit = ordinal("audit", str(release / "backup"))
     assert audit.returncode == 0, audit.stdout + audit.stderr
