@@ -232,7 +232,7 @@ async def trade_beside_new_features(url: str, admin: Recorder, acme: AsyncClient
             await asyncio.sleep(0.1)
     await acme.buy("ALFA", 1, "1.00")
     kinds = [(await anext(events)).event for _ in range(5)]
-    assert kinds == ["rejected", "accepted", "fill", "canceled", "settled" if IS_RELEASE_1_1 else "accepted"], kinds
+    assert kinds == ["rejected", "accepted", "fill", "canceled", "settlement" if IS_RELEASE_1_1 else "accepted"], kinds
     await events.aclose()
     assert [fill.quantity for fill in await acme.list_fills("SNOW")] == [2]
     assert (await acme.get_positions()).positions and (await acme.get_identity()).participant == "ACME"

@@ -440,14 +440,14 @@ def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
 
 async def test_cluster_of_release_1_0_is_upgraded_only_all_at_once(release_1_0: Path, tmp_path: Path) -> None:
     config, data = write_config(release_1_0, tmp_path, CLUSTER), tmp_path / "data"
-    with running_venue(data, config, install(tmp_path, release_1_0)) as venue:
+    with running_venue(data, config, release_1_0) as venue:
         history = await write_history(venue, release_1_0, has_debtor=True)
-        install(tmp_path, ROOT)
-        os.kill(list_nodes(venue)["n1"], signal.SIGTERM)
-        wait_until(lambda: TOO_OLD in venue.log.read_text())
-        opened = len(venue.events("venue open"))
-        install(tmp_path, release_1_0)  # the refused start has changed nothing that the old release needs
-        wait_until(lambda: len(venue.events("venue open")) > opened)
+        pid = list_nodes(venue)["n1"]
+        os.kill(pid, signal.SIGTERM)
+        wait_until(lambda: not Path(f"/proc/{pid}/cwd").exists())
+        options = "--node", "n1", "--data", str(data / "n1"), "--port-base", str(venue.port_base)
+        refused = ordinal("run", str(config), *options)
+        assert (refused.returncode, TOO_OLD in refused.stderr) == (2, True), refused.stderr
 
     with running_venue(data, config) as venue:
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
