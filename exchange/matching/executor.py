@@ -432,10 +432,8 @@ def _set_limit(order: Order, instrument: TradedInstrument) -> int | None:
 
     A triggered stop and a replaced market order keep the bound at which they reserved credit.
     """
-    attributes = order.attributes
-    is_triggered = attributes.order_type == MARKET and attributes.options and attributes.options.stop_price
-    if not order.price and not is_triggered:
-        order.price = find_price_bound(attributes, instrument) or 0
+    if not order.price:
+        order.price = find_price_bound(order.attributes, instrument) or 0
     return order.price or None
 
 

@@ -215,14 +215,32 @@ class TradedInstrument:
 
 
 def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) -> int | None:
-    """Return the bound in ticks of a market or stop order that enters now, or None if it has none."""
-    side = attributes.side
-    if attributes.order_type == STOP:
-        assert attributes.options is not None
-        return _protect(attributes.options.stop_price, side, instrument)
-    if instrument.phase is not TradingPhase.CONTINUOUS or attributes.time_in_force == AT_THE_CLOSE:
-        return None
-    return _protect(instrument.sides[side][1].best(), side, instrument)
+    """Return the bound in ticks of a market or stop order that enters now, or None if it has none.
+
+    A triggered stop gets no new bound. It keeps the one, if any, at which it has reserved credit.
+    """
+    side, options = attributes.side, attributes.options
+    if options is not None and options.stop_price:
+        return _protect(options.stop_price, side, instrument) if attributes.order_type == STOP else None
+    meets_book = instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
+    start = instrument.sides[side][1].best() if meets_book else None
+    # The best price may be that of a lone, absurd order. One small trade can move the reference price. So the one that
+    # is better for the order counts, and neither alone can loosen the bound.
+    if instrument.protection_bps is not None and (reference := _find_reference(instrument)):
+        start = (min if side is Side.BUY else max)(start or reference, reference)
+    return _protect(start, side, instrument)
+
+
+def find_market_limit(attributes: OrderAttributes, instrument: TradedInstrument) -> int | None:
+    """Return the best opposite price in ticks, or None if there is none within the order's price bound."""
+    _, opposite = instrument.sides[attributes.side]
+    best = opposite.best()
+    return best if best is not None and opposite.is_within(best, find_price_bound(attributes, instrument)) else None
+
+
+def _find_reference(instrument: TradedInstrument) -> int:
+    """Return the reference price in ticks, or else the middle of a contract's prices, or else 0."""
+    return instrument.last_trade_price or instrument.reference_price or (instrument.max_price or 0) // 2
 
 
 def _protect(price: int | None, side: Side, instrument: TradedInstrument) -> int | None:

@@ -126,6 +126,17 @@ class LiveOrders:
             self._stop_waiting(order)
         self._end(order, self._tape.write_canceled(order, reason, requester, ends_event))
 
+    def cap(self, order: Order, excess: int) -> bool:
+        """Take the lots beyond `max_notional` from a live order outside the book. Return False if that cancels it."""
+        if excess == order.leaves:
+            self.cancel(order, CancelReason.NOTIONAL_TOO_LARGE, ends_event=True)
+            return False
+        if excess:
+            order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - excess)
+            self.set_open_quantity(order, order.leaves - excess)
+            self._tape.write_capped(order)
+        return True
+
     def cancel_remainder(self, order: Order, reason: CancelReason) -> None:
         """Cancel what is left of an incoming order, and end its event."""
         self.remember(order, self._tape.write_canceled(order, reason, None, ends_event=True))

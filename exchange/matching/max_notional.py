@@ -8,31 +8,37 @@ That alone would trap a holder: selling 1,000 at 0.01 would count as 990, even i
 also passes if it is within the limit at the likely price, and the lots that open a position are within it at the worst
 cost. A position can be closed only once, so the open orders that have needed this exemption **claim** it first.
 
+While a stop or an at-the-close order waits, another order can close the position. So it is checked again when it enters
+the book, and **capped** at the position that is left. An order in the book needs no second check. Another order can
+pass it only at a price that costs at least as much, and that order was within the limit as if it opened a position.
+
 Outside a collateralized contract, a buy without a limit or a price bound has no worst price while it waits for a
-trigger or an auction. It is checked again when its price is known, and canceled if it is too large.
+trigger or an auction. It is checked when its price is known: at its trigger, or at the uncross.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
+from ordinal.exchange.matching.instrument import TradedInstrument, find_market_limit, find_price_bound
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET, STOP_TYPES
 from ordinal.exchange.matching.order_validation import describe_amounts, find_likely_price, find_value
+from ordinal.exchange.matching.quotas import VISITS_PER_RECORD, Work
 from ordinal.exchange.matching.self_trade import find_prevention
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
+from ordinal.times import UtcNs
 
 MAX_LEVELS = 100
 """The most price levels that are read to find how far a market order reaches. A deeper one may reach any."""
 
 
 def check_max_notional(
-    market: Market, participant: str, attributes: OrderAttributes, replaced: Order | None = None
+    market: Market, participant: str, attributes: OrderAttributes, now: UtcNs, replaced: Order | None = None
 ) -> Reject | None:
     """Return a reject if a new order, or the live order `replaced` with these attributes, exceeds the limit."""
     if (limit := market.limits[participant].max_notional) is None:
@@ -45,10 +51,13 @@ def check_max_notional(
     worst = likely
     if market.rules >= Rules.RELEASE_1_2:
         worst = _find_worst_cost(market, participant, attributes, replaced, likely)
+        if attributes.order_type == MARKET and _passes_own_orders(market, participant, attributes):
+            _charge_open_orders(market, participant, now)
     if _is_within(limit, instrument, worst, lots):
         return None
     subject, price = "value", likely
     if worst != likely:
+        _charge_open_orders(market, participant, now)
         closable = _count_closable(market, participant, attributes, replaced, limit)
         opening = _count_opening(attributes, replaced, closable)
         if not _is_within(limit, instrument, worst, opening):
@@ -59,19 +68,35 @@ def check_max_notional(
     return Reject(RejectReason.NOTIONAL_TOO_LARGE, f"{subject} {amounts}")
 
 
-def list_too_large(market: Market, orders: Iterable[Order], auction_price: int | None = None) -> list[Order]:
-    """Return the orders that had no worst price, and exceed the limit now: at an auction's price, or in the book."""
-    if not market.limits or market.rules < Rules.RELEASE_1_2:
+def count_excess(market: Market, order: Order) -> int:
+    """Return the lots that a stop or an at-the-close order must give up before it enters the book."""
+    participant, attributes = order.participant, order.attributes
+    instrument = market.instruments[attributes.symbol]
+    if (limit := _find_limit(market, participant)) is None:
+        return 0
+    if instrument.max_price is not None:
+        cost = _find_cost(instrument, attributes.side, order.price)
+    elif attributes.side is Side.BUY and (order.price or instrument.auction is None):
+        cost = order.price or _find_reach(market, participant, attributes, None) or 0
+    else:
+        return 0  # a sale delivers the same quantity at any price, and a buy is checked at the uncross
+    if _is_within(limit, instrument, cost, attributes.quantity):
+        return 0
+    closable = _count_closable(market, participant, attributes, order, limit, precedes_waiting=True)
+    if _is_within(limit, instrument, cost, _count_opening(attributes, order, closable)):
+        return 0
+    return order.leaves - max(0, closable)
+
+
+def list_too_large(market: Market, market_buys: Iterable[Order], price: int) -> list[Order]:
+    """Return the market buys of an auction that had no worst price, and exceed the limit at the auction's price."""
+    if not market.limits:
         return []
     too_large, claimed = [], Counter[str]()
-    for order in orders:
+    for order in market_buys:
         participant, attributes = order.participant, order.attributes
-        limits, instrument = market.limits.get(participant), market.instruments[attributes.symbol]
-        is_unbounded = not order.price and attributes.side is Side.BUY and instrument.max_price is None
-        if limits is None or (limit := limits.max_notional) is None or not is_unbounded:
-            continue
-        price = auction_price or _find_reach(market, participant, attributes, None) or 0
-        if _is_within(limit, instrument, price, attributes.quantity):
+        limit, instrument = _find_limit(market, participant), market.instruments[attributes.symbol]
+        if limit is None or instrument.max_price or _is_within(limit, instrument, price, attributes.quantity):
             continue
         closable = _count_closable(market, participant, attributes, order, limit) - claimed[participant]
         if _is_within(limit, instrument, price, _count_opening(attributes, order, closable)):
@@ -79,6 +104,18 @@ def list_too_large(market: Market, orders: Iterable[Order], auction_price: int |
         else:
             too_large.append(order)
     return too_large
+
+
+def _find_limit(market: Market, participant: str) -> tuple[int, int] | None:
+    """Return the `max_notional` against which an accepted order is checked again, if any."""
+    limits = market.limits.get(participant)
+    return None if limits is None or market.rules < Rules.RELEASE_1_2 else limits.max_notional
+
+
+def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
+    """Charge for a check that reads all of a participant's open orders. Repeating it could else stall the matcher."""
+    records = len(market.participants[participant].live_positions) // VISITS_PER_RECORD
+    market.quotas.charge(participant, Work.ORDERS, records, now)
 
 
 def _is_within(limit: tuple[int, int], instrument: TradedInstrument, price: int, lots: int) -> bool:
@@ -96,7 +133,7 @@ def _find_worst_cost(
     price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
     is_continuous = instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
     if attributes.order_type == MARKET and is_continuous and replaced is None:
-        if instrument.sides[attributes.side][1].best() is None:
+        if find_market_limit(attributes, instrument) is None:
             return likely  # it will be canceled
         price = _find_reach(market, participant, attributes, price)
     cost = _find_cost(instrument, attributes.side, price or 0)
@@ -115,8 +152,7 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
     instrument, is_buy = market.instruments[attributes.symbol], attributes.side is Side.BUY
     _, opposite = instrument.sides[attributes.side]
     lots, price = attributes.quantity, None
-    prevention = find_prevention(participant, attributes, market.self_trade_modes)
-    if prevention is not None and prevention.mode is SelfTradeMode.CANCEL_OLDEST:  # it may pass its own orders
+    if _passes_own_orders(market, participant, attributes):
         lots += sum(order.leaves for order in _list_open(market, participant, attributes.symbol, not is_buy))
     for number, level in enumerate(opposite.levels()):
         if lots <= 0 or not opposite.is_within(level.price, bound):
@@ -130,18 +166,34 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
     return price
 
 
+def _passes_own_orders(market: Market, participant: str, attributes: OrderAttributes) -> bool:
+    prevention = find_prevention(participant, attributes, market.self_trade_modes)
+    return prevention is not None and prevention.mode is SelfTradeMode.CANCEL_OLDEST
+
+
 def _count_closable(
-    market: Market, participant: str, attributes: OrderAttributes, order: Order | None, limit: tuple[int, int]
+    market: Market,
+    participant: str,
+    attributes: OrderAttributes,
+    order: Order | None,
+    limit: tuple[int, int],
+    precedes_waiting: bool = False,
 ) -> int:
-    """Return the lots of a position that an order can close, and that no other claims. `order` is None if it is new."""
+    """Return the lots of a position that an order can close, and that no other claims. `order` is None if it is new.
+
+    With `precedes_waiting`, stops and at-the-close orders that have yet to enter the book claim nothing.
+    """
     instrument, is_buy = market.instruments[attributes.symbol], attributes.side is Side.BUY
     position = market.positions.net[instrument.symbol].get(participant, 0)
     closable = (-position if is_buy else position) // instrument.lot_quantity
     if closable <= 0:
         return 0
+    most = to_exact(*limit) // to_exact(*find_value(instrument, 1, 1))  # in ticks times lots, which is faster
     for other in _list_open(market, participant, instrument.symbol, is_buy):
-        cost = _find_cost(instrument, attributes.side, other.price)
-        if other is not order and not _is_within(limit, instrument, cost, other.attributes.quantity):
+        if other is order or _find_cost(instrument, attributes.side, other.price) * other.attributes.quantity <= most:
+            continue
+        waits = other.attributes.order_type in STOP_TYPES or other.level.side is instrument.waiting.at_the_close
+        if not (waits and precedes_waiting):
             closable -= other.leaves
     return closable
 

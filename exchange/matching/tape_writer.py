@@ -57,6 +57,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OpenInterestCounted,
     OrderAccepted,
     OrderCanceled,
+    OrderCapped,
     OrderChange,
     OrderDisplayed,
     OrderExpired,
@@ -224,6 +225,10 @@ class TapeWriter:
         """Write an OrderReduced for a resting or incoming order that has its new quantity."""
         display = _find_display(order) if is_resting else None
         self._append(OrderReduced(*self._order_fields(order, order.leaves), display=display))
+
+    def write_capped(self, order: Order) -> None:
+        """Write an OrderCapped for an order outside the book that has its new quantity."""
+        self._append(OrderCapped(*self._order_fields(order, order.leaves), ends_event=True))
 
     def end_entry(self, order: Order) -> None:
         """End the event of an incoming order that stays live, and state what it displays.

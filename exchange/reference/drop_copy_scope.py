@@ -13,6 +13,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     ContractSettled,
     OrderAccepted,
     OrderCanceled,
+    OrderCapped,
     OrderExpired,
     OrderReduced,
     OrderRejected,
@@ -36,6 +37,7 @@ OrderEvent = (
     | OrderRestated
     | OrderTriggered
     | OrderReduced
+    | OrderCapped
     | OrderRejected
     | CancelRejected
     | ReplaceRejected

@@ -18,6 +18,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     CancelRejected,
     OrderAccepted,
     OrderCanceled,
+    OrderCapped,
     OrderExpired,
     OrderListed,
     OrderReduced,
@@ -106,6 +107,7 @@ _RESTATEMENT_FIELDS: Final[dict[type[Report], str]] = {
     OrderRestated: "378=1\x01",
     OrderTriggered: "636=Y\x01378=99\x0158=TRIGGERED: a trade reached the stop price\x01",
     OrderReduced: "378=5\x0158=SELF_TRADE: decremented instead of trading with an order of its owner\x01",
+    OrderCapped: "378=5\x0158=NOTIONAL_TOO_LARGE: lowered to the position that is left to close\x01",
 }
 """The fields that distinguish the reports with ExecType(150)=D."""
 
@@ -123,7 +125,8 @@ _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
     CancelRejected: ORDER_CANCEL_REQUEST,
     ReplaceRejected: ORDER_CANCEL_REPLACE_REQUEST,
 }
-_REPORTS_OF_LIVE_ORDERS: Final = (OrderAccepted, Fill, OrderReplaced, OrderRestated, OrderTriggered, OrderReduced)
+_RESTATEMENTS: Final = (OrderRestated, OrderTriggered, OrderReduced, OrderCapped)
+_REPORTS_OF_LIVE_ORDERS: Final = (OrderAccepted, Fill, OrderReplaced, *_RESTATEMENTS)
 _ORDER_REPORTS: Final = frozenset((*_REPORTS_OF_LIVE_ORDERS, OrderCanceled, OrderExpired, OrderStatus))
 """The reports that a sandbox's step can change. A lookup of the exact type is faster than `isinstance`."""
 VERBATIM_MESSAGE: Final = b"UV"
@@ -194,7 +197,7 @@ def _format_other(report: Report, partition: str, dates: TradeDates) -> tuple[by
     if type(report) is OrderExpired:
         event = _format_event(report, partition, "C", "C", report.cl_ord_id)
         return EXECUTION_REPORT, _format_order(report, partition, event)
-    if type(report) is OrderRestated or type(report) is OrderTriggered or type(report) is OrderReduced:
+    if isinstance(report, _RESTATEMENTS):
         event = _format_event(report, partition, "D", derive_ord_status(report), report.cl_ord_id)
         return EXECUTION_REPORT, _format_order(report, partition, event) + _RESTATEMENT_FIELDS[type(report)]
     if type(report) is FillAmended:

@@ -418,7 +418,10 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER, OTHER, "the post-only order would trade on entry", "Send a less aggressive price, or omit 18=6."
     ),
     RejectReason.NO_OPPOSITE_ORDERS: RejectMapping(
-        OTHER, None, "a market-to-limit order needs an opposite order to take its price from", "Send a limit order."
+        OTHER,
+        None,
+        "a market-to-limit order needs an opposite order to take its price from",
+        "Send a limit order. An order beyond the instrument's price protection does not count.",
     ),
     RejectReason.NOTIONAL_TOO_SMALL: RejectMapping(
         13,

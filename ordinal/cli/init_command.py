@@ -46,7 +46,7 @@ name = "BTC"
 scale = 8
 
 [instrument_defaults]                   # for every instrument that states no other value, however it is added
-price_protection = "5%"                 # how far a market order trades from the best price, or a stop from its own
+price_protection = "5%"                 # how far a market order trades from the last price, or a stop from its own
 
 [[instrument]]
 symbol = "BTC/USD"

@@ -26,7 +26,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.REVOKE_BUDGET, Kind.BLOCK_ORDERS, Kind.CONTRACT_SETTLED, Kind.SETTLE_CONTRACT}
     output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
     output_kinds |= {Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.INDICATION_CHANGED}
-    output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED}
+    output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED, Kind.ORDER_CAPPED}
     output_kinds |= {Kind.POSITION_REPORTED, Kind.POSITION_SETTLED}
     output_kinds |= {Kind.TERMS_SET, Kind.OPEN_INTEREST_COUNTED, Kind.TERMS_CHANGED, Kind.OPEN_INTEREST_CHANGED}
     output_kinds |= {Kind.MARK_CHANGED, Kind.NEWS_DELIVERED, Kind.HALT_EXPLAINED, Kind.INSTRUMENT_MOVED}

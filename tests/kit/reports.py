@@ -10,6 +10,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Fee,
     OrderAccepted,
     OrderCanceled,
+    OrderCapped,
     OrderExpired,
     OrderListed,
     OrderReduced,
@@ -56,6 +57,7 @@ EXPIRED = OrderExpired(60, 3, *ORDER_41, 4, 0, 3_957)
 RESTATED = OrderRestated(60, 4, *ORDER_41, 4, 6, 3_957)
 TRIGGERED = OrderTriggered(*astuple(RESTATED))
 REDUCED = OrderReduced(*astuple(RESTATED))
+CAPPED = OrderCapped(*astuple(RESTATED))
 AUCTION_FILL = amend(FILL, liquidity=Liquidity.AUCTION)
 REBATED_FILL = amend(FILL, fee=Fee(-2, 2, "USD", -100_000))
 STATUS = OrderStatus(60, 0, *ORDER_41, 4, 6, 3_957, 7, 9, "Q1", OrdStatus.PARTLY_FILLED)

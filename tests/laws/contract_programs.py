@@ -105,7 +105,7 @@ def result_program() -> list[Record]:
 
 
 def order_cost_program() -> list[Record]:
-    """Return a symbol partition with symmetric fees, price protection in percent, and rejects for `max_notional`."""
+    """Return a symbol partition with symmetric fees, price protection in percent, and orders beyond `max_notional`."""
     venue = ContractVenue()
     venue.list_contract("RAIN", maker_fee="-1.5", taker_fee="7.3", fee_basis="symmetric", price_protection="10%")
     for member in ("DUNE", "ECHO"):
@@ -113,7 +113,14 @@ def order_cost_program() -> list[Record]:
     venue.set_participant("DUNE", credit_check=True, max_notional="5")
     for member, side, lots, price in (
         ("ECHO", SELL, 9, 20), ("ECHO", SELL, 9, 30), ("ECHO", SELL, 9, 31), ("DUNE", BUY, 19, None),
-        ("DUNE", BUY, 12, None), ("DUNE", SELL, 18, 1), ("DUNE", SELL, 17, 1), ("DUNE", SELL, 12, 1),
+        ("DUNE", BUY, 12, None), ("DUNE", SELL, 18, 1),
+    ):  # fmt: skip
+        venue.run()
+        venue.send(member, side, lots, price)
+    venue.send("DUNE", SELL, 17, 1, stop_price=3)
+    for member, side, lots, price in (
+        ("DUNE", SELL, 12, 1), ("DUNE", SELL, 4, 29), ("ECHO", BUY, 4, 29), ("ECHO", BUY, 1, 3),
+        ("ECHO", SELL, 1, None), ("ECHO", SELL, 1, 3),
     ):  # fmt: skip
         venue.run()
         venue.send(member, side, lots, price)

@@ -12,7 +12,7 @@ from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, 
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.credit import MUST_WAIT, CreditHandler, Wait
 from ordinal.exchange.matching.handlers.stops import StopHandler
-from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.instrument import TradedInstrument, find_market_limit
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.max_notional import check_max_notional
@@ -127,7 +127,7 @@ class OrderHandler:
         if attributes.order_type not in LIMIT_TYPES:
             price = None
             if attributes.order_type == MARKET_TO_LIMIT and instrument is not None:
-                price = instrument.sides[attributes.side][1].best()
+                price = find_market_limit(attributes, instrument)
             attributes = structs.replace(attributes, price=price)
         is_plain = instrument is not None and _is_plain(attributes, instrument)
         reject = None if parked else self._validate_request(source, request.cl_ord_id, delay_ns, stale)
@@ -389,7 +389,7 @@ class OrderHandler:
             return reject
         max_open_orders = self._market.max_open_orders
         if self._market.limits and (limits := self._market.limits.get(source.participant)):
-            if reject := check_max_notional(self._market, source.participant, attributes):
+            if reject := check_max_notional(self._market, source.participant, attributes, self._tape.now):
                 return reject
             max_open_orders = limits.max_open_orders or max_open_orders
         assert source.ids is not None
@@ -463,8 +463,11 @@ class OrderHandler:
             applies = (is_reduced and order.cum_qty < attributes.quantity) or not order.keeps_priority(attributes)
             if applies and not self._closes_position(order.participant, attributes, attributes.quantity - old.quantity):
                 return reject
-        is_limited = order.participant in self._market.limits and not order.keeps_priority(attributes)
-        if is_limited and (reject := check_max_notional(self._market, order.participant, attributes, order)):
+        if (
+            order.participant in self._market.limits
+            and not order.keeps_priority(attributes)
+            and (reject := check_max_notional(self._market, order.participant, attributes, self._tape.now, order))
+        ):
             return reject
         if instrument.max_position is not None and (added_lots := attributes.quantity - order.attributes.quantity) > 0:
             return self._check_position(order.participant, attributes, added_lots)

@@ -10,6 +10,7 @@ from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.max_notional import count_excess
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
@@ -170,10 +171,10 @@ class PhaseHandler:
         waiting = instrument.waiting
         if phase is TradingPhase.CLOSING_AUCTION:
             while (order := waiting.at_the_close.first()) is not None:
-                waiting.at_the_close.remove(order)
-                self._live.place(instrument, order)
-                if order.price:
-                    self._tape.write_displayed(order)
+                if self._live.cap(order, count_excess(self._market, order)):
+                    waiting.at_the_close.remove(order)
+                    self._live.place(instrument, order)
+                    self._tape.end_entry(order)
         if instrument.has_stops:
             if price is not None:
                 waiting.trigger(price)

@@ -12,7 +12,7 @@ from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.max_notional import list_too_large
+from ordinal.exchange.matching.max_notional import count_excess
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import LIMIT, MARKET, STOP, find_minimum
 from ordinal.exchange.matching.order_validation import validate_halt_and_band
@@ -72,7 +72,7 @@ class StopHandler:
                 return
             else:
                 self._execute(instrument, order)
-            del credit.parked_stops[position]
+            credit.parked_stops.pop(position, None)  # a cancel has removed it already
             self.run(instrument)
 
     def _park(self, instrument: TradedInstrument, order: Order) -> None:
@@ -88,14 +88,14 @@ class StopHandler:
 
     def _execute(self, instrument: TradedInstrument, order: Order) -> None:
         self._executed += SCANNING_STOP_WEIGHT if _scans_orders(self._market, order, instrument) else 1
+        if not self._live.cap(order, count_excess(self._market, order)):
+            return
         self._live.take_out(order)
         order_type = MARKET if order.attributes.order_type == STOP else LIMIT
         order.attributes = structs.replace(order.attributes, order_type=order_type)
         self._tape.write_triggered(order)
         if instrument.auction is None and validate_halt_and_band(order.attributes.price, instrument) is not None:
             self._live.cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
-        elif instrument.auction is None and list_too_large(self._market, [order]):
-            self._live.cancel_remainder(order, CancelReason.NOTIONAL_TOO_LARGE)
         else:
             self._executor.execute(order)
 

@@ -67,7 +67,7 @@ class CancelReason(IntEnum):
     THROUGH_BAND = 13
     """A resting bid above the price band or offer below it met an order, and no volatility auction could start."""
     NOTIONAL_TOO_LARGE = 14
-    """A buy without a price bound exceeded its participant's `max_notional` at its trigger or at the uncross."""
+    """An order that has waited for a trigger or an auction would now exceed its participant's `max_notional`."""
     INSUFFICIENT_CREDIT = 33
     """A credit-checked participant's funds cover no more of a market order, or no longer cover an open order."""
     INSUFFICIENT_CREDIT_IN_PARTITION = 34
@@ -335,6 +335,10 @@ class OrderReduced(OrderChange, frozen=True, tag=Kind.ORDER_REDUCED.value):
     """Self-trade prevention has decremented an order's quantity. The order is still live, with its time priority."""
 
 
+class OrderCapped(OrderChange, frozen=True, tag=Kind.ORDER_CAPPED.value):
+    """An order that enters the book next was lowered to the position that it closes, because of `max_notional`."""
+
+
 class OrderDisplayed(TapeRecord, frozen=True, tag=Kind.ORDER_DISPLAYED.value):
     """An order joins the book with `quantity` lots, which ends the event. It is not a report, and takes no ordinal.
 
@@ -536,6 +540,7 @@ ReportPayload = (
     | OrderRestated
     | OrderTriggered
     | OrderReduced
+    | OrderCapped
     | OrderStatus
     | StatusUnknown
     | OrderListed

@@ -23,6 +23,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Fee,
     OrderAccepted,
     OrderCanceled,
+    OrderCapped,
     OrderExpired,
     OrderReduced,
     OrderRejected,
@@ -56,6 +57,7 @@ _ORDER_EVENTS: dict[type[Report], tuple[str, OrdStatus | None]] = {
     OrderRestated: ("RESTATED", None),
     OrderTriggered: ("TRIGGERED", None),
     OrderReduced: ("REDUCED", None),
+    OrderCapped: ("REDUCED", None),
     OrderCanceled: ("CANCELED", OrdStatus.CANCELED),
     OrderExpired: ("EXPIRED", OrdStatus.EXPIRED),
 }

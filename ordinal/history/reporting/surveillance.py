@@ -22,6 +22,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
     OrderAccepted,
     OrderCanceled,
+    OrderCapped,
     OrderExpired,
     OrderReduced,
     OrderReplaced,
@@ -80,7 +81,9 @@ def analyze_events(events: Iterable[TapeEvent]) -> Findings:
             reports = split_trade(record) if isinstance(record, Trade) else split_amendment(record)
             if record.maker.participant == record.taker.participant:
                 self_trades.append(build_trade_row(event, record))
-        elif isinstance(record, OrderAccepted | OrderReplaced | OrderReduced | OrderCanceled | OrderExpired):
+        elif isinstance(
+            record, OrderAccepted | OrderReplaced | OrderReduced | OrderCapped | OrderCanceled | OrderExpired
+        ):
             reports = (record,)
         for report in reports:
             key = report.participant, report.attributes.symbol, event.partition, report.units

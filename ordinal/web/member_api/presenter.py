@@ -55,6 +55,7 @@ _EVENTS: Mapping[type, EventKind] = {
     tape.OrderRestated: "restated",
     tape.OrderTriggered: "triggered",
     tape.OrderReduced: "reduced",
+    tape.OrderCapped: "reduced",
     tape.CancelRejected: "cancel_rejected",
     tape.ReplaceRejected: "replace_rejected",
     user_feed.Fill: "fill",

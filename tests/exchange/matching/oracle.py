@@ -674,16 +674,18 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         attributes = structs.asdict(request.attributes)
         position = self.position if self.released is None else self.released.position
         order = SlowOrder(*self.sender, request.route, position, request.cl_ord_id, **attributes, units=units)
-        if order.order_type in (MARKET, STOP):
+        if order.order_type in (MARKET, STOP, MARKET_TO_LIMIT):
             order.price = None
-        elif order.order_type == MARKET_TO_LIMIT:
-            order.price = next((maker.price for maker in self.opposite(order)), None)
-        self.protect_stop(order)
+        if order.order_type == MARKET_TO_LIMIT:
+            order.price = self.find_first_price(order)
+        self.set_bound(order)
         return order
 
-    def protect_stop(self, order: SlowOrder) -> None:
+    def set_bound(self, order: SlowOrder) -> None:
         if order.order_type == STOP:
             order.stop_bound = self.protect(order, order.terms.stop_price)
+        elif order.order_type == MARKET and self.waits(order):
+            order.book_price = order.book_price or self.price_bound(order)
 
     def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
         reject_reason = next(self.validate_order(participant, request), None)
@@ -736,7 +738,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if order.price is None:
             new.price = None
         if self.loses_priority(order, new):
-            self.protect_stop(new)
+            self.set_bound(new)
         return new
 
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:

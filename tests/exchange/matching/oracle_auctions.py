@@ -148,7 +148,8 @@ class SlowAuctions(SlowTrading):
         tape.append(self.publish_phase(instrument, phase, duration_s))
         if phase == CLOSING_AUCTION:
             for order in sorted(self.live(instrument.symbol, Place.AWAITING_CLOSE), key=lambda order: order.priority):
-                tape += self.rest(order)
+                tape += self.cap(order)
+                tape += self.rest(order) if order.leaves else []
         if price is not None:
             self.trigger_stops(instrument, price)
         return tape + self.execute_stops(instrument)

@@ -1,16 +1,18 @@
 """The reference matcher's positions, its price bounds, and the limits of instruments and participants."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from fractions import Fraction
 from typing import Any
+
+from msgspec import structs
 
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.moved_orders import PositionsMoved
 from ordinal.exchange.records.trading.order_entry import SelfTradeMode
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import Trade
+from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCapped, Trade
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     BUY,
@@ -19,6 +21,7 @@ from tests.exchange.matching.oracle_books import (
     MARKET,
     STOP,
     STOP_LIMIT,
+    UNSOLICITED,
     Place,
     SlowBooks,
     SlowOrder,
@@ -75,10 +78,19 @@ class SlowLimits(SlowBooks):
 
     def price_bound(self, order: SlowOrder) -> int | None:
         """Return the worst price at which an order without a limit price may trade."""
-        makers = self.opposite(order)
         if order.terms.stop_price:
             return order.stop_bound
-        return self.protect(order, makers[0].price) if makers else None
+        instrument = self.instruments[order.symbol]
+        starts = [] if self.waits(order) else [maker.price for maker in self.opposite(order)[:1]]
+        if (instrument.options.price_protection or "").endswith("%"):
+            starts.append(instrument.reference_price or (instrument.max_price or 0) // 2)
+        bounds = [self.protect(order, price) for price in starts if price]
+        return max(filter(None, bounds), key=lambda bound: sign(order.side) * bound, default=None)
+
+    def find_first_price(self, order: SlowOrder) -> int | None:
+        """Return the price at which an order without a limit price trades first, if it can."""
+        prices = (maker.limit for maker in self.opposite(order)[:1])
+        return next((price for price in prices if order.accepts_price(price, self.price_bound(order))), None)
 
     def waits(self, order: SlowOrder) -> bool:
         """Return whether an order is not matched on entry."""
@@ -134,7 +146,7 @@ class SlowLimits(SlowBooks):
             likely = max(likely, makers[0].limit)
         is_live = any(it.position == order.position for it in self.open_orders(order.participant))
         sweeps = order.order_type == MARKET and not self.waits(order) and not is_live
-        if (sweeps and not makers) or (order.side != BUY and not instrument.max_price):
+        if (sweeps and not self.find_first_price(order)) or (order.side != BUY and not instrument.max_price):
             return self.exceeds(order, likely, order.quantity)
         if sweeps:
             worst = self.find_reach(order, self.price_bound(order))
@@ -167,22 +179,37 @@ class SlowLimits(SlowBooks):
             return bound or (None if instrument.max_price else band[-1])
         return prices[-1] if prices else None
 
-    def count_opening(self, order: SlowOrder, claimed: int = 0) -> int:
+    def count_opening(self, order: SlowOrder, claimed: int = 0, places: Container[Place] = tuple(Place)) -> int:
         """Return the lots of an order that open a position, after the open orders that are too large have closed it."""
         for other in self.open_orders(order.participant):
-            if book_of(other) == book_of(order) and other.position != order.position:
+            if book_of(other) == book_of(order) and other.position != order.position and other.place in places:
                 cost = self.lot_cost(other, other.limit or other.stop_bound)
                 claimed += other.leaves * self.exceeds(other, cost, other.quantity)
         held = sign(order.side) * self.position_in(order.symbol, order.participant) // quantity_of(order.units, 1)
         return max(0, order.leaves - held + claimed) if held > claimed else order.quantity
 
-    def list_too_large(self, orders: list[SlowOrder], auction_price: int | None = None) -> list[SlowOrder]:
-        """Check again the buys that had no worst price."""
+    def cap(self, order: SlowOrder) -> list[Any]:
+        """Check a stop or an at-the-close order again as it enters the book. Lower or cancel one that is too large."""
+        instrument, worst = self.instruments[order.symbol], order.limit or order.stop_bound
+        if not instrument.max_price and order.side != BUY:
+            return []
+        if not instrument.max_price and instrument.phase == TradingPhase.CONTINUOUS:
+            worst = worst or self.find_reach(order, None)
+        opening = self.count_opening(order, places=(Place.BOOK, Place.AUCTION_QUEUE))
+        if not self.exceeds(order, self.lot_cost(order, worst), opening):
+            return []
+        if opening == order.quantity:
+            canceled = self.mark_canceled(order, UNSOLICITED, CancelReason.NOTIONAL_TOO_LARGE)
+            return [structs.replace(canceled, ends_event=True)]
+        order.quantity -= opening
+        return [OrderCapped(*self.report(order), ends_event=True)]
+
+    def list_too_large(self, market_buys: list[SlowOrder], price: int) -> list[SlowOrder]:
+        """Check the market buys of an auction that had no worst price."""
         too_large, claimed = [], Counter[str]()
-        for order in orders:
-            if order.side != BUY or order.limit or order.stop_bound or self.instruments[order.symbol].max_price:
+        for order in market_buys:
+            if self.instruments[order.symbol].max_price:
                 continue
-            price = auction_price or self.find_reach(order, None) or 0
             if self.exceeds(order, price, self.count_opening(order, claimed[order.participant])):
                 too_large.append(order)
             elif self.exceeds(order, price, order.quantity):

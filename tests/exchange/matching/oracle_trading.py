@@ -270,14 +270,15 @@ class SlowTrading(SlowCredit):
         has_minimum = order.time_in_force == FILL_OR_KILL or order.terms.min_qty
         may_interrupt = instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS
         self.stops_executed += 20 if (has_minimum or may_interrupt) and self.prevention_of(order) else 1
+        tape = self.cap(order)
+        if not order.leaves:
+            return tape
         order.order_type = MARKET if order.order_type == STOP else LIMIT
         order.place = Place.INCOMING
-        triggered = OrderTriggered(*self.report(order))
+        tape.append(OrderTriggered(*self.report(order)))
         if order.price is not None and instrument.rejects_price(order.price):
-            return [triggered, self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND)]
-        if instrument.phase == TradingPhase.CONTINUOUS and self.list_too_large([order]):
-            return [triggered, self.mark_canceled(order, UNSOLICITED, CancelReason.NOTIONAL_TOO_LARGE)]
-        return [triggered, *self.execute(order)]
+            return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND)]
+        return tape + self.execute(order)
 
     def release_stops(self, participant: str, max_wait: int) -> list[Any]:
         """Execute a participant's parked stops, until one stays parked."""

@@ -166,6 +166,7 @@ class RandomProgram:
         """A closed instrument trades again only after another change, so this needs many of those."""
         self.has_position_limits = self.one_in(3)
         self.steps[self.plan_dear_stop] = 0 if self.is_short_of_cash else self.steps[self.set_participant]
+        self.steps[self.plan_capped_order] = 0 if self.max_prices else self.steps[self.plan_dear_stop] / 2
         if self.max_prices or self.has_position_limits:
             self.steps[self.carry_positions] = 2
 
@@ -649,6 +650,32 @@ class RandomProgram:
             "refdata",
             participant_set("BOLT", credit_check=bool(self.max_prices), max_notional=f"{limit / 100:.2f}"),
         )
+
+    def plan_capped_order(self) -> Step:
+        """Let a buy wait that is within `max_notional` only because it closes a position, and lower the position."""
+        position, is_stop = self.position, self.one_in(2)
+        kind = (STOP, DAY, 9, None, OrderOptions(stop_price=10)) if is_stop else (MARKET, AT_THE_CLOSE, 9, None)
+        buy = new_order(SEQ_INDEX, position, f"T{position}", None, "ALFA", BUY, *kind)
+        trigger = [
+            new_order(SEQ_INDEX, position, f"X{position}-{side}", None, "ALFA", side, LIMIT, DAY, 1, 10)
+            for side in (SELL, BUY)
+        ]
+
+        def owe(lots: int) -> Step:
+            return 0, "moved-orders", PositionsMoved("ALFA", "sym-2", {"BOLT": str(-lots * EXACT) if lots else 0})
+
+        listing = instrument_set("ALFA", UNITS, LARGEST_ORDER, price_protection="90%", reference_price="0.10")
+        self.planned = [
+            (0, "refdata", InstrumentDelisted("ALFA")),
+            (0, "refdata", listing),
+            (0, "operator", InstrumentResumed("ALFA", "jane", "")),
+            owe(9),
+            self.request_step("BOLT-1", buy),
+            owe(self.choice.randrange(6)),
+            *(self.request_step("CRUX-1", order) for order in trigger),
+            (0, "operator", PhaseSet("ALFA", TradingPhase.CLOSING_AUCTION, 0, "jane", "")),
+        ]
+        return 0, "refdata", participant_set("BOLT", max_notional="0.9")
 
     def plan_short_sale(self) -> Step:
         """Sell more of a contract than the cash covers, take away the cash of a bid, and end the check of a bidder."""

@@ -50,7 +50,7 @@ BOUNDS = [
 KINDS = (
     *(kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED and kind != Kind.INPUT_REJECTED),
     Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED, Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED,
-    Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED, Kind.CONTRACT_SETTLED,
+    Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED, Kind.CONTRACT_SETTLED, Kind.ORDER_CAPPED,
 )  # fmt: skip
 REJECTS = (
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),

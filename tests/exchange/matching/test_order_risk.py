@@ -4,15 +4,18 @@ from typing import Any
 
 import pytest
 
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET_TO_LIMIT
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.credit import GrantBudget
 from ordinal.exchange.records.trading.fees import Fee, SymmetricRate
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from ordinal.exchange.records.trading.reference_data import RECORDS_PER_S, LimitSet
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
-from tests.exchange.matching.auction_venue import Venue
-from tests.kit.records import instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.exchange.matching.auction_venue import Venue, stream_of
+from tests.kit.records import UNITS, instrument_set, participant_set
+from tests.kit.symbol_partition import BUY, DAY, LIMIT, MARKET, SELL
 
 CONTRACT = {"cash_settled": True, "max_price": "1"}
 
@@ -85,7 +88,7 @@ def hold(side: int, lots: int, **keys: Any) -> Market:
     ],
 )
 def test_percentage_is_of_max_price_or_else_of_the_best_price(keys: Any, side: int, start: int, bound: int) -> None:
-    market = Market(price_protection="10%", **keys)
+    market = Market(price_protection="10%", reference_price=f"{start / 100:.2f}", **keys)
     for price in (start, bound, bound + (1 if side == BUY else -1)):
         market.order(f"m{price}", BUY + SELL - side, 1, price)
     market.order("A", side, 3, None)
@@ -94,7 +97,7 @@ def test_percentage_is_of_max_price_or_else_of_the_best_price(keys: Any, side: i
 
 @pytest.mark.parametrize(("side", "start", "end"), [(SELL, 5, 1), (BUY, 95, 100)])
 def test_bound_stays_within_the_prices_of_a_contract(side: int, start: int, end: int) -> None:
-    market = Market(price_protection="10%", **CONTRACT)
+    market = Market(price_protection="10%", reference_price=f"{start / 100:.2f}", **CONTRACT)
     for price in (start, end):
         market.order(f"m{price}", BUY + SELL - side, 1, price)
     market.order("A", side, 3, None)
@@ -116,6 +119,63 @@ def test_one_lot_does_not_make_stops_sell_to_a_lone_bid(trigger: int, in_auction
         market.set_phase("CONTINUOUS")
     assert market.list_fills() == [(1, trigger)]
     assert market.list_cancels() == ["MARKET_REMAINDER A", "MARKET_REMAINDER B"][: 1 if trigger == 50 else 2]
+
+
+@pytest.mark.parametrize(
+    ("keys", "last", "side", "price", "is_filled"),
+    [
+        (CONTRACT, 70, SELL, 60, True),
+        (CONTRACT, 70, SELL, 59, False),
+        (CONTRACT, 70, BUY, 81, False),
+        (CONTRACT, 70, BUY, 5, True),
+        (CONTRACT, None, SELL, 39, False),
+        (CONTRACT, None, BUY, 60, True),
+        (CONTRACT | {"reference_price": "0.20"}, None, BUY, 31, False),
+        ({}, 70, SELL, 63, True),
+        ({}, 70, SELL, 62, False),
+        ({}, None, SELL, 1, True),
+    ],
+)
+@pytest.mark.parametrize("way", ["market", "market to limit", "auction", "at the close"])
+def test_market_order_stays_near_the_reference_price(
+    way: str, keys: Any, last: int | None, side: int, price: int, is_filled: bool
+) -> None:
+    market = Market(price_protection="10%", **keys)
+    if last is not None:
+        market.trade(BUY, 1, last)
+    market.order("lone", BUY + SELL - side, 1_000, price)
+    if way == "market to limit":
+        attributes = OrderAttributes(None, "ALFA", side, MARKET_TO_LIMIT, DAY, 1_000, None)
+        market.send(stream_of("A"), NewOrder(1, 1, b"", "A", attributes, UNITS))
+    elif way == "market":
+        market.order("A", side, 1_000, None)
+    elif way == "auction":
+        market.set_phase("REOPENING_AUCTION")
+        market.order("A", side, 1_000, None)
+        market.set_phase("CONTINUOUS")
+    else:
+        market.order("A", side, 1_000, None, AT_THE_CLOSE)
+        market.set_phase("CLOSING_AUCTION")
+        market.set_phase("CLOSED")
+    assert [lots for lots, _ in market.list_fills()] == [1_000] * is_filled
+
+
+def test_market_order_that_reaches_no_price_costs_nothing() -> None:
+    market = Market("25", price_protection="10%", **CONTRACT)
+    market.order("lone", BUY, 1_000, 1)
+    assert market.order("A", SELL, 1_000, None) == ["Accepted A", "MARKET_REMAINDER A"]
+
+
+def test_triggered_stop_without_a_bound_needs_its_worst_case_in_a_replace() -> None:
+    market = Market("25", **CONTRACT)
+    market.order("A", BUY, 25, None, stop_price=10)
+    market.change(price_protection="10%")
+    market.set_phase("CLOSING_AUCTION")
+    market.trade(BUY, 1, 10)
+    market.set_phase("CLOSED")
+    assert "Triggered A" in market.set_phase("OPENING_AUCTION")
+    market.replace("A", BUY, MARKET, DAY, 100, None)
+    assert market.tape[0].detail == "can cost 100.00 USD, limit 25 USD"
 
 
 # The limit max_notional
@@ -201,6 +261,45 @@ def test_partly_filled_closing_order_can_be_repriced_but_not_enlarged() -> None:
     assert type(market.tape[0]).__name__ == "OrderReplaced"
     market.replace("A+", SELL, LIMIT, DAY, 1_100, 1)
     assert market.tape[0].detail == "can cost 99.00 USD, limit 25 USD"
+
+
+@pytest.mark.parametrize(("sold", "fills"), [(0, [1_000]), (25, [1_000]), (400, [600]), (1_000, [])])
+@pytest.mark.parametrize("terms", [{"stop_price": 2}, {"time_in_force": AT_THE_CLOSE}])
+def test_waiting_order_closes_only_the_position_that_is_left(terms: Any, sold: int, fills: list[int]) -> None:
+    market = hold(BUY, 1_000, **CONTRACT)
+    assert market.try_order(SELL, 1_000, 2, "A", **terms) == "accepted"
+    if sold:
+        market.order("PROFIT", SELL, sold, 98)
+        market.order("taker", BUY, sold, 98)
+    market.order("bid", BUY, 1_001, 2)
+    if "stop_price" in terms:
+        reports = market.order("trigger", SELL, 1, 2)
+    else:
+        reports = market.set_phase("CLOSING_AUCTION") + market.set_phase("CLOSED")
+    assert [lots for lots, _ in market.list_fills() if lots > 1] == fills
+    assert ("Capped A" in reports, "NOTIONAL_TOO_LARGE A" in reports) == (sold == 400, sold == 1_000)
+
+
+def test_first_stop_to_be_triggered_closes_the_position_that_is_left() -> None:
+    market = hold(BUY, 1_000, **CONTRACT)
+    for name, stop_price in (("A", 4), ("B", 3)):
+        market.order(name, SELL, 500, 5, stop_price=stop_price)
+    market.order("PROFIT", SELL, 500, 98)
+    market.order("taker", BUY, 500, 98)
+    market.order("bid", BUY, 1, 3)
+    assert market.order("trigger", SELL, 1, 3)[2:] == ["Triggered A", "NOTIONAL_TOO_LARGE B"]
+
+
+@pytest.mark.parametrize(("price", "terms"), [(1, {}), (None, {"self_trade_mode": 2})])
+def test_check_that_reads_all_open_orders_uses_the_quota_up(price: int | None, terms: Any) -> None:
+    market = hold(BUY, 1_000, **CONTRACT)
+    market.restarts = False
+    for number in range(200):
+        market.order(f"REST{number}", SELL, 1, 99)
+    market.order("bid", BUY, 10, 1)
+    market.send("refdata", LimitSet(RECORDS_PER_S, 5))
+    answers = [market.order(name, SELL, 1 if terms else 2_000, price, **terms)[0] for name in "ABC"]
+    assert [answer == "THROTTLED" for answer in answers] == [False, False, True]
 
 
 def test_short_holder_can_close_with_a_stop() -> None:

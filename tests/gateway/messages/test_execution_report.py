@@ -27,6 +27,7 @@ from tests.kit.reports import (
     BY_CL2,
     CANCEL_REJECTED,
     CANCELED,
+    CAPPED,
     CENT,
     EXPIRED,
     FILL,
@@ -183,6 +184,9 @@ BODIES = [
     (REDUCED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
      "378=5|58=SELF_TRADE: decremented instead of trading with an order of its owner|"),
+    (CAPPED, "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
+     "378=5|58=NOTIONAL_TOO_LARGE: lowered to the position that is left to close|"),
     (AUCTION_FILL, "CL1", "8",
      f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|{ORDER}32=3|31=9.89|58=LIQUIDITY_AUCTION|"
      f"151=6|14=4|6=9.8925|75=20260105|{AT}"),
