@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from ordinal.exchange.records.ledger.operations import DefineAsset
 from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Asset, Calendar, Instrument, Token
 from ordinal.exchange.records.trading.phases import UTC
-from ordinal.exchange.records.trading.plans import PlanCommitted, PlanRecord
+from ordinal.exchange.records.trading.plans import NoticesSent, PlanCommitted, PlanRecord
 from ordinal.exchange.records.trading.reference_data import (
     AccountSet,
     AssetSet,
@@ -241,6 +241,8 @@ class PlanBuffer:
 
     def add(self, record: PlanRecord) -> list[RefdataRecord]:
         """Take the next record of the plan log, and return the records that count from now on."""
+        if isinstance(record, NoticesSent):
+            return []
         if not isinstance(record, PlanCommitted):
             self._uncommitted.append(record)
             return []

@@ -603,6 +603,7 @@ class AnnouncedResult(Struct, frozen=True):
     price: str
     settles_at: UtcNs
     who: str
+    is_held: bool = False
 
 
 class SafeModeStatus(Struct, frozen=True):
@@ -625,6 +626,7 @@ class MonitorStatus(HttpServerStatus, tag="monitor"):
 
     health: Health
     safe_mode: SafeModeStatus | None = None
+    announced_results: list[AnnouncedResult] = []
 
 
 ServiceStatus = (

@@ -306,7 +306,7 @@ async def _check_rewordings(context: Context, peer: OperatorPeer, given: Iterabl
     return [
         Problem(
             f"instrument[{symbol}].{key}",
-            f"the contract {verb} positions or open orders, and a new {key} {describe_effect(key)}; {remedy}",
+            f"the contract {verb} positions or open orders. A new {key} {describe_effect(key)}; {remedy}",
             is_conflict=True,
         )
         for symbol in in_use

@@ -6,7 +6,7 @@ from ordinal.admin.attribution import encode_checked
 from ordinal.admin.clock import estimate_venue_time
 from ordinal.admin.context import Context, wait_for_tokens
 from ordinal.admin.entity_routes import claim_venue, publish_plan
-from ordinal.admin.payments import plan_end_of_hold, publish_results
+from ordinal.admin.payments import plan_end_of_hold
 from ordinal.admin.result_rules import describe_payment, list_due
 from ordinal.admin.safe_mode import enter_if_requested, tell_members
 from ordinal.errors import CheckFailedError, UsageError
@@ -45,10 +45,8 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
         except OSError as error:
             problem = f"{error.filename or context.data_dir}: {system_reason_of(error)}"
             raise CheckFailedError(f"{problem}; safe mode stays on, so correct that and repeat the command") from error
-        postponed = plan_end_of_hold(context, now)
-        await publish_plan(context, peer, [*postponed, record])
+        await publish_plan(context, peer, [*plan_end_of_hold(context, now), record])
         await tell_members(peer, context.writer, record)
-        await publish_results(context, peer, postponed)
         warning = await wait_for_tokens(peer, context.writer.log.end)
     payments = map(describe_payment, context.writer.log.state.announced.values())
     return [f"safe mode left{warning}; halts and kill switches stay, and ordinal status lists them", *payments]

@@ -1,4 +1,4 @@
-"""Pays announced results, holds their payments, and tells the members. ordinal.admin.result_rules has the rules.
+"""Pays announced results, and holds their payments. ordinal.admin.result_rules has the rules.
 
 Whoever pays, replaces or withdraws a result holds the claim of the plan log, so that log alone decides which comes
 first (decision 184). The kill switch is not in that log, because it must wait for no claim. The payer therefore looks
@@ -6,25 +6,19 @@ for it while holding the claim, and the kill switch takes the claim afterwards, 
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.context import Context
 from ordinal.admin.entity_routes import claim_venue
 from ordinal.admin.halts import is_venue_killed
-from ordinal.admin.notices import publish_notices
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.result_rules import describe_payment, list_due, plan_due_results, restart_delay
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.safe_mode_request import has_request
-from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.trading.reference_data import (
-    CONFIG,
-    PaymentHeld,
     RefdataRecord,
-    ResultAnnounced,
-    ResultWithdrawn,
 )
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
@@ -44,13 +38,13 @@ async def find_hold(context: Context, peer: OperatorPeer) -> str:
     return "the venue's kill switch" if await is_venue_killed(peer) else ""
 
 
-async def handle_due_results(context: Context, up_since: UtcNs) -> list[RefdataRecord]:
-    """Pay, hold or postpone each announced result that is due. Return the records."""
+async def handle_due_results(context: Context, up_since: UtcNs, held_until: float) -> list[RefdataRecord]:
+    """Pay, hold or postpone each announced result that is due. Return the records. See `plan_due_results`."""
 
     async def plan(peer: OperatorPeer) -> list[RefdataRecord]:
         now = await fetch_venue_time(context.venue, context.data_dir)
         is_held = bool(await find_hold(context, peer))
-        return plan_due_results(context.writer.log.state, now, is_held, up_since)
+        return plan_due_results(context.writer.log.state, now, is_held, up_since, held_until)
 
     async with context.connect() as peer:  # first without the claim, because a dead matcher makes this slow
         await context.writer.log.update(peer)
@@ -59,26 +53,8 @@ async def handle_due_results(context: Context, up_since: UtcNs) -> list[RefdataR
     async with claim_venue(context) as peer:
         records = await plan(peer)
         await context.writer.commit(peer, records)
-        await publish_results(context, peer, records)
+        await context.writer.reconcile(peer)
     return records
-
-
-async def publish_results(context: Context, peer: OperatorPeer, records: Sequence[RefdataRecord]) -> None:
-    """Publish committed records, with news of each payment that is held or postponed, or result that is withdrawn."""
-    await context.writer.reconcile(peer)
-    await publish_notices(peer, context.writer.log.state, context.who or CONFIG, [*_write_notices(records)])
-
-
-def _write_notices(records: Iterable[RefdataRecord]) -> Iterable[tuple[str, str]]:
-    """Yield headlines and texts. None has the operator's reason, which is private."""
-    for record in records:
-        match record:
-            case PaymentHeld(symbol, price):
-                yield "PAYMENT_HELD", f"{symbol}: the payment at {price} is held. Its new time will be announced."
-            case ResultAnnounced(symbol, price, settles_at):
-                yield "PAYMENT_POSTPONED", f"{symbol}: the payment at {price} is postponed to {time_text(settles_at)}."
-            case ResultWithdrawn(symbol, price):
-                yield "RESULT_WITHDRAWN", f"{symbol}: the announced result {price} is withdrawn, and is not paid."
 
 
 def plan_end_of_hold(context: Context, now: UtcNs) -> list[RefdataRecord]:
@@ -123,7 +99,7 @@ async def restart_delays_afterwards(context: Context) -> AsyncIterator[list[str]
         try:
             records = plan_end_of_hold(context, await estimate_venue_time(context.venue, context.data_dir))
             await context.writer.commit(peer, records)
-            await publish_results(context, peer, records)
+            await context.writer.reconcile(peer)
         except _FAILURES as error:
             lines.append(f"a monitor will give the held payments their new delay, because of: {reason_of(error)}")
         else:

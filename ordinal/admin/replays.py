@@ -177,9 +177,9 @@ class ListCommands(_Query, frozen=True):
 
 
 def _read_committed(log: History, limit: int) -> Iterator[Record]:
-    """Yield the latest records of the plan log that count. Each can be followed by a commit of its own."""
+    """Yield the latest records of the plan log that count. Each can have a commit and a NoticesSent of its own."""
     run: list[Record] = []
-    for record in read_last(log, COMMAND, plans.STREAM, 2 * limit):
+    for record in read_last(log, COMMAND, plans.STREAM, 3 * limit):
         if isinstance(commit := plans.decode_plan_record(record.payload), plans.PlanCommitted):
             yield from run[-commit.records :]
             run = []

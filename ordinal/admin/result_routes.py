@@ -15,7 +15,7 @@ from ordinal.admin.overdrafts import (
     guard_overdrafts,
     list_checked,
 )
-from ordinal.admin.payments import find_hold, publish_results
+from ordinal.admin.payments import find_hold
 from ordinal.admin.plan import Plan, Wanted
 from ordinal.admin.result_rules import SHORTEST_CORRECTION_S, choose_delay_s, describe_payment, is_hasty, list_doubts
 from ordinal.admin.writer import WILL_COMPLETE
@@ -154,7 +154,7 @@ async def withdraw_result(context: Context, parameters: BySymbol, body: Command)
     try:
         async with context.connect() as peer:
             await context.writer.claim(peer)
-            await publish_results(context, peer, plan.records)
+            await context.writer.reconcile(peer)
         now = await estimate_venue_time(context.venue, context.data_dir)
     except (CommandError, ConnectionError, TimeoutError) as error:
         market = f"members may still see it: {reason_of(error)}. {WILL_COMPLETE}"

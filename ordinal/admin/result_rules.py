@@ -67,18 +67,22 @@ def list_due(state: VenueState, now: UtcNs) -> list[ResultAnnounced]:
     return [it for it in state.announced.values() if it.settles_at <= now or isinstance(it, PaymentHeld)]
 
 
-def plan_due_results(state: VenueState, now: UtcNs, is_held: bool, up_since: UtcNs) -> list[RefdataRecord]:
+def plan_due_results(
+    state: VenueState, now: UtcNs, is_held: bool, up_since: UtcNs, held_until: float = 0
+) -> list[RefdataRecord]:
     """Return the records that pay, hold or postpone the due results, each in the name of whoever announced it.
 
-    The venue is known to have worked without an outage since the time `up_since`.
+    The venue is known to have worked without an outage since the time `up_since`. The latest hold may have lasted until
+    `held_until`. The plan log does not have that hold if it could not be written meanwhile.
     """
     records: list[RefdataRecord] = []
     for result in list_due(state, now):
         earliest = up_since + min(state.payment_delays.get(result.symbol, 0), RECOVERY_S) * SECOND_NS
+        was_held = isinstance(result, PaymentHeld) or result.settles_at <= held_until
         if is_held:
             if state.rules >= Rules.RELEASE_1_2 and not isinstance(result, PaymentHeld):
                 records.append(PaymentHeld(result.symbol, result.price, result.settles_at, result.who, result.why))
-        elif isinstance(result, PaymentHeld) or now - result.settles_at > LATEST_PAYMENT_S * SECOND_NS:
+        elif was_held or now - result.settles_at > LATEST_PAYMENT_S * SECOND_NS:
             records.append(restart_delay(state, result, now))
         elif now < earliest:
             records.append(ResultAnnounced(result.symbol, result.price, earliest, result.who, result.why))

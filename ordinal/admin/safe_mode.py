@@ -9,7 +9,7 @@ a token or the host's command line has sent one.
 from pathlib import Path
 
 from ordinal.admin.attribution import Attribution, encode_checked
-from ordinal.admin.notices import publish_notices
+from ordinal.admin.notices import Notice, publish_notices
 from ordinal.admin.operator_peer import OperatorPeer, operator_peer
 from ordinal.admin.rules import list_outdated_processes
 from ordinal.admin.writer import VenueWriter
@@ -45,7 +45,7 @@ async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: 
 
 async def tell_members(peer: OperatorPeer, writer: VenueWriter, record: SafeModeSet) -> None:
     """Publish a change of the mode as news for all. The reason is not included, because it may describe a break-in."""
-    await publish_notices(peer, writer.log.state, record.who, [_ENTERED if record.active else _LEFT])
+    await publish_notices(peer, writer.log.state, [Notice(*(_ENTERED if record.active else _LEFT), record.who)])
 
 
 async def enter_if_requested(peer: OperatorPeer, writer: VenueWriter) -> None:

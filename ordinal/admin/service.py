@@ -1,6 +1,7 @@
 """The operator service: runs the operator API's requests, and completes plans whose writer has died (decision 124)."""
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
@@ -220,20 +221,21 @@ class OperatorService:
 
     async def pay_results(self, monitor: Monitor) -> None:
         """Pay, hold or postpone each announced result that is due, until cancelled. Every monitor does this."""
-        logged, seen, up_since = "", 0, 0
+        logged, seen, up_since, held_until = "", 0, 0, 0.0
         while True:
             await asyncio.sleep(_RESULTS_INTERVAL_S)
             if not (now := monitor.venue_time):
                 continue
             if abs(now - seen) > _OUTAGE_NS:  # also at this monitor's start, because it cannot know what came before
                 up_since = now
-            seen = now
+            seen, is_held = now, monitor.are_payments_held()
+            held_until = math.inf if is_held else min(held_until, now)  # it may end while this waits for the plan log
             if not monitor.entities.announced:
                 continue
-            if not plan_due_results(monitor.entities, now, monitor.are_payments_held(), up_since):
+            if not plan_due_results(monitor.entities, now, is_held, up_since, held_until):
                 continue
             try:
-                for record in await handle_due_results(self._context, up_since):
+                for record in await handle_due_results(self._context, up_since, held_until):
                     log.info(_RESULT_EVENTS[type(record)], symbol=name_entity(record))
                 logged = ""
             except (ApiError, CommandError, ForeignRecordsError, InvalidKeysError, LogError) as error:

@@ -13,7 +13,7 @@ from ordinal.admin.halts import LossWatch, explain_halt, is_closed_by_loss, lock
 from ordinal.admin.instrument_move import carry_instruments
 from ordinal.admin.ledger_accounts import read_scales
 from ordinal.admin.log_queries import LogQueries
-from ordinal.admin.notices import publish_notices
+from ordinal.admin.notices import Notice, publish_notices, write_notices
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plan import (
     Change,
@@ -25,7 +25,6 @@ from ordinal.admin.plan import (
     plan_changes,
 )
 from ordinal.admin.stream_summary import StreamSummary
-from ordinal.admin.wording import describe_rewording, list_reworded
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import resolve_scales
 from ordinal.config.venue import Venue
@@ -36,12 +35,10 @@ from ordinal.exchange.records.partitions import CLEARING, COMMAND
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.records.tables import InvalidKeysError, Problem
 from ordinal.exchange.records.trading import operator_commands, plans, reference_data
-from ordinal.exchange.records.trading.entities import Instrument
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet, decode_operator_command
-from ordinal.exchange.records.trading.plans import PlanCommitted, PlanRecord, decode_plan_record
+from ordinal.exchange.records.trading.plans import NoticesSent, PlanCommitted, PlanRecord, decode_plan_record
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
-    InstrumentDelisted,
     InstrumentSet,
     RefdataRecord,
     decode_reference_data,
@@ -62,11 +59,9 @@ class StreamFold(StreamSummary[VenueState]):
         self.changed: list[str] = []
         """The name of an entity for each time that it may have changed in `state`."""
         self._decode = decode
-        self._buffer = PlanBuffer()
 
     def _reset(self) -> None:
         super()._reset()
-        self._buffer = PlanBuffer()
         self.changed += dict.fromkeys(self.changed)
 
     def _apply(self, payload: bytes) -> None:
@@ -74,17 +69,37 @@ class StreamFold(StreamSummary[VenueState]):
         if record is None:
             problem = f"{self._partition} holds reference data that this version cannot read"
             raise CheckFailedError(f"{problem}; install the latest release that has run this venue")
-        if self._stream == plans.STREAM:
-            assert not isinstance(record, DefineAsset)
-            for committed in self._buffer.add(record):
-                self._change(committed)
-        else:
-            assert not isinstance(record, PlanCommitted)
-            self._change(record)
+        self._add(record)
+
+    def _add(self, record: PlanRecord | DefineAsset) -> None:
+        assert not isinstance(record, PlanCommitted | NoticesSent)
+        self._change(record)
 
     def _change(self, record: RefdataRecord | DefineAsset) -> None:
         self.state.apply(record)
         self.changed.append(name_entity(record))
+
+
+class PlanLogFold(StreamFold):
+    """The entities that the committed plans define."""
+
+    def __init__(self) -> None:
+        super().__init__(COMMAND, plans.STREAM, decode_plan_record)
+        self.unsent: list[Notice] = []
+        """The news about the plans after the latest NoticesSent."""
+        self._buffer = PlanBuffer()
+
+    def _reset(self) -> None:
+        super()._reset()
+        self.unsent, self._buffer = [], PlanBuffer()
+
+    def _add(self, record: PlanRecord | DefineAsset) -> None:
+        assert not isinstance(record, DefineAsset)
+        if isinstance(record, NoticesSent):
+            self.unsent = []
+        for committed in self._buffer.add(record):
+            self.unsent += write_notices(self.state, committed)
+            self._change(committed)
 
 
 @dataclass(slots=True)
@@ -105,7 +120,7 @@ class VenueWriter:
         self._queries = queries or LogQueries(Deployment(venue, data_dir))
         self._venue = venue
         self._data_dir = data_dir
-        self.log = StreamFold(COMMAND, plans.STREAM, decode_plan_record)
+        self.log = PlanLogFold()
         self.folds = {
             name: StreamFold(name, reference_data.STREAM, decode_reference_data) for name in venue.symbol_partitions
         }
@@ -113,8 +128,6 @@ class VenueWriter:
         self._losses = [LossWatch(name) for name in venue.symbol_partitions]
         self._agreed: dict[str, tuple[int, int]] = {}
         """The lengths of `changed` in the log and in a partition's fold, when that last lacked nothing."""
-        self._old_wordings: dict[str, Instrument] = {}
-        """The earlier settings of each contract whose new wording has yet to be sent as news."""
 
     async def claim(self, peer: OperatorPeer) -> VenueState:
         """Fence every other writer, and return the venue's state. Raises UnreachableError."""
@@ -175,7 +188,7 @@ class VenueWriter:
     async def is_reconciled(self, peer: OperatorPeer) -> bool:
         """Return whether every partition has all that is committed. This needs no claim."""
         state = await self.log.update(peer)
-        if self._old_wordings:
+        if self.log.unsent:
             return False
         if self._venue.has_ledger and find_missing_ledger_records(state, await self._ledger.update(peer)):
             return False
@@ -199,7 +212,7 @@ class VenueWriter:
             if arrivals := self._find_missing(partition, fold.state):
                 await self._carry_arrivals(peer, partition, arrivals)
                 await self._publish(peer, partition, fold, partial(self._find_missing, partition), published)
-        await self._announce_rewordings(peer)
+        await self._send_notices(peer)
         return published
 
     async def carry_positions(self, peer: OperatorPeer, source: str) -> None:
@@ -250,27 +263,17 @@ class VenueWriter:
         # A successor that has committed a plan needs this stream next, so a writer that was fenced must stop here.
         peer.check_claim(COMMAND, plans.STREAM)
         records = find_missing(await fold.update(peer))
-        if partition != CLEARING:
-            self._note_rewordings(fold.state, records)
         confirmation = await peer.publish(partition, reference_data.STREAM, [*map(encode, records)], repeatable=True)
         published.records.setdefault(partition, []).extend(records)
         published.positions.setdefault(partition, []).extend(confirmation.positions)
         await fold.update(peer)
 
-    def _note_rewordings(self, held: VenueState, records: Iterable[Payload]) -> None:
-        """Remember the wording that members have seen in a partition, before `records` replace it."""
-        for symbol in (name_entity(it) for it in records if isinstance(it, InstrumentSet | InstrumentDelisted)):
-            old = held.instruments.get(symbol)
-            if old is not None and list_reworded(old.instrument, self.log.state.last_settings[symbol]):
-                self._old_wordings.setdefault(symbol, old.instrument)
-
-    async def _announce_rewordings(self, peer: OperatorPeer) -> None:
-        """Send new wordings as news. They must be in effect first, or a reader could trade with the old orders."""
-        state = self.log.state
-        for symbol, old in list(self._old_wordings.items()):
-            record = state.instruments.get(symbol) or state.delisted[symbol]
-            await publish_notices(peer, state, record.who, [*describe_rewording(old, state.last_settings[symbol])])
-            self._old_wordings.pop(symbol, None)
+    async def _send_notices(self, peer: OperatorPeer) -> None:
+        """Publish the news about committed plans. They must be in effect, or a reader could trade with old orders."""
+        if self.log.unsent:
+            await publish_notices(peer, self.log.state, self.log.unsent)
+            await peer.publish(COMMAND, plans.STREAM, [encode(NoticesSent())], repeatable=True)
+            await self.log.update(peer)
 
     async def _carry_arrivals(self, peer: OperatorPeer, target: str, arrivals: Iterable[RefdataRecord]) -> None:
         for symbol in (record.instrument.symbol for record in arrivals if isinstance(record, InstrumentSet)):

@@ -163,7 +163,7 @@ Start the venue:
 
 Add a member from another terminal, and then trade in the console with its token:
   ordinal admin participant add ada
-  ordinal ledger deposit ada 100 USD
+  ordinal ledger deposit ada 100 USD --ref wire-1
   ordinal admin token add ada --role trader --participant ada"""
 
 

@@ -246,6 +246,7 @@ class Monitor:
             ready=True,
             health=self.health,
             safe_mode=self._safe_mode,
+            announced_results=safe_mode.list_announced_results(self.entities),
             plan_log=end,
             http_disconnects=self.disconnects.counts,
             wrong_tokens=self.wrong_tokens.count + self.wrong_codes.count,

@@ -1,6 +1,7 @@
 """What an operator must review in safe mode: the tokens, the joining and the announced results that are in force."""
 
 from ordinal.exchange.record_text import printable, time_text
+from ordinal.exchange.records.trading.reference_data import PaymentHeld
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import AnnouncedResult, SafeModeStatus, ValidToken
 
@@ -14,20 +15,25 @@ _LISTED = 100
 _ROLES_BY_POWER = ("administrator", "treasury", "market_operator", "onboarding", "trader", "viewer")
 
 
+def list_announced_results(state: VenueState) -> list[AnnouncedResult]:
+    """Return the unpaid results that are due first."""
+    results = sorted(state.announced.values(), key=lambda result: result.settles_at)[:_LISTED]
+    return [AnnouncedResult(it.symbol, it.price, it.settles_at, it.who, isinstance(it, PaymentHeld)) for it in results]
+
+
 def summarize_safe_mode(state: VenueState) -> SafeModeStatus | None:
     """Return what is in force, or None if the venue is not in safe mode."""
     if state.safe_mode is None:
         return None
     tokens = sorted((record.token for record in state.tokens.values()), key=lambda it: _ROLES_BY_POWER.index(it.role))
-    results = sorted(state.announced.values(), key=lambda result: result.settles_at)
     return SafeModeStatus(
         who=state.safe_mode.who,
         why=state.safe_mode.why,
         tokens=[ValidToken(it.name, it.role, it.participant) for it in tokens[:_LISTED]],
         token_count=len(tokens),
         joining_opened_by=None if state.joining is None else state.joining.who,
-        results=[AnnouncedResult(it.symbol, it.price, it.settles_at, it.who) for it in results[:_LISTED]],
-        result_count=len(results),
+        results=list_announced_results(state),
+        result_count=len(state.announced),
     )
 
 

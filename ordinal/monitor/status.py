@@ -23,6 +23,7 @@ from ordinal.exchange.telemetry.status import (
     FAILED,
     OK,
     OVERDUE_MS,
+    AnnouncedResult,
     Check,
     ChildStatus,
     DecoderHostStatus,
@@ -167,6 +168,7 @@ class VenueStatus(Struct):
     phases: list[PhaseRow] = []
     pending_commands: list[PendingRow] = []
     safe_mode: SafeModeStatus | None = None
+    announced_results: list[AnnouncedResult] = []
 
 
 class NodeSummary(Struct):
@@ -223,6 +225,7 @@ def _combine(
     unread = select_unread(row for gateway in gateways for row in gateway.sessions)
     rejected_reports = count_rejected_reports(row for gateway in gateways for row in gateway.sessions)
     monitors = list_statuses(polled, MonitorStatus)
+    newest_monitor = max(monitors, key=lambda monitor: monitor.plan_log, default=None)
     return VenueStatus(
         processes=_processes(deployment, polled),
         partitions=partitions or _partitions_of_log(_log(config, any_running)),
@@ -251,7 +254,8 @@ def _combine(
         ],
         halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
         phases=_list_phases(roles),
-        safe_mode=max(monitors, key=lambda monitor: monitor.plan_log).safe_mode if monitors else None,
+        safe_mode=newest_monitor.safe_mode if newest_monitor else None,
+        announced_results=newest_monitor.announced_results if newest_monitor else [],
         kill_switches=sorted({switch for host in hosts for switch in host.kill_switches}, key=astuple),
         history=[
             RetentionRow(name, retention.history, retention.free_point, retention.segments)
@@ -422,8 +426,13 @@ def _list_tables(status: VenueStatus) -> list[_Table]:
         (row.command, row.scope, row.name, " ".join(row.partitions) or None, row.age, row.who, row.why)
         for row in status.pending_commands
     ]
+    results = [
+        (row.symbol, row.price, "held" if row.is_held else time_text(row.settles_at), row.who)
+        for row in status.announced_results
+    ]
     return [
         ("pending commands", ("command", "scope", "name", "partitions", "age", "by", "why"), pending),
+        ("announced results", ("symbol", "price", "payment", "by"), results),
         *(_list_cluster_tables(status) if isinstance(status, ClusterStatus) else ()),
         ("processes", ("name", "pid", "state", "deaths", "last death", "roles"), processes),
         ("partitions", ("name", "epoch", *levels), partitions),

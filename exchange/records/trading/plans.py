@@ -22,6 +22,10 @@ class PlanCommitted(Payload, frozen=True, tag=Kind.PLAN_COMMITTED.value):
     records: int
 
 
+class NoticesSent(Payload, frozen=True, tag=Kind.NOTICES_SENT.value):
+    """Notes that the news about all earlier plans has been published. It belongs to no plan."""
+
+
 class RequestStarted(Payload, frozen=True, tag=Kind.REQUEST_STARTED.value):
     """Reserves an idempotency key of `who` for the request that has this `digest`."""
 
@@ -42,7 +46,7 @@ class RequestEnded(Payload, frozen=True, tag=Kind.REQUEST_ENDED.value):
     text: str | None
 
 
-PlanRecord = RefdataRecord | PlanCommitted
+PlanRecord = RefdataRecord | PlanCommitted | NoticesSent
 RequestRecord = RequestStarted | RequestEnded
 
 _decode: Callable[[bytes], PlanRecord] = msgspec.msgpack.Decoder(PlanRecord).decode

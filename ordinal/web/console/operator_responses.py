@@ -6,6 +6,7 @@ Text from members has its non-printable characters escaped. Docstrings appear in
 from msgspec import Struct
 
 from ordinal.api.public_messages import Level, Status
+from ordinal.exchange.records.trading.entities import InstrumentDefaults
 from ordinal.exchange.telemetry.status import KillSwitchStatus
 from ordinal.gateway.ledger_api.responses import Balance
 
@@ -69,10 +70,11 @@ class InstrumentRow(Struct, frozen=True):
 
 
 class InstrumentRows(Struct, frozen=True):
-    """A page of instruments. `total` counts the matches on all pages."""
+    """A page of instruments. `total` counts the matches on all pages. A new one gets `defaults`."""
 
     instruments: list[InstrumentRow]
     total: int
+    defaults: InstrumentDefaults
 
 
 class Unready(Struct, frozen=True):

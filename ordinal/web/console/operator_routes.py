@@ -149,7 +149,7 @@ async def list_phases(context: ConsoleContext, parameters: Search) -> Instrument
         terms = it.quote_asset, it.max_price, closes_at, it.min_settlement_delay_s or 0
         listing = it.symbol, it.name, it.description, it.partition, it.cash_settled, phase.lower()
         rows.append(InstrumentRow(*(*listing, *terms, *result)))
-    return InstrumentRows(rows, total)
+    return InstrumentRows(rows, total, context.monitor.entities.instrument_defaults)
 
 
 async def list_unready(context: ConsoleContext, parameters: _UnreadyQuery) -> Unready:

@@ -499,7 +499,7 @@ async def test_contract_in_use_is_reworded_only_if_confirmed_and_members_are_tol
     dry = {"description": "It does not rain"}
     assert await find_refusal(desk.operator.change_instrument(rain, dry)) == (
         "confirmation_required",
-        f"instrument[{rain}].description: the contract has positions or open orders, and a new description cancels its "
+        f"instrument[{rain}].description: the contract has positions or open orders. A new description cancels its "
         "open orders, and is sent to all members as news; keep the old text, or repeat the command with `confirm` "
         "(--confirm)",
     )
@@ -548,7 +548,10 @@ async def test_result_is_not_announced_to_a_short_seller_without_collateral(desk
 async def wait_for_news(member: Member, symbol: str, *headlines: str) -> None:
     """Wait until a member has these items about a contract, newest first."""
     async with asyncio.timeout(DEADLINE_S):
-        while tuple(it.headline for it in await member.list_news() if it.text.startswith(f"{symbol}: ")) != headlines:  # noqa: ASYNC110
+        while True:
+            found = (it.headline for it in await member.list_news() if it.text.startswith(f"{symbol}: "))
+            if tuple(dict.fromkeys(found)) == headlines:  # a delay of a second can start again more than once
+                return
             await asyncio.sleep(0.05)
 
 
@@ -633,20 +636,39 @@ async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_le
         assert not previewed.done()
     assert (await previewed).message.startswith(f"{future} settled at 1")
     await wait_for_terms(desk, rain, status="halted", announced_price=None, settles_at=None)
-    await wait_for_news(member, rain, "RESULT_WITHDRAWN")
+    await wait_for_news(member, rain, "RESULT_WITHDRAWN", "RESULT_REPLACED")
     await desk.operator.resume(rain)
     assert (await member.buy(rain, 1, "0.10")).status == "new"
 
 
-async def test_kill_switch_holds_a_payment_and_lifting_it_starts_a_new_delay(desk: Desk) -> None:
+async def test_kill_switch_holds_a_payment_and_lifting_it_starts_a_new_delay(desk: Desk, venue: RunningVenue) -> None:
     rain = await desk.add_instrument(cash_settled=True, max_price="1", closes_at="2020-01-01T00:00:00Z")
     member = await desk.add_member({})
     await desk.operator.settle(rain, "1", after_s=3_600)
     assert f"\n{rain}: the payment at 1 is held" in (await desk.operator.set_kill_switch("venue")).message
     await desk.operator.settle(rain, "1", after_s=1, confirm=True)
     await wait_for_terms(desk, rain, status="closed", announced_price="1", settles_at=None)
+    results = venue.report("status")["announced_results"]
+    assert [(it["price"], it["is_held"]) for it in results if it["symbol"] == rain] == [("1", True)]
     assert "kill switch holds the payments\n" in (await find_refusal(desk.operator.settle(rain, "1")))[1]
 
     assert f"\n{rain} will be paid at 1 at " in (await desk.operator.set_kill_switch("venue", active=False)).message
     await wait_for_terms(desk, rain, settlement_price="1")
-    await wait_for_news(member, rain, "PAYMENT_POSTPONED", "PAYMENT_HELD")
+    await wait_for_news(member, rain, "PAYMENT_POSTPONED", "PAYMENT_HELD", "RESULT_REPLACED")
+
+
+async def test_hold_that_the_plan_log_has_missed_starts_a_new_delay(
+    desk: Desk, venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rain, member = await desk.add_instrument(cash_settled=True, max_price="1"), await desk.add_member({})
+    deployment = load_deployment(venue.data)
+    direct = AdminClient(partial(OperatorService(deployment).call, "user:ada"))
+    monkeypatch.setattr("ordinal.admin.payments._CLAIM_S", 0.1)
+    await desk.operator.set_kill_switch("venue")
+    async with operator_peer(deployment.venue, venue.data) as peer:
+        await desk.operator.settle(rain, "1", after_s=1, confirm=True)
+        await peer.claim("command", "venue")  # so that neither a monitor nor `unkill` can record the hold
+        await asyncio.sleep(2.5)
+        assert "the plan log is busy" in (await direct.set_kill_switch("venue", active=False)).message
+    await wait_for_terms(desk, rain, settlement_price="1")
+    assert "PAYMENT_POSTPONED" in [it.headline for it in await member.list_news() if it.text.startswith(f"{rain}: ")]

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from ordinal.admin.notices import write_notices
 from ordinal.admin.plan import Wanted, find_missing_records, plan_changes
 from ordinal.admin.result_rules import choose_delay_s, list_doubts, plan_due_results
 from ordinal.api.errors import ApiError
@@ -111,6 +112,31 @@ def test_result_that_falls_due_during_a_hold_gets_a_new_delay_afterwards() -> No
     assert (rain.run_timer(31, is_held=True), rain.reconcile()) == ([], ["PaymentHeld"])
     assert rain.run_timer(32) == [ResultAnnounced("RAIN", "1", at(62), "ana")]
     assert (rain.reconcile(), rain.run_timer(61), rain.run_timer(62)) == (["ResultAnnounced"], [], [PAID])
+
+
+def test_result_that_fell_due_during_an_unrecorded_hold_gets_a_new_delay() -> None:
+    rain = Contract()
+    rain.announce(30)
+    outcomes = [plan_due_results(rain.state, at(35), False, at(0), held_until=at(end_s)) for end_s in (29, 30)]
+    assert outcomes == [[PAID], [ResultAnnounced("RAIN", "1", at(65), "ana")]]
+
+
+@pytest.mark.parametrize(
+    ("price", "due_s", "headline", "text"),
+    [
+        ("1.0", 60, "PAYMENT_POSTPONED", "the payment at 1.0 is postponed to 2027-01-15T08:01:00"),
+        ("0", 60, "RESULT_REPLACED", "the announced result 1 is replaced by 0, to be paid at 2027-01-15T08:01:00"),
+        ("1", 10, "RESULT_REPLACED", "the announced result 1 is replaced by 1, to be paid at 2027-01-15T08:00:10"),
+    ],
+)
+def test_members_are_told_of_a_change_of_an_announced_result(price: str, due_s: int, headline: str, text: str) -> None:
+    record = ResultAnnounced("RAIN", price, at(due_s), "bo", "private")
+    rain, upgrading = Contract(), Contract(Rules.RELEASE_1_1)
+    assert [*write_notices(rain.state, record)] == []
+    rain.announce(30)
+    upgrading.announce(30)
+    assert [*write_notices(rain.state, record)] == [(headline, f"RAIN: {text}.000000Z.", "bo")]
+    assert [*write_notices(upgrading.state, record)] == []
 
 
 @pytest.mark.parametrize(("minimum_s", "next_s"), [(0, 1_600), (900, 1_900)])

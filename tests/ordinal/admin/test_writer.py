@@ -279,9 +279,13 @@ async def test_new_wording_is_sent_as_news_by_whoever_completes_its_plan(
             with monkeypatch.context() as patch, pytest.raises(UnreachableError):
                 patch.setattr("ordinal.admin.writer.publish_notices", AsyncMock(side_effect=UnreachableError("down")))
                 await successor.reconcile(peer)
+        successor = VenueWriter(VENUE, tmp_path)  # the previous one has died after the change had taken effect
+        async with operator_peer(VENUE, tmp_path) as peer:
             assert not await successor.is_reconciled(peer)
+            await successor.claim(peer)
             for _ in range(2):
                 await successor.reconcile(peer)
+            assert await VenueWriter(VENUE, tmp_path).is_reconciled(peer)
         effect = "The open orders were canceled. Positions stay, and the new text applies to them."
         assert await list_news() == [
             ("RAIN: the description has changed (1 of 2)", f"Old: {old}"),

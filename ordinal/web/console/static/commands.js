@@ -16,6 +16,7 @@ const ACCESS = { trade: "Trading token", read: "Read-only token", fix: "FIX sess
 const OVERDRAFT = { "": "Stop, and name the members", allow: "Allow the overdraft (administrators only)" };
 const CREDIT_CHECK = { "": "Off, unless the venue requires it", yes: "On: limited to its balances" };
 const SETTLEMENTS = { "": "Delivery", yes: "In cash" };
+const FEE_BASES = { value: "Value", symmetric: "Symmetric" };
 const DELAYS = { 0: "At once", 60: "In 1 minute", 600: "In 10 minutes", 3600: "In 1 hour", 86400: "In 1 day" };
 const DEFAULT_DELAY_S = 600;
 const SHOWN_NAMES = 10;
@@ -78,7 +79,7 @@ function listDelays(minimum) {
 const describePayment = (settles_at) => (settles_at ? `would be paid on ${localTime(settles_at)}` : "is held");
 
 /** A contract without collateral is paid soonest by default, because a member could withdraw what it owes meanwhile. */
-export function settle({ symbol, max_price, min_settlement_delay_s, announced_price, settles_at }) {
+export function settle({ symbol, description, max_price, min_settlement_delay_s, announced_price, settles_at }) {
   const delay = select("delay", listDelays(min_settlement_delay_s));
   delay.value = Math.max(min_settlement_delay_s, max_price == null ? 0 : DEFAULT_DELAY_S);
   const first =
@@ -92,6 +93,7 @@ export function settle({ symbol, max_price, min_settlement_delay_s, announced_pr
     isDangerous: true,
     confirmation: `Pay ${symbol} at once all the same`,
     fields: [
+      description && el("p.description.wide", { tabindex: 0, dir: "auto" }, description),
       required("price", "Settlement price", { inputmode: "decimal", placeholder: max_price && `0 to ${max_price}` }),
       field("Pay", delay),
       max_price == null && overdraftField(),
@@ -204,16 +206,27 @@ export const publishLeaderboard = (isPublic) => ({
   run: post("leaderboard", () => ({ public: isPublic })),
 });
 
-/** `listed` has some of the venue's instruments. `findUnready(asset)` asks which members cannot trade a contract. */
-export function addInstrument(listed, findUnready) {
+/**
+ * `listed` has some of the venue's instruments, and `defaults` what it gives an empty field, if that is known yet.
+ * `findUnready(asset)` asks which members cannot trade a contract.
+ */
+export function addInstrument(listed, defaults, findUnready) {
   const kind = select("cash_settled", SETTLEMENTS);
   const contractAsset = (listed.find((it) => it.cash_settled) ?? listed[0])?.quote ?? "USD";
   const quote = textInput({ name: "quote" });
-  const maxPrice = textInput({ name: "max_price", inputmode: "decimal", placeholder: "1 for yes or no" });
-  const maxPriceField = field("Most that one unit pays", maxPrice, "wide");
+  const describeDefault = (value) => (defaults ? `Default: ${value ?? "none"}` : "Default");
+  const optional = (name, label, attributes) =>
+    input(name, label, { placeholder: describeDefault(defaults?.[name]), ...attributes });
+  const maxPrice = textInput({ name: "max_price", required: "", inputmode: "decimal", placeholder: "1 for yes or no" });
+  const feeBases = { "": describeDefault(defaults?.fee_basis ?? "value"), ...FEE_BASES };
+  const contractFields = [
+    field("Most that one unit pays", maxPrice, "wide"),
+    optional("min_settlement_delay_s", "Payment delay, seconds", { type: "number", min: 0 }),
+    field("Fee basis", select("fee_basis", feeBases)),
+  ];
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
   const showKind = () => {
-    [maxPrice.required, maxPrice.disabled, maxPriceField.hidden] = [Boolean(kind.value), !kind.value, !kind.value];
+    for (const label of contractFields) label.hidden = label.lastChild.disabled = !kind.value;
     quote.placeholder = `${kind.value ? contractAsset : "USD"}, or as in a pair`;
   };
   kind.value = listed.length && listed.every((it) => it.cash_settled) ? "yes" : "";
@@ -226,25 +239,27 @@ export function addInstrument(listed, findUnready) {
     fields: [
       required("symbol", "Symbol", { maxlength: MAX_NAME_LENGTH }),
       field("Settlement", kind),
-      maxPriceField,
+      contractFields,
       field("Description", el("textarea", { name: "description", rows: 2, maxlength: MAX_DESCRIPTION_LENGTH }), "wide"),
       field(`Trading ends (${zone})`, el("input", { name: "closes_at", type: "datetime-local" }), "wide"),
       required("tick", "Tick size", { value: "0.01", inputmode: "decimal" }),
       required("lot", "Lot size", { value: "1", inputmode: "decimal" }),
       required("largest_order", "Largest order", { value: "1000000" }),
-      input("max_position", "Position limit", { inputmode: "decimal", placeholder: "Default" }),
-      input("maker_fee", "Maker fee, %", { placeholder: "Default" }),
-      input("taker_fee", "Taker fee, %", { placeholder: "Default" }),
+      optional("max_position", "Position limit", { inputmode: "decimal" }),
+      optional("maker_fee", "Maker fee, %"),
+      optional("taker_fee", "Taker fee, %"),
+      optional("price_protection", "Price protection", { title: "A price distance such as 0.05, or a percentage such as 5%" }),
       input("name", "Name", { placeholder: "None" }),
       field("Quote asset", quote),
       input("partition", "Partition", { placeholder: "sym-1" }),
     ],
-    async run({ symbol, cash_settled, closes_at, why: _why, ...keys }, call) {
+    async run({ symbol, cash_settled, closes_at, min_settlement_delay_s: delay, why: _why, ...keys }, call) {
       const closing = closes_at && new Date(closes_at);
       if (closing && !(closing > new Date()))
         throw new ApiError(400, "invalid_request", "Trading ends: choose a time in the future, or none.");
       if (cash_settled && !symbol.includes("/")) keys.quote ||= contractAsset;
       const body = omitEmpty({ ...keys, cash_settled: Boolean(cash_settled), closes_at: closing && closing.toJSON() });
+      if (delay) body.min_settlement_delay_s = Number(delay); // not above, where 0 would be omitted
       const outcome = el("p", summarize(await call("PUT", `instruments/${escape(symbol)}`, body)));
       if (!cash_settled) return outcome;
       const asset = keys.quote || symbol.split("/").at(-1);

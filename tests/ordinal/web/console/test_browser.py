@@ -6,6 +6,7 @@ import os
 import re
 import signal
 from collections.abc import AsyncIterator, Iterator
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import NamedTuple
@@ -30,7 +31,7 @@ from tests.ordinal.web.console.traded_venue import HOSTILE, TradedVenue, traded_
 pytestmark = [pytest.mark.long, pytest.mark.asyncio(loop_scope="module")]  # the loop of the shared browser
 
 _OPERATOR_TABS = ("members", "trades", "ranking", "news", "commands")
-_SELECTS = ("Settlement", "Access", "Pay")
+_SELECTS = ("Settlement", "Fee basis", "Access", "Pay")
 _JARS = count()
 _WATCH_CANVAS_TEXT = """() => {
   const { fillText } = CanvasRenderingContext2D.prototype;
@@ -788,6 +789,7 @@ async def test_contract_is_listed_sold_short_and_settled(
     await confirm(page, "Settle RAIN", **{"Settlement price": "0"})
     await page.get_by_role("button", name="Replace result RAIN").click()
     dialog = page.locator("dialog")
+    await expect(dialog.locator(".description")).to_have_text("It rains")
     await dialog.get_by_label("Settlement price").fill("1")
     await dialog.locator("select").select_option(label="At once")
     await dialog.get_by_label("Reason").fill("drill")
@@ -808,6 +810,29 @@ async def test_contract_is_listed_sold_short_and_settled(
     await expect_rows(phone, ".blotter tbody tr", f"RAIN {minus}100 1 {minus}100.00 USD")
     assert await phone.evaluate("document.documentElement.scrollWidth") == 375
     await phone.close()
+
+
+async def test_new_contract_shows_the_venue_s_defaults_and_can_override_them(page: Page, traded: TradedVenue) -> None:
+    apply = partial(page.request.post, f"{traded.url}/api/v1/admin/apply", headers={"Authorization": "Bearer demo"})
+    defaults = {"price_protection": "10%", "fee_basis": "symmetric", "min_settlement_delay_s": 600}
+    assert (await apply(data={"instrument_defaults": defaults})).ok
+    await sign_in(page, traded, "operator", "operator")
+    await expect(page.locator("tr", has_text="ALFA")).to_be_visible()
+    await page.get_by_role("button", name="Add instrument").click()
+    await expect(page.get_by_label("Fee basis")).to_be_hidden()
+    await page.locator("[name=cash_settled]").select_option(label="In cash")
+    for label, shown in (("Payment delay", "600"), ("Price protection", "10%"), ("Maker fee", "none")):
+        await expect(page.get_by_label(label)).to_have_attribute("placeholder", f"Default: {shown}")
+    await expect(page.locator("[name=fee_basis] :checked")).to_have_text("Default: symmetric")
+    await page.keyboard.press("Escape")
+
+    terms = {"Most that one unit pays": "1", "Payment delay, seconds": "0", "Fee basis": "Value"}
+    await confirm(page, "Add instrument", Symbol="SNOW", Settlement="In cash", **terms, **{"Price protection": "0.05"})
+    assert (await apply(data={"instrument_defaults": {}, "confirm": True})).ok
+    async with connect_admin(traded.url, "demo") as staff:
+        snow = await staff.get_instrument("SNOW")
+        assert (snow.min_settlement_delay_s, snow.fee_basis, snow.price_protection) == (0, "value", "0.05")
+        await staff.settle("SNOW", "0", confirm=True)
 
 
 async def test_long_lists_are_paged(page: Page, traded: TradedVenue) -> None:

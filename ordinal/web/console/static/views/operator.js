@@ -99,10 +99,11 @@ function showInstruments(signal) {
   ];
 
   let shown = [];
+  let venueDefaults;
 
   async function load(page) {
-    const { instruments, total } = await get("operator/instruments", page, signal);
-    shown = instruments;
+    const { instruments, total, defaults } = await get("operator/instruments", page, signal);
+    [shown, venueDefaults] = [instruments, defaults];
     return { total, content: table(columns, instruments, "cards.even", (row) => row.symbol) };
   }
 
@@ -114,7 +115,7 @@ function showInstruments(signal) {
   const settle = (symbol) => commands.settle(find(symbol));
   const withdraw = (symbol) => commands.withdrawResult(find(symbol));
   const reword = (symbol) => commands.reword(find(symbol));
-  const add = () => commands.addInstrument(shown, (asset) => get("operator/unready", { asset }, signal));
+  const add = () => commands.addInstrument(shown, venueDefaults, (asset) => get("operator/unready", { asset }, signal));
   const actions = { halt, resume, settle, withdraw, phase, reword, add };
   return { ...pagedList({ ...options, extras, load }, signal), actions };
 }
