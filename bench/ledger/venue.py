@@ -12,7 +12,6 @@ from bench.machine import ROOT
 from bench.targets import start_venue
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import open_stored_queries
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.telemetry.status import DecoderStatus
@@ -107,7 +106,7 @@ class LedgerVenue:
         """Stop the venue, and return each account's cents from its log."""
         self.process.stop()
         history = open_local_history(self.process.data)
-        queries = open_stored_queries(history, LedgerServiceLimits())
+        queries = open_stored_queries(history)
         return {account: queries.balances(account)[ASSET].total for account in accounts}
 
 

@@ -23,17 +23,11 @@ log = logger()
 class CpuLatencyGuard:
     """Keeps CPUs awake from the moment a counter changes until it has been unchanged for `quiet_ms`."""
 
-    def __init__(self, quiet_ms: int, device: Path = DEVICE) -> None:
+    def __init__(self, quiet_ms: int) -> None:
         self._quiet_ms = quiet_ms
-        self._device = device
         self._descriptor: int | None = None
         self._last_count = 0
         self._idle_ms = 0
-
-    @property
-    def awake(self) -> bool:
-        """Whether CPUs are currently kept awake."""
-        return self._descriptor is not None
 
     def poll(self, count: int) -> None:
         """Sample the counter; call every POLL_MS. Raises OSError if the device is unavailable."""
@@ -42,7 +36,7 @@ class CpuLatencyGuard:
         if self._idle_ms >= self._quiet_ms:
             self.release()
         elif self._descriptor is None and self._idle_ms == 0:
-            self._descriptor = os.open(self._device, os.O_WRONLY)
+            self._descriptor = os.open(DEVICE, os.O_WRONLY)
             os.write(self._descriptor, _ZERO_LATENCY)
 
     def release(self) -> None:

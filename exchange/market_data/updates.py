@@ -45,7 +45,7 @@ class LevelChange(NamedTuple):
 
 
 class InstrumentUpdate:
-    """The net change of one instrument since book sequence number `previous_sequence`.
+    """The net change of one instrument since its previous update.
 
     `instrument` is the live state, so an update is valid only until the next records are applied. `trades` has every
     trade, in order, and `amendments` every bust and correction. An amendment can refer to one of `trades`.
@@ -56,7 +56,6 @@ class InstrumentUpdate:
 
     def __init__(self, instrument: InstrumentState) -> None:
         self.instrument = instrument
-        self.previous_sequence = instrument.sequence
         self.trades: list[PublicTrade] = []
         self.amendments: list[PublicTradeAmended] = []
         self.is_new_instrument = False

@@ -10,7 +10,6 @@ from msgspec import structs
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.auctions import indicate
-from ordinal.exchange.matching.budgets import Credit
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, list_cl_ord_ids, resolve_order
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.close_outs import CloseOutHandler
@@ -146,11 +145,6 @@ class Matcher:
     def kill_switches(self) -> list[KillSwitchSet]:
         """The commands that activated the active kill switches, for inspection."""
         return list(self._market.kill_switches.values())
-
-    @property
-    def credit(self) -> Mapping[str, Credit]:
-        """The budgets of credit-checked participants, for inspection."""
-        return self._market.credit
 
     @property
     def suspended_participants(self) -> list[str]:

@@ -16,7 +16,6 @@ from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.hosting.local_storage import DamagedSegment, NotApplicableError, find_unaccepted_damage
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import LedgerQueries, open_stored_queries
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
@@ -397,7 +396,7 @@ class ReadAvailable(_Query, frozen=True):
 
 def _replay_ledger(deployment: Deployment) -> LedgerQueries:
     try:
-        return open_stored_queries(read_log(deployment.observer), deployment.venue.limits.select(LedgerServiceLimits))
+        return open_stored_queries(read_log(deployment.observer))
     except HistoryUnavailableError as error:
         raise CheckFailedError(f"{error}; nothing was published") from error
 

@@ -1,6 +1,6 @@
 """The keys of entities that are risk controls, and when a change loosens one.
 
-Every key of an entity is either in CONTROLS or in OTHER_KEYS. A test fails for one that is in neither.
+A test fails for a key of an entity that is neither in CONTROLS nor in its own list of the keys that limit nothing.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -10,8 +10,6 @@ from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.tables import Table, list_keys
 from ordinal.exchange.records.trading.entities import (
     ALL_SYMBOLS,
-    Account,
-    Asset,
     Calendar,
     Instrument,
     InstrumentDefaults,
@@ -128,25 +126,6 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
 }
 OWN_RATES = ("maker_fees", "taker_fees")
 """The controls of a participant that are compared entry by entry."""
-
-OTHER_KEYS: Mapping[type[Table], tuple[str, ...]] = {
-    Instrument: (
-        "symbol", "name", "identifiers", "partition", "tick", "lot", "largest_order", "base", "quote", "cash_settled",
-        "max_price", "description",
-    ),
-    InstrumentDefaults: (),
-    Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard", "display_name"),
-    Session: (
-        "comp_id", "participant", "purpose", "home_partition", "disconnect_grace_s", "orders_at_logon", "dialect",
-        "time_decimals", "ignored_tags", "echo_tags", "reset_notice_s", "password_change", "occasional_reader",
-    ),
-    Token: ("name", "role", "participant"),
-    Calendar: ("session_reset",),
-    TradingHours: ("continuous", "close"),
-    Account: ("name", "participant"),
-    Asset: ("name", "scale"),
-}  # fmt: skip
-"""The keys that are required, cannot change, have the strictest value as their default, or limit nothing."""
 
 
 def find_loosened(

@@ -111,7 +111,7 @@ class LedgerTarget:
 
     def _open_log(self) -> Transport:
         reader = Token(name="reader", role="administrator")  # whoever can read the log may see everything
-        context = Context(reader, open_stored_queries(read_log(self._observer), self._limits))
+        context = Context(reader, open_stored_queries(read_log(self._observer)))
         return lambda call: answer_call(context, "GET", call)
 
 

@@ -189,9 +189,19 @@ async def started(connection: Client) -> AsyncIterator[Client]:
             connection.failed.exception()
 
 
+class CountingClient(LocalClient):
+    """Counts its connections, so that a test can tell whether it has reconnected."""
+
+    connections = 0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self.connections += 1
+
+
 def client(data_dir: Path, process: str) -> AbstractAsyncContextManager[StreamClient]:
     """Run a client that connects to the sequencer of `data_dir`."""
-    return started(LocalClient(address(data_dir), process, StreamLimits()))
+    return started(CountingClient(address(data_dir), process, StreamLimits()))
 
 
 async def append(connection: StreamClient, partition: str, stream: str, payloads: Iterable[bytes]) -> Publication:

@@ -245,9 +245,9 @@ class CreditPartition(SymbolPartition):
 
     def put(self, stream: str, request: Any) -> list[Any]:
         records = super().put(stream, request)
-        budgets = [each.budgets for each in self.matcher.credit.values()]
+        budgets = [each.budgets for each in self.matcher._market.credit.values()]
         self.restart()  # computes the reservations from the book
-        assert [each.budgets for each in self.matcher.credit.values()] == budgets
+        assert [each.budgets for each in self.matcher._market.credit.values()] == budgets
         return records
 
     def grant(self, amount: int, asset: str = "USD", request: int | None = None, **flags: bool) -> list[Any]:
@@ -266,7 +266,7 @@ class CreditPartition(SymbolPartition):
 
     def budget(self, asset: str = "USD") -> tuple[Fraction, Fraction]:
         """Return DUNE's budget and the part that is reserved, in minor units."""
-        budget, unit = self.matcher.credit["DUNE"].budgets[asset], to_exact(1, SCALES[asset])
+        budget, unit = self.matcher._market.credit["DUNE"].budgets[asset], to_exact(1, SCALES[asset])
         return Fraction(budget.amount, unit), Fraction(budget.reserved, unit)
 
 

@@ -125,7 +125,7 @@ class LedgerUser:
         known = self._committed_id
 
         async def read(service: LedgerService) -> Reading:
-            queries = service.queries
+            queries = service.open_queries("test")
             index = queries.last_id
             balances = {
                 asset: (each.total, each.held + each.collateral) for asset, each in queries.balances(account).items()

@@ -357,7 +357,7 @@ class SimulatedVenue:
                 for name, dispatcher in gateway._dispatchers.items()  # the whole status needs a process's clock
             )
             and all(self._is_feed_at(each.decoder) for each in drivers if isinstance(each.decoder, MarketDataDecoder))
-            and not any(writer.retained for writer in published)
+            and not any(writer.retained_bytes for writer in published)
             and all(any(_is_in_sync(client, gateway) for gateway in gateways) for client in self.clients)
         )
 

@@ -156,18 +156,12 @@ class LedgerQueries:
     """
 
     def __init__(
-        self,
-        state: LedgerState,
-        read: ReadPayloads,
-        limits: LedgerServiceLimits,
-        turns: PacedQueue | None = None,
-        holder: str = "",
+        self, state: LedgerState, read: ReadPayloads, turns: PacedQueue | None = None, holder: str = ""
     ) -> None:
         self._turns = turns
         self._holder = holder
         self._state = state
         self._read = read
-        self._limits = limits
 
     @property
     def last_id(self) -> int:
@@ -367,7 +361,7 @@ class LedgerQueries:
         return self._state.accounts[name]
 
 
-def open_stored_queries(history: History, limits: LedgerServiceLimits) -> LedgerQueries:
+def open_stored_queries(history: History) -> LedgerQueries:
     """Return the queries over a stopped venue's log. All reads block. Raises HistoryUnavailableError."""
 
     async def read(first: StreamPosition) -> list[bytes]:
@@ -379,4 +373,4 @@ def open_stored_queries(history: History, limits: LedgerServiceLimits) -> Ledger
             view.append(record.stream_position, (record.payload,))
     except LogError as error:
         raise HistoryUnavailableError("the ledger's latest state", isinstance(error, HistoryRemovedError)) from error
-    return LedgerQueries(view.state, read, limits)
+    return LedgerQueries(view.state, read)

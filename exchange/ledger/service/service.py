@@ -137,16 +137,11 @@ class LedgerService:
         if reason := self.not_ready_reason:
             raise UnavailableError(f"{reason}; retry later")
 
-    @property
-    def queries(self) -> LedgerQueries:
-        """The queries for a caller that shares the service with nobody. Raises as `open_queries` does."""
-        return self.open_queries(_SOLE_HOLDER)
-
     def open_queries(self, holder: str) -> LedgerQueries:
         """Return the queries for one request of a holder. Raises UnavailableError unless the service is ready."""
         self.check_ready()
         read = partial(self._reader.read, holder)
-        return LedgerQueries(self._view.state, read, self._limits, self._reader.turns, holder)
+        return LedgerQueries(self._view.state, read, self._reader.turns, holder)
 
     @property
     def scales(self) -> Mapping[str, int]:

@@ -125,7 +125,6 @@ class LocalClient(asyncio.Protocol):
         self._call_soon: Callable[[Callable[[], None]], object] = (memory or self._loop).call_soon
         self.failed: asyncio.Future[None] = self._loop.create_future()
         self._reason = "not connected yet"
-        self.connections = 0
         self._closing = False
         self._is_half_closed = False
         self._transport: asyncio.Transport | None = None
@@ -363,7 +362,6 @@ class LocalClient(asyncio.Protocol):
         transport = cast(asyncio.Transport, transport)
         self._transport = transport
         self._splitter = FrameSplitter(self._limits.frame_bytes)
-        self.connections += 1
 
     def connection_lost(self, error: Exception | None) -> None:
         self._reason = f"connection lost: {reason_of(error)}" if error else "connection lost"

@@ -89,11 +89,6 @@ class StreamWriter(Publication):
         self._unsent: list[Run] = []
 
     @property
-    def retained(self) -> int:
-        """The number of records retained until they are settled."""
-        return self.next - self._retained[0][2].first if self._retained else 0
-
-    @property
     def starts_at_end(self) -> bool:
         """Whether the next open determines this writer's start position."""
         return self._from_end

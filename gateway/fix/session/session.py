@@ -224,11 +224,6 @@ class Session:
         return self._state.heart_bt_int
 
     @property
-    def garbled(self) -> int:
-        """The number of garbled messages on the current connection."""
-        return self._receiver.garbled
-
-    @property
     def logon_requests_reset(self) -> bool:
         """Whether the Logon that awaits an answer has ResetSeqNumFlag(141)=Y."""
         return self._handshake.requests_reset

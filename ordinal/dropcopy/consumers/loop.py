@@ -70,8 +70,8 @@ class ConsumerLoop:
     clears it, while a resolution or a repair does.
     """
 
-    def __init__(self, lock: RoleLock, consumer: Consumer, page_rows: int = PAGE_ROWS) -> None:
-        self._lock, self._consumer, self._page_rows = lock, consumer, page_rows
+    def __init__(self, lock: RoleLock, consumer: Consumer) -> None:
+        self._lock, self._consumer = lock, consumer
         self._own_row = consumer_watermarks.c.name == lock.role
         self.at_end = False
         """Whether the last step reached the end of the log."""
@@ -86,7 +86,7 @@ class ConsumerLoop:
         with self._lock.database.read() as connection:
             state = connection.execute(select(consumer_watermarks).where(self._own_row)).one()
             end, current_at, recovering = connection.execute(_SOURCE_STATE).one()
-            page = self._read_page(connection, state.watermark, end, 1 if state.stop_code else self._page_rows)
+            page = self._read_page(connection, state.watermark, end, 1 if state.stop_code else PAGE_ROWS)
             conflict = self._consumer.find_conflict(connection)
         # This stop is permanent: a growing log would hide its cause, and the new rows would be skipped.
         if state.watermark > end or state.stop_code == WATERMARK_AHEAD:

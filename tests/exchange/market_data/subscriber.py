@@ -28,14 +28,11 @@ class SubscriberBook:
 
     def __init__(self, instrument: InstrumentState, depth: int) -> None:
         self.depth = depth
-        self._sequence = instrument.sequence
         self._sides = {
             side: {level.price: level for level in instrument.ladder(side).top(depth)} for side in (Side.BUY, Side.SELL)
         }
 
     def apply(self, update: InstrumentUpdate) -> None:
-        assert update.previous_sequence == self._sequence, "book sequence gap"
-        self._sequence = update.instrument.sequence
         for action, side, level in update.level_changes(self.depth):
             levels = self._sides[side]
             assert (level.price in levels) == (action is not UpdateAction.NEW)

@@ -93,7 +93,7 @@ def test_aggressive_order_is_one_event_and_only_its_remainder_enters_the_book(ma
         ("sym-1-5-T1", 100, 10, BUY),
         ("sym-1-5-T2", 101, 20, BUY),
     ]
-    assert (update.previous_sequence, update.instrument.sequence, market.state.position) == (2, 4, 6)
+    assert (update.instrument.sequence, market.state.position) == (4, 6)
 
 
 def test_orders_that_never_rest_are_not_published(market: Market) -> None:

@@ -132,8 +132,8 @@ class Comparison:
                 self.reserved[report.account, report.asset] = int(report.reserved)
             elif isinstance(report, BudgetsClosed):
                 self.reserved = {key: amount for key, amount in self.reserved.items() if key[0] != report.account}
-        assert list(self.partition.matcher.credit) == list(self.slow.checked)
-        for participant, state in self.partition.matcher.credit.items():
+        assert list(self.partition.matcher._market.credit) == list(self.slow.checked)
+        for participant, state in self.partition.matcher._market.credit.items():
             assert list(state.parked) == [parked.position for parked in self.slow.parked_of(participant)]
             for asset, budget in state.budgets.items():
                 assert budget.amount == self.slow.checked[participant].budgets[asset].amount * oracle_credit.EXACT

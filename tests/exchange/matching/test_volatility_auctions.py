@@ -90,9 +90,9 @@ def test_credit_checked_stop_joins_with_the_bound_that_it_reserved() -> None:
     for name, price in (("A", 102), ("B", 112), ("C", 113)):
         venue.order(name, SELL, 1, price)
     assert venue.order("d", BUY, 1, 102)[2:] == ["Triggered S", STARTED, "displayed 2@112"]
-    assert venue.matcher.credit["CRUX"].budgets["USD"].reserved == int(exact(224))
+    assert venue.matcher._market.credit["CRUX"].budgets["USD"].reserved == int(exact(224))
     assert venue.tick_at(2.1) == ["AuctionTrade S/B 1@112", "AUCTION_REMAINDER S", "CONTINUOUS"]
-    budget = venue.matcher.credit["CRUX"].budgets["USD"]
+    budget = venue.matcher._market.credit["CRUX"].budgets["USD"]
     assert (budget.amount, budget.reserved) == (int(exact(112)), 0)
 
 

@@ -25,7 +25,7 @@ TAKE_COINS = {"type": "transfer", "source": "bob", "target": "alice", "amount": 
 async def check_bob(api: Api) -> None:
     """Adopt the latest rules, and make bob a credit-checked participant."""
     await api.venue.publish("refdata", LimitSet(RULES, LATEST_RULES), participant_set("bob", credit_check=True))
-    await until(lambda: api.venue.service.queries.last_id == 6)
+    await until(lambda: api.venue.service.open_queries("test").last_id == 6)
 
 
 async def charge_back(api: Api) -> int:

@@ -37,10 +37,10 @@ def transfer(amount: object = "1", reference: str | None = None, **changes: obje
 
 async def trade(api: Api) -> None:
     """Bob buys 40 ALFA from alice at 10.50."""
-    index = api.venue.service.queries.last_id
+    index = api.venue.service.open_queries("test").last_id
     record = TradeExecuted(7, 1, 0, "ALFA", "ALFA", "USD", 1050, 2, 40, 0, "bob", "alice", False)
     await api.venue.publish("trades/sym-1", record)
-    await until(lambda: api.venue.service.queries.last_id > index)
+    await until(lambda: api.venue.service.open_queries("test").last_id > index)
 
 
 def test_operations_have_the_fields_of_their_records() -> None:

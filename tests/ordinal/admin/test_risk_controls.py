@@ -5,10 +5,12 @@ from typing import Any
 
 import pytest
 
-from ordinal.admin.risk_controls import CONTROLS, OTHER_KEYS, OWN_RATES
+from ordinal.admin.risk_controls import CONTROLS, OWN_RATES
 from ordinal.admin.updates import NAME_KEYS, UpdateReader
 from ordinal.exchange.records.tables import Table, list_keys, read_table
 from ordinal.exchange.records.trading.entities import (
+    Account,
+    Asset,
     Calendar,
     Instrument,
     InstrumentDefaults,
@@ -49,6 +51,24 @@ STRICT_INSTRUMENT = {
     "price_band": "5", "price_protection": "1", "reference_price": "1", "volatility_auction_s": 5, "min_notional": "1",
     "maker_fee": "0.1", "taker_fee": "0.1",
 }  # fmt: skip
+OTHER_KEYS = {
+    Instrument: (
+        "symbol", "name", "identifiers", "partition", "tick", "lot", "largest_order", "base", "quote", "cash_settled",
+        "max_price", "description",
+    ),
+    InstrumentDefaults: (),
+    Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard", "display_name"),
+    Session: (
+        "comp_id", "participant", "purpose", "home_partition", "disconnect_grace_s", "orders_at_logon", "dialect",
+        "time_decimals", "ignored_tags", "echo_tags", "reset_notice_s", "password_change", "occasional_reader",
+    ),
+    Token: ("name", "role", "participant"),
+    Calendar: ("session_reset",),
+    TradingHours: ("continuous", "close"),
+    Account: ("name", "participant"),
+    Asset: ("name", "scale"),
+}  # fmt: skip
+"""The keys that are required, cannot change, have the strictest value as their default, or limit nothing."""
 
 
 def find_loosened(model: type[Table], old: dict[str, Any], new: dict[str, Any], merges: bool = False) -> list[str]:

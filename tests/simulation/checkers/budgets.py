@@ -44,7 +44,7 @@ def _check_idle_matcher(evidence: Evidence, partition: str, matcher: Matcher) ->
         for name, partitions in evidence.view.budgets.items()
         for asset, budget in partitions.get(partition, {}).items()
     }
-    for name, credit in matcher.credit.items():
+    for name, credit in matcher._market.credit.items():
         assert not credit.parked, f"{partition}: still parked: {credit.parked}"
         assert not credit.parked_stops, f"{partition}: stops are still parked: {credit.parked_stops}"
         for asset, budget in credit.budgets.items():

@@ -47,11 +47,11 @@ def mark_as_run(data_dir: Path, disk: Disk = DISK) -> None:
         disk.sync_directory(data_dir)
 
 
-def load_log_state(data_dir: Path, disk: Disk = DISK) -> LogState:
+def load_log_state(data_dir: Path) -> LogState:
     """Return the state of the local log. Raises LogError if it is damaged."""
     directory = log_directory(data_dir)
-    loaded = load_log(directory, disk)
-    return LogState(tuple(loaded.table.starts), loaded.end, not disk.files(directory, RESTORING_MARKER))
+    loaded = load_log(directory, DISK)
+    return LogState(tuple(loaded.table.starts), loaded.end, not DISK.files(directory, RESTORING_MARKER))
 
 
 class LogLostError(LogError):
@@ -229,11 +229,11 @@ def first_unused_id(now: UtcNs, survivors: Iterable[Survivor] = ()) -> int:
     )
 
 
-def save_accepted_loss(data_dir: Path, loss: AcceptedLoss, disk: Disk = DISK) -> None:
+def save_accepted_loss(data_dir: Path, loss: AcceptedLoss) -> None:
     """Save the decision for the next sequencer start."""
-    disk.make_directory(data_dir)
-    write_file(disk, data_dir / _ACCEPTED_LOSS, json.dumps(asdict(loss)).encode())
-    disk.sync_directory(data_dir)
+    DISK.make_directory(data_dir)
+    write_file(DISK, data_dir / _ACCEPTED_LOSS, json.dumps(asdict(loss)).encode())
+    DISK.sync_directory(data_dir)
 
 
 def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None:

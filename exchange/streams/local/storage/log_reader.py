@@ -42,7 +42,6 @@ class TornTail:
 
     segment: Segment
     offset: int
-    reason: str
 
 
 @dataclass(slots=True)
@@ -132,7 +131,7 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
             return
         if not is_torn:
             raise LogError(f"{segment.path}: damaged at log offset {loaded.end}: {error}") from error
-        loaded.torn = TornTail(segment, loaded.end, str(error))
+        loaded.torn = TornTail(segment, loaded.end)
     except ValueError as error:
         raise LogError(f"{segment.path}: at log offset {loaded.end}: {reason_of(error)}") from error
 

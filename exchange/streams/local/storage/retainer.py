@@ -142,14 +142,8 @@ class Retainer:
     """The retention task. `committed` returns the log offset that every committer has synced, and `now` venue time."""
 
     def __init__(
-        self,
-        source: Log,
-        retention: Retention,
-        committed: Callable[[], int],
-        now: Callable[[], UtcNs],
-        poll_s: float = POLL_S,
+        self, source: Log, retention: Retention, committed: Callable[[], int], now: Callable[[], UtcNs]
     ) -> None:
-        self._poll_s = poll_s
         self._log = source
         self.retention = retention
         self._committed = committed
@@ -163,7 +157,7 @@ class Retainer:
     async def run(self) -> None:
         """Poll for expired segments until cancelled. A failure is reported, and retried at the next poll."""
         while self._worker is not None:
-            await asyncio.sleep(self._poll_s)
+            await asyncio.sleep(POLL_S)
             try:
                 await self._archive_expired(self._worker)
                 self._failure = ""
@@ -185,7 +179,7 @@ class Retainer:
         journals, end = journal_tails(reader), self._log.end
         # Wait until the journal tails are durable. If a crash lost them, earlier records would be needed.
         while self._committed() < end:  # noqa: ASYNC110 - not urgent, and polling keeps this off the commit path
-            await asyncio.sleep(self._poll_s)
+            await asyncio.sleep(POLL_S)
         while self._is_next_expired() and reader.segments[self._processed + 1].base <= self._free_point:
             segment = reader.segments[self._processed]
             done: asyncio.Future[bool] = self._loop.create_future()

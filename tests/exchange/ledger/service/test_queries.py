@@ -47,13 +47,13 @@ def ids(page: QueryPage) -> tuple[list[int], int | None]:
 async def open_queries(venue: LedgerVenue, mode: str) -> LedgerQueries:
     if mode == "stopped":
         await venue.close()
-        return open_stored_queries(open_local_history(venue.directory), LedgerServiceLimits())
+        return open_stored_queries(open_local_history(venue.directory))
     if mode == "restarted":
         await venue.stop_transactor()
         await venue.stop_sequencer()
         await venue.start_sequencer()
         await venue.start_service()
-    return venue.service.queries
+    return venue.service.open_queries("test")
 
 
 @pytest.mark.parametrize("mode", ["running", "restarted", "stopped"])
@@ -85,7 +85,7 @@ async def test_queries_combine_the_checkpoint_and_later_transactions(venue: Ledg
 async def test_function_state_is_paged_by_key() -> None:
     values = {("b", "", 1): 3, ("", "", 10): 2, ("", "", -2): str(2**70)}
     state = LedgerState(functions={"fee": FunctionChanged("fee", 2, None)}, values={"fee": values})
-    queries = LedgerQueries(state, None, LedgerServiceLimits())
+    queries = LedgerQueries(state, None)
     assert await queries.function_state("fee", limit=2) == ([(("", "", -2), 2**70), (("", "", 10), 2)], ("", "", 10))
     assert await queries.function_state("fee", ("", "", 10)) == ([(("b", "", 1), 3)], None)
     with pytest.raises(NotFoundError, match="function 'other' does not exist"):
@@ -95,7 +95,7 @@ async def test_function_state_is_paged_by_key() -> None:
 async def test_invalid_page_arguments_are_rejected(venue: LedgerVenue) -> None:
     for start, limit in (0, 1), (3, 1), (5, 1), (4, 0), (4, 1_001):
         with pytest.raises(InvalidRequestError):
-            await venue.service.queries.history("alice", start, limit)
+            await venue.service.open_queries("test").history("alice", start, limit)
 
 
 async def test_a_restarted_service_answers_only_once_it_has_caught_up(venue: LedgerVenue) -> None:
@@ -108,10 +108,10 @@ async def test_a_restarted_service_answers_only_once_it_has_caught_up(venue: Led
     assert (service.indexes.commit, service.indexes.snapshot, service.status().ready) == (5, 4, False)
     await until(lambda: service.indexes.snapshot == 5)
     with pytest.raises(UnavailableError, match="catching up: transaction 5 of 6"):
-        totals(service.queries, "bob")
+        totals(service.open_queries("test"), "bob")
     venue.resume_settling()
     await until(lambda: not service.not_ready_reason)
-    assert (totals(service.queries, "bob"), service.status().transactions["ok"]) == ({"USD": (3, 0)}, 1)
+    assert (totals(service.open_queries("test"), "bob"), service.status().transactions["ok"]) == ({"USD": (3, 0)}, 1)
 
 
 async def test_an_unreadable_checkpoint_is_skipped(venue: LedgerVenue, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,7 +123,7 @@ async def test_an_unreadable_checkpoint_is_skipped(venue: LedgerVenue, monkeypat
     await service.start()
     assert service.indexes.snapshot == 4
     await until(lambda: not service.not_ready_reason)
-    assert totals(service.queries, "bob") == {"USD": (1, 0)}
+    assert totals(service.open_queries("test"), "bob") == {"USD": (1, 0)}
 
 
 def test_the_view_skips_known_transactions_and_stops_at_a_gap() -> None:
@@ -146,7 +146,10 @@ def test_view_knows_a_new_asset_at_once_and_a_transfer_before_the_next_query() -
 async def test_a_busy_account_does_not_cost_a_read_per_transaction(venue: LedgerVenue) -> None:
     for _ in range(2):
         await venue.submit(*[Deposit("bob", "USD", 1)] * 500)
-    assert ids(await venue.service.queries.history("bob", limit=1_000)) == (list(range(1_004, 4, -1)), None)
+    assert ids(await venue.service.open_queries("test").history("bob", limit=1_000)) == (
+        list(range(1_004, 4, -1)),
+        None,
+    )
     assert venue.service.status().log_reads < 25
 
 
@@ -182,9 +185,9 @@ async def test_damaged_history_fails_only_its_query(tmp_path: Path) -> None:
             if encode(damaged) in (data := segment.read_bytes()):
                 segment.write_bytes(data.replace(encode(damaged), encode(damaged)[::-1]))
         with pytest.raises(HistoryUnavailableError) as error:
-            await venue.service.queries.transaction(5)
+            await venue.service.open_queries("test").transaction(5)
         assert error.value.code == "history_damaged"
-        assert ids(await venue.service.queries.history("bob")) == ([10, 9, 8, 7, 6], 5)
+        assert ids(await venue.service.open_queries("test").history("bob")) == ([10, 9, 8, 7, 6], 5)
 
 
 async def test_reads_take_turns_and_pause(venue: LedgerVenue, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -219,7 +222,7 @@ async def test_a_holder_that_reads_much_does_not_keep_another_out(venue: LedgerV
 
 async def test_a_long_scan_lets_other_tasks_change_the_state() -> None:
     state = LedgerState(accounts=dict.fromkeys(f"{number:05}" for number in reversed(range(10_000))))
-    queries = LedgerQueries(state, None, LedgerServiceLimits(), PacedQueue(100, lambda: 0), "ana")
+    queries = LedgerQueries(state, None, PacedQueue(100, lambda: 0), "ana")
     listing = asyncio.create_task(queries.accounts("00007", 3))
     await asyncio.sleep(0)
     del state.accounts["00009"]

@@ -117,12 +117,12 @@ async def test_only_a_provisional_answer_precedes_the_sync(venue: LedgerVenue) -
     await until(lambda: service.indexes.compute == 5)
     assert outcomes(await service.submit(transfers(2), WaitLevel.COMPUTED)) == [(6, "2", "OK")]
     assert (committed.done(), service.indexes, service.status().in_flight) == (False, LedgerIndexes(6, 4, 4), 2)
-    assert totals(service.queries, "bob") == {}
+    assert totals(service.open_queries("test"), "bob") == {}
     with pytest.raises(LedgerError, match="transaction 5 does not exist"):
-        await service.queries.transaction(5)
+        await service.open_queries("test").transaction(5)
     venue.resume_settling()
     await asyncio.gather(committed, service.submit(transfers(4)))
-    assert (totals(service.queries, "bob"), service.indexes) == ({"USD": (7, 0)}, LedgerIndexes(7, 7, 7))
+    assert (totals(service.open_queries("test"), "bob"), service.indexes) == ({"USD": (7, 0)}, LedgerIndexes(7, 7, 7))
 
 
 async def test_operations_lost_with_an_epoch_are_executed_once(venue: LedgerVenue) -> None:
@@ -142,7 +142,7 @@ async def test_operations_lost_with_an_epoch_are_executed_once(venue: LedgerVenu
     await venue.start_transactor()
     assert outcomes(await pending) == [(6, "2", "OK")]
     assert outcomes(await service.submit(transfers(8), WaitLevel.COMPUTED)) == [(7, "8", "OK")]
-    await until(lambda: totals(service.queries, "bob") == {"USD": (11, 0)})
+    await until(lambda: totals(service.open_queries("test"), "bob") == {"USD": (11, 0)})
 
 
 async def test_an_unknown_outcome_is_resolved_by_a_retry_after_a_restart(venue: LedgerVenue) -> None:
@@ -161,13 +161,13 @@ async def test_an_unknown_outcome_is_resolved_by_a_retry_after_a_restart(venue: 
         (Status.DUPLICATE, 5, Status.OK),
         (Status.DUPLICATE, 6, Status.INSUFFICIENT_FUNDS),
     ]
-    assert totals(service.queries, "bob") == {"USD": (1, 0)}
+    assert totals(service.open_queries("test"), "bob") == {"USD": (1, 0)}
 
 
 async def test_concurrent_retries_book_once(venue: LedgerVenue) -> None:
     receipts = await asyncio.gather(*(venue.service.submit(transfers(7)) for _ in range(200)))
     assert [receipt.transactions[0].details.first_id for receipt in receipts] == [None, *[5] * 199]
-    assert totals(venue.service.queries, "bob") == {"USD": (7, 0)}
+    assert totals(venue.service.open_queries("test"), "bob") == {"USD": (7, 0)}
 
 
 @pytest.mark.parametrize("limit", [{"ledger_in_flight_operations": 2}, {"ledger_in_flight_bytes": 50}])
@@ -186,7 +186,7 @@ async def test_a_full_pipeline_admits_requests_in_order(venue: LedgerVenue, limi
     assert (service.status().in_flight, service.status().waiting_requests) == (1, 2)
     await venue.start_transactor()
     assert outcomes(await large) + outcomes(await small) == [(6, "2", "OK"), (7, "4", "OK"), (8, "16", "OK")]
-    assert (totals(service.queries, "bob"), service.status().in_flight) == ({"USD": (23, 0)}, 0)
+    assert (totals(service.open_queries("test"), "bob"), service.status().in_flight) == ({"USD": (23, 0)}, 0)
 
 
 async def test_a_holder_that_fills_the_queue_does_not_keep_another_out(venue: LedgerVenue) -> None:
@@ -240,7 +240,7 @@ async def test_reversals_get_their_legs_from_the_log(venue: LedgerVenue) -> None
     )
     statuses = [each.status.name for each in await venue.submit(*operations)]
     assert statuses == ["OK", "OK", "ALREADY_REVERSED", "NOT_REVERSIBLE", "UNKNOWN_TRANSACTION"]
-    assert totals(venue.service.queries, "bob") == {"USD": (4, 0)}
+    assert totals(venue.service.open_queries("test"), "bob") == {"USD": (4, 0)}
 
 
 async def test_a_reversal_waits_for_its_original_to_commit(venue: LedgerVenue) -> None:

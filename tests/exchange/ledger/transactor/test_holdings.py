@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import astuple, replace
 
 from ordinal.api.admin_messages import Position
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import LedgerQueries
 from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Withdrawal
 from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected, TradeExecuted
@@ -48,7 +47,7 @@ class Desk:
 
     def _value(self, account: str) -> dict[str, Position]:
         self.partition.restart()
-        queries = LedgerQueries(self.partition.transactor.ledger.state, _read_nothing, LedgerServiceLimits())
+        queries = LedgerQueries(self.partition.transactor.ledger.state, _read_nothing)
         presenter = Presenter(queries.scales, {}, Token(name="operator", role="administrator"))
         balances = presenter.present_balances(queries.balances(account))
         holdings = {asset: presenter.present_holding(asset, it) for asset, it in queries.holdings(account).items()}

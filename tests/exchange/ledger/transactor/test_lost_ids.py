@@ -3,7 +3,6 @@
 import pytest
 
 from ordinal.exchange.ledger.service.errors import NotFoundError
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import LedgerQueries
 from ordinal.exchange.ledger.service.view import LedgerView
 from ordinal.exchange.ledger.state import LedgerState
@@ -42,7 +41,7 @@ async def test_queries_and_the_audit_follow_the_ids(partition: ClearingPartition
     async def read(first: int) -> list[bytes]:
         return payloads[first:]
 
-    queries = LedgerQueries(view.state, read, LedgerServiceLimits())
+    queries = LedgerQueries(view.state, read)
     assert [each.id for each in (await queries.history("alice")).items] == [10**12 + 1, 10**9 + 1, 4, 3]
     assert [view.state.find_last_id(end) for end in (4, 5, 6, 7, 9)] == [4, 10**9, 10**9 + 1, 10**12, 10**12 + 2]
     for lost in (5, 10**9 - 1, 10**9 + 2):

@@ -6,7 +6,7 @@ import pytest
 
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import ForeignRecordsError
-from ordinal.exchange.streams.local.protocol.block import Run
+from ordinal.exchange.streams.local.protocol.block import RECORD_OVERHEAD, RUN_OVERHEAD, Run
 from ordinal.exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
 from ordinal.times import LogTimeNs
 from tests.kit.local_streams import IdleConnection, client, sequencer
@@ -50,11 +50,11 @@ def test_settled_records_are_released_run_by_run() -> None:
     writer.stage([b"a", b"b"], NOW)
     writer.stage([b"c"], NOW)
     writer.update_ends(StreamEnd(3), StreamEnd(1))
-    assert writer.retained == 3
+    assert writer.retained_bytes == 2 * RUN_OVERHEAD + 3 * (RECORD_OVERHEAD + 1)
     writer.update_ends(StreamEnd(3), StreamEnd(2))
-    assert writer.retained == 1
+    assert writer.retained_bytes == RUN_OVERHEAD + RECORD_OVERHEAD + 1
     writer.update_ends(StreamEnd(3), StreamEnd(3))
-    assert (writer.retained, writer.retained_bytes) == (0, 0)
+    assert writer.retained_bytes == 0
 
 
 def test_rewound_decoder_sends_only_unsettled_runs() -> None:

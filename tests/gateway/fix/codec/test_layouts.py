@@ -171,7 +171,7 @@ def assert_same_outcome(data: bytes, piece: int) -> None:
         events = venue.feed(data)
         session = venue.session
         kinds = [type(event) for event in events]
-        outcomes.append((events, kinds, venue.wrote, venue.numbers(), session.garbled, session.close_reason))
+        outcomes.append((events, kinds, venue.wrote, venue.numbers(), session._receiver.garbled, session.close_reason))
     assert outcomes[0] == outcomes[1]
 
 

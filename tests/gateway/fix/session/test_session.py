@@ -512,7 +512,7 @@ def test_non_ascii_bytes_pass_through(venue: Venue) -> None:
 def test_a_second_msg_type_is_garbled_ignored_and_counted(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("D", 2, ORDER + "35=F|") + from_client("D", 2, ORDER)) == [order(2)]
-    assert (venue.take(), venue.session.garbled, venue.numbers()) == ([], 1, (3, 2))
+    assert (venue.take(), venue.session._receiver.garbled, venue.numbers()) == ([], 1, (3, 2))
 
 
 def test_too_many_garbled_messages_cause_logout(venue: Venue) -> None:

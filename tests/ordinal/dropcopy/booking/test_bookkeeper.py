@@ -220,11 +220,12 @@ def test_placeholder_follows_amendments(database):
     assert books.fills() == []
 
 
-def test_lone_half_does_not_time_out_while_the_consumer_is_behind(database):
+def test_lone_half_does_not_time_out_while_the_consumer_is_behind(database, monkeypatch):
+    monkeypatch.setattr("ordinal.dropcopy.consumers.loop.PAGE_ROWS", 1)
     books = Books(database, SHARED)
     append(database, fill("A"), fill("A", -10))
     with database.lock("trades") as lock:
-        assert ConsumerLoop(lock, TradeConsumer(books.config), page_rows=1).step(TIMEOUT) == 1
+        assert ConsumerLoop(lock, TradeConsumer(books.config)).step(TIMEOUT) == 1
     assert books.fills("pairing") == ["waiting"]
 
 

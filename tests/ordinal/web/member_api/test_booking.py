@@ -4,7 +4,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import LedgerQueries
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeNotCleared
@@ -29,7 +28,7 @@ def report(time: int, cause: int, number: int = 1, *amendments: int, settled: st
 
 async def includes(partition: ClearingPartition, reported: ReportedTrades, name: str = "sym-1") -> bool:
     partition.restart()
-    queries = LedgerQueries(partition.transactor.ledger.state, Mock(), LedgerServiceLimits())
+    queries = LedgerQueries(partition.transactor.ledger.state, Mock())
     booked = await get_booked(Context(Token(name="monitor", role="viewer"), queries), Mock(account="ACME"))
     return is_booked({name: reported}, booked)
 

@@ -63,7 +63,7 @@ class Statements:
         self.venue.wall_time = to_ns(datetime(2100, 1, day, tzinfo=UTC)) - 9 * 3600 * 10**9 + offset_ns
 
     async def read(self, request: Callable[[LedgerClient], Awaitable[Any]]) -> Any:
-        context = Context(Token(name="monitor", role="administrator"), self.venue.service.queries)
+        context = Context(Token(name="monitor", role="administrator"), self.venue.service.open_queries("test"))
         return await request(LedgerClient(partial(answer_call, context, "GET")))
 
     async def run(self, holder: str, query: BalancesQuery, result: type) -> PastBalances:

@@ -3,6 +3,7 @@
 import asyncio
 import random
 from pathlib import Path
+from unittest.mock import patch
 
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.streams.limits import StreamLimits
@@ -36,11 +37,12 @@ def read_all(data: Path) -> list[Record]:
     return list(open_log(data).records("sym-1"))
 
 
+@patch("ordinal.exchange.streams.local.storage.retainer.POLL_S", 0.001)
 async def retain(data: Path, history: str, segments: int, checkpoints: tuple[str, ...] = ()) -> None:
     """Restart the sequencer and run retention until it has processed `segments` segments."""
     retention = Retention(history, 0, checkpoints, permanent=("tape",))
     async with sequencer(data, LIMITS) as running:
-        retainer = Retainer(running.log, retention, lambda: running.committed, lambda: 2**62, poll_s=0.001)
+        retainer = Retainer(running.log, retention, lambda: running.committed, lambda: 2**62)
         running_retainer = asyncio.ensure_future(retainer.run())
         await until(lambda: retainer.status().segments == segments)
         for _ in range(5):  # check that it goes no further

@@ -24,6 +24,11 @@ from tests.kit.waiting import until
 from tests.ordinal.history.audit.outsider import read_blocks, read_records
 
 
+@pytest.fixture(autouse=True)
+def poll_often(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.exchange.streams.local.storage.retainer.POLL_S", 0.001)
+
+
 async def test_archived_history_reads_back_unchanged(tmp_path: Path) -> None:
     written = await write(tmp_path)
     await retain(tmp_path, ARCHIVE, SEALED)
@@ -134,7 +139,7 @@ async def test_failed_archiving_is_retried_at_the_next_poll(tmp_path: Path) -> N
     disk = FlakyDisk()
     async with sequencer(tmp_path, LIMITS, disk) as running:
         disk.failing_file = "segment-00000002.index"
-        retainer = Retainer(running.log, Retention(ARCHIVE), lambda: running.committed, lambda: 2**62, poll_s=0.001)
+        retainer = Retainer(running.log, Retention(ARCHIVE), lambda: running.committed, lambda: 2**62)
         running_retainer = asyncio.ensure_future(retainer.run())
         await until(lambda: retainer.status().segments == SEALED)
         running_retainer.cancel()
@@ -148,7 +153,7 @@ async def test_status_has_the_failure_until_archiving_succeeds(tmp_path: Path, m
 
     await write(tmp_path)
     async with sequencer(tmp_path, LIMITS) as running:
-        retainer = Retainer(running.log, Retention(ARCHIVE), lambda: running.committed, lambda: 2**62, poll_s=0.001)
+        retainer = Retainer(running.log, Retention(ARCHIVE), lambda: running.committed, lambda: 2**62)
         running_retainer = asyncio.ensure_future(retainer.run())
         with monkeypatch.context() as patches:
             patches.setattr("ordinal.exchange.streams.local.storage.retainer.write_archive", fail)
@@ -170,7 +175,7 @@ async def test_nothing_is_removed_before_the_ends_of_journals_are_durable(tmp_pa
             polls += 1
             return committed
 
-        retainer = Retainer(running.log, Retention(REMOVE), poll, lambda: 2**62, poll_s=0.001)
+        retainer = Retainer(running.log, Retention(REMOVE), poll, lambda: 2**62)
         running_retainer = asyncio.ensure_future(retainer.run())
         await until(lambda: polls > 5)
         assert retainer.status() == RetentionStatus(history=REMOVE, free_point=committed, segments=0)
@@ -210,7 +215,7 @@ async def test_segments_of_a_false_future_expire_with_the_next_one(tmp_path: Pat
                 publication.stage([b"x"])
                 await publication.wait_settled()
         now = 2 * day
-        retainer = Retainer(running.log, Retention(ARCHIVE, 3600), lambda: running.committed, running.now, 0.001)
+        retainer = Retainer(running.log, Retention(ARCHIVE, 3600), lambda: running.committed, running.now)
         running_retainer = asyncio.ensure_future(retainer.run())
         await until(lambda: retainer.status().segments == len(running.log.reader.segments) - 1)
         running_retainer.cancel()
