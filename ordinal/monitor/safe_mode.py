@@ -41,24 +41,23 @@ def describe_safe_mode(status: SafeModeStatus | None) -> list[str]:
     """Return the lines for a start's banner and for `ordinal status`. There are none outside safe mode."""
     if status is None:
         return []
-    rows = [("SAFE MODE", f"entered by {status.who}: {status.why}")]
-    rows += (
-        ("valid token", f"{it.name} ({it.role}{f' of {it.participant}' if it.participant else ''})")
-        for it in status.tokens
-    )
-    if more := status.token_count - len(status.tokens):
-        rows.append(("valid tokens", f"{more} more; ordinal admin token list shows all"))
-    elif not status.tokens:
-        rows.append(("valid tokens", "none"))
+    tokens = [f"{it.name} ({it.role}{f' of {it.participant}' if it.participant else ''})" for it in status.tokens]
+    results = [f"{it.symbol} at {it.price}, due at {time_text(it.settles_at)}, by {it.who}" for it in status.results]
     opened_by = status.joining_opened_by
-    rows.append(("joining", "closed" if opened_by is None else f"open, by {opened_by}; its code works again later"))
-    rows += (
-        ("announced result", f"{it.symbol} at {it.price}, due at {time_text(it.settles_at)}, by {it.who}")
-        for it in status.results
-    )
-    if more := status.result_count - len(status.results):
-        rows.append(("announced result", f"{more} more, which are due later"))
-    elif not status.results:
-        rows.append(("announced result", "none"))
-    rows.append(("to leave it", "repair what is wrong, and run ordinal admin leave-safe-mode"))
+    rows = [
+        ("SAFE MODE", f"entered by {status.who}: {status.why}"),
+        *(("valid token", text) for text in tokens),
+        *_describe_rest("valid tokens", len(tokens), status.token_count, "; ordinal admin token list shows all"),
+        ("joining", "closed" if opened_by is None else f"open, by {opened_by}; its code works again later"),
+        *(("announced result", text) for text in results),
+        *_describe_rest("announced result", len(results), status.result_count, ", which are due later"),
+        ("to leave it", "repair what is wrong, and run ordinal admin leave-safe-mode"),
+    ]
     return [f"  {label:<16} {printable(text)}" for label, text in rows]
+
+
+def _describe_rest(label: str, listed: int, total: int, remark: str) -> list[tuple[str, str]]:
+    """Return the row that ends a list, if it is cut short or empty."""
+    if total > listed:
+        return [(label, f"{total - listed} more{remark}")]
+    return [] if listed else [(label, "none")]

@@ -24,6 +24,8 @@ class SessionRow(Struct, frozen=True):
     disabled: bool
     unread_ms: int | None = None
     """For a drop copy: the age of the oldest report that its client is not known to have received."""
+    is_overdue: bool = False
+    """Whether that report is old enough to need attention."""
     rejected_reports: int = 0
     """The number of reports that its client has rejected since the gateways started."""
 

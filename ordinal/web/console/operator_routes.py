@@ -8,6 +8,7 @@ from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.records.trading.reference_data import PaymentHeld
 from ordinal.exchange.telemetry.status import (
+    OVERDUE_MS,
     DecoderHostStatus,
     GatewayStatus,
     SessionStatus,
@@ -108,6 +109,7 @@ def _present_session(row: SessionStatus, unread: UnreadReports | None, rejected_
         row.in_flight,
         row.disabled,
         None if unread is None else unread.age_ms,
+        unread is not None and unread.age_ms > OVERDUE_MS,
         rejected_reports,
     )
 

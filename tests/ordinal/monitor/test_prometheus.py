@@ -16,6 +16,7 @@ from typing import NamedTuple
 import psycopg
 import pytest
 
+from ordinal.exchange.telemetry.status import OVERDUE_MS
 from tests.kit.configs import MONITORING, replace_once, write_demo
 from tests.kit.fix_client import utc_now
 from tests.kit.operations import administer, edit_config
@@ -60,6 +61,11 @@ def installed() -> None:
 def test_promtool_passes(command: str) -> None:
     result = subprocess.run(["promtool", *command.split()], cwd=MONITORING, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
+
+
+def test_the_alert_for_unread_reports_has_the_threshold_of_the_status_and_the_console() -> None:
+    expression = RULES.partition("alert: OrdinalDropCopyUnread\n")[2].partition("for:")[0]
+    assert {1_000 * int(seconds) for seconds in re.findall(r"> (\d+)", expression)} == {OVERDUE_MS}
 
 
 def test_every_alert_has_a_runbook_entry_and_a_firing_case() -> None:

@@ -6,9 +6,6 @@ import { dateAndTime, grouped, toLabel } from "../format.js";
 import { pagedList } from "../list.js";
 import { notice, panel, scroller, status, table, viewLink } from "../widgets.js";
 
-// The age at which an unread report needs attention, as in `ordinal status` and the alert.
-const OVERDUE_MS = 60_000;
-
 const SESSION_COLUMNS = [
   ["Session", (session) => messagesLink(session.name, session.name), "title"],
   ["State", sessionState, "aside"],
@@ -30,7 +27,7 @@ function sessionState(session) {
   if (session.disabled) return status("idle", "Disabled");
   const connection = session.gateway ? "Connected" : "Not connected";
   const faults = [];
-  if (session.unread_ms > OVERDUE_MS) faults.push(`unread for ${grouped(Math.floor(session.unread_ms / 60_000))} min`);
+  if (session.is_overdue) faults.push(`unread for ${grouped(Math.floor(session.unread_ms / 60_000))} min`);
   if (session.rejected_reports) faults.push(`rejected ${grouped(session.rejected_reports)} of its reports`);
   if (faults.length) return status("warning", [connection, ...faults].join(", "));
   return status(session.gateway ? "ok" : "idle", connection);
