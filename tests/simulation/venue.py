@@ -231,7 +231,7 @@ class SimulatedVenue:
         async with operator_peer(self._venue, DATA) as peer:
             state = await VenueWriter(self._venue, DATA).log.update(peer)
         with suppress(UnavailableError):
-            if self.ledger is not None and (command := draw_close_out(rng, state, self.ledger.queries)):
+            if self.ledger is not None and (command := draw_close_out(rng, state, self.ledger.open_queries("test"))):
                 await _send_commands(self._venue, self.symbols[command.symbol], [command] * rng.choice((1, 2)))
 
     def change_terms(self) -> None:
