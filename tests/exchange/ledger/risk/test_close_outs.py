@@ -70,7 +70,7 @@ def close_out(venue: ContractVenue, **fields: object) -> list[str]:
 
 
 def assert_budgets_agree(venue: ContractVenue) -> None:
-    budgets = venue.stages["matcher:sym-1"].decoder.credit["DUNE"].budgets
+    budgets = venue.stages["matcher:sym-1"].decoder._market.credit["DUNE"].budgets
     booked = venue.state.budgets["DUNE"]["sym-1"]
     assert {asset: it.amount for asset, it in budgets.items()} == {
         asset: int(it.amount) for asset, it in booked.items()

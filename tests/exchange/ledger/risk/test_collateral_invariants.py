@@ -69,7 +69,7 @@ def check_transactions(venue: ContractVenue) -> Counter[str]:
 
 def check_budgets_agree(venue: ContractVenue) -> None:
     for partition, member in product(SYMBOL_PARTITIONS, MEMBERS):
-        if budget := venue.stages[f"matcher:{partition}"].decoder.credit[member].budgets.get("USD"):
+        if budget := venue.stages[f"matcher:{partition}"].decoder._market.credit[member].budgets.get("USD"):
             assert budget.amount == int(venue.state.budgets[member][partition]["USD"].amount)
             assert 0 <= budget.reserved <= max(0, budget.amount)  # a fill can overtake the revocation of a freeze
 

@@ -63,7 +63,7 @@ class Trial:
             observer.read()
         for matcher, ledger, account in product(self.matchers, self.ledgers, CHECKED):
             budgets = ledger.decoder.ledger.state.budgets.get(account, {}).get(matcher.partition, {})
-            for asset, budget in matcher.decoder.credit[account].budgets.items():
+            for asset, budget in matcher.decoder._market.credit[account].budgets.items():
                 booked = int(budgets[asset].amount) if asset in budgets else 0
                 assert 0 <= budget.reserved <= budget.amount <= booked
                 assert budget.amount == booked or not idle
