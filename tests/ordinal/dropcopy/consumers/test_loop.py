@@ -105,11 +105,12 @@ def test_a_watermark_beyond_the_log_stays_stopped_when_the_log_grows(database):
     assert drain(database, copier) == (1, "WATERMARK_AHEAD")
 
 
-def test_a_consumer_is_only_as_current_as_the_rows_it_has_processed(database):
+def test_a_consumer_is_only_as_current_as_the_rows_it_has_processed(database, monkeypatch):
+    monkeypatch.setattr("ordinal.dropcopy.consumers.loop.PAGE_ROWS", 1)
     times = []
     append(database, b"backlog")
     with database.lock("trades") as lock:
-        loop = ConsumerLoop(lock, Copier(database), page_rows=1)
+        loop = ConsumerLoop(lock, Copier(database))
         for time in 1, 2, 3, 4:
             append(database, b"a")
             sql(database, update(source).values(current_at=time))

@@ -47,7 +47,9 @@ def test_row_has_the_raw_message_and_its_main_fields(database, config):
 
 
 @pytest.mark.parametrize("page_rows", [1, 2, 7])
-def test_files_do_not_depend_on_page_size_or_rollbacks(database, config, page_rows):
+def test_files_do_not_depend_on_page_size_or_rollbacks(database, config, page_rows, monkeypatch):
+    monkeypatch.setattr("ordinal.dropcopy.consumers.loop.PAGE_ROWS", page_rows)
+
     class FailingBeforeCommit(ReportingConsumer):
         fail = False
 
@@ -59,7 +61,7 @@ def test_files_do_not_depend_on_page_size_or_rollbacks(database, config, page_ro
 
     append(database, *[FILL] * 7)
     with database.lock("reporting") as lock:
-        loop = ConsumerLoop(lock, FailingBeforeCommit(config), page_rows)
+        loop = ConsumerLoop(lock, FailingBeforeCommit(config))
         for _ in range(0, 7, page_rows):
             with pytest.raises(InterruptedError):
                 loop.step(NOW)
