@@ -160,9 +160,7 @@ def use_additions(data: Path, config: Path) -> RunningVenue:
 def record(directory: Path, previous: Path, release: Path) -> None:
     shutil.copytree(previous / "backup/log", directory / "data/log")
     config = shutil.copytree(previous / "backup/config", directory / "config") / "venue.toml"
-    edit_config(config, ("history_s = 1\n", "history_s = 3600\n"))  # leaves segments for retention to remove below
     venue = use_additions(directory / "data", config)
-    edit_config(config, ("history_s = 3600\n", "history_s = 1\n"))
     venue.output("backup", str(release / "backup"))
     audit = ordinal("audit", str(release / "backup"))
     assert audit.returncode == 0, audit.stdout + audit.stderr
@@ -170,7 +168,8 @@ def record(directory: Path, previous: Path, release: Path) -> None:
     (release / "digests.txt").write_text("".join(digests))
     shutil.copy(ROOT / "docs/reference/records.md", release)
 
-    config.write_text(config.read_text().replace('history = "archive"', 'history = "remove"'))
+    # Retention keeps what the last checkpoints need, and a new decoder has written only a few.
+    edit_config(config, ('history = "archive"', 'history = "remove"'), ("checkpoint_s = 3600", "checkpoint_s = 2"))
     with running_venue(directory / "data", config) as venue:
         wait_until(lambda: [event for event in venue.events("segment archived") if event["history"] == "remove"])
     venue.output("backup", str(release / "after-removal"))

@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Iterator
 from datetime import timedelta
 from enum import Enum
+from functools import partial
 from importlib.metadata import version
 from itertools import pairwise
 from pathlib import Path
@@ -21,7 +22,7 @@ from tests.golden.releases.recorder import RELEASES, unpack, using
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
 from tests.kit.program import assert_audit_passes, ordinal
-from tests.kit.running_venue import read_totals, running_venue
+from tests.kit.running_venue import call, running_venue
 from tests.kit.waiting import wait_until
 from tests.ordinal.history.audit.outsider import run_reader, select_lines
 from tests.tidy.sources import ROOT
@@ -172,8 +173,11 @@ async def test_an_upgraded_venue_continues_with_its_sessions_orders_and_balances
         await bolt.order("AFTER-THE-UPGRADE", "buy 10 ALFA 10.00")
         fill = await acme.until("|32=10|")
         assert values(fill, 11)[-1] == "ICEBERG"
-        totals = wait_until(lambda: read_totals(venue), lambda it: it["ALFA"] == 99_870)
-        assert [totals[asset] for asset in ("USD", "ALFA", "GAMA", "RAIN")] == [1_000_254_913, 99_870, 99_993, 0]
+        # The transactions may have been removed from the log, so ask the ledger.
+        read = partial(call, f"{venue.ledger_url}/v1/accounts/ACME/balances", "demo")
+        balances = wait_until(read, lambda reply: "99870" in str(reply))[1]["balances"]
+        totals = {asset: it["total"] for asset, it in balances.items() if it["total"] not in ("0", "100000")}
+        assert totals == {"USD": "10002549.13", "ALFA": "99870", "GAMA": "99993"}
     assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
     if has_history:
         assert_audit_passes(config, data)
