@@ -33,6 +33,8 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
 """Enum member names, by field name and value, for the fields that may also hold an unsupported value."""
 _FIX_FIELDS = ("route", "amounts", "echo", "overrides", "message")
 """The fields whose bytes are FIX fields."""
+TIME_FIELDS = ("expire_time", "closes_at", "settles_at", "read_at")
+"""The fields whose nanoseconds are shown to people as a date and time."""
 UNIX_EPOCH = datetime.fromtimestamp(0, UTC)
 
 HIDDEN = "***"
@@ -157,7 +159,7 @@ def value_text(name: str, value: object) -> str:
         return "-"
     if isinstance(value, IntEnum):
         return value.name
-    if name == "expire_time" and isinstance(value, int):
+    if name in TIME_FIELDS and isinstance(value, int):
         return time_text(value)
     if isinstance(value, dict):
         return "{" + " ".join(f"{printable(inner)}={value_text(inner, item)}" for inner, item in value.items()) + "}"

@@ -38,7 +38,7 @@ from ordinal.client.admin import AdminClient, connect_admin
 from ordinal.config.deployment import admin_socket
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.operating_system import name_unix_user
-from ordinal.exchange.record_text import printable
+from ordinal.exchange.record_text import TIME_FIELDS, printable, value_text
 from ordinal.exchange.streams.tls import client_context
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.exchange.telemetry.reasons import system_reason_of
@@ -209,6 +209,9 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
         print(f"equity {response.equity}, net deposits {response.net_deposits}, PnL {response.pnl} {response.currency}")
     else:
         for item in msgspec.to_builtins(msgspec.structs.astuple(response)[0]):
+            if isinstance(response, PastCommands):
+                details = item["details"]
+                details |= {name: value_text(name, details[name]) for name in TIME_FIELDS if name in details}
             shown = {key: value for key, value in item.items() if value not in (None, "", (), [], {}, False)}
             print(printable(" ".join(f"{key}={msgspec.json.encode(value).decode()}" for key, value in shown.items())))
     if omission := _describe_omission(response):

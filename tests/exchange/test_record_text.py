@@ -3,7 +3,11 @@
 import json
 from typing import get_args
 
-from ordinal.exchange.record_text import payload_text, record_to_json, record_to_line
+import pytest
+
+from ordinal.api.admin_messages import PastCommand, PastCommands
+from ordinal.cli.admin_target import print_response
+from ordinal.exchange.record_text import describe_payload, payload_text, record_to_json, record_to_line
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.session_journal import AdministrativeRun, MessagesSent, StoredRun
@@ -19,6 +23,7 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
+from ordinal.exchange.records.trading.reference_data import ResultAnnounced
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus, Trade, TradeHalf
 from ordinal.history.trace import TraceEntry
@@ -47,6 +52,18 @@ def test_order_options_are_shown_only_if_set() -> None:
     assert payload_text(encode(amend(NEW_ORDER, options=options))).endswith(
         " options={stop_price=10000 expire_time=2023-11-14T22:13:20.123456Z self_trade_mode=DECREMENT}} units=1,2,1,0"
     )
+
+
+def test_payment_time_is_a_date_except_in_json(capsys: pytest.CaptureFixture[str]) -> None:
+    payload = encode(ResultAnnounced("RAIN", "1", TIME))
+    assert " settles_at=2023-11-14T22:13:20.123456Z " in payload_text(payload)
+    kind, details = describe_payload(payload)
+    commands = PastCommands([PastCommand("now", "command", 7, kind, "ops", "", details)], False)
+    print_response(commands, as_json=False)
+    print_response(commands, as_json=True)
+    text, as_json = capsys.readouterr().out.splitlines()
+    assert '"settles_at":"2023-11-14T22:13:20.123456Z"' in text
+    assert '"settles_at":1700000000123456789' in as_json
 
 
 def test_trace_shows_order_options_in_the_units_of_the_instrument() -> None:
