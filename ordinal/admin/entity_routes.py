@@ -282,6 +282,8 @@ def _describe_upsert(context: Context, table: str, name: str, exists: bool, only
     """Return what a PUT does. Raise ApiError or InvalidKeysError if it may only create, and the entity exists."""
     if exists:
         remedy = {"token": ", or change it with a PUT", "account": ""}.get(table, f", or use `{table} change` (PATCH)")
+        if context.is_onboarding:  # it may change nothing
+            remedy = ""
         _reject_taken(context, only_new, f"{table}[{name}]", f"already exists; choose a new name{remedy}")
     return f"{name} changed" if exists else f"{name} added"
 
@@ -380,13 +382,13 @@ async def _check_names(context: Context, given: Entities, only_new: bool, confir
 
     Such a request cannot take over a ledger account even with `confirm`.
     """
-    creates_only = only_new or context.creates_only
-    problems = [] if confirm else list(find_doubtful_names(context.writer.log.state, given))
+    creates_only, can_confirm = only_new or context.creates_only, not context.is_onboarding
+    problems = [] if confirm else list(find_doubtful_names(context.writer.log.state, given, can_confirm))
     if creates_only or not confirm:
-        problems += await find_takeovers(context, given.participants, can_confirm=not creates_only)
+        problems += await find_takeovers(context, given.participants, can_confirm and not creates_only)
     if problems and context.creates_only:
         raise ApiError("already_exists", str(InvalidKeysError(problems)))
-    if problems and only_new:
+    if problems and (only_new or not can_confirm):
         raise InvalidKeysError(problems)
     return problems
 

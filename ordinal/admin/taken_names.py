@@ -24,16 +24,17 @@ async def find_takeovers(context: Context, participants: Iterable[Participant], 
     ]
 
 
-def find_doubtful_names(state: VenueState, given: Entities) -> Iterator[Problem]:
+def find_doubtful_names(state: VenueState, given: Entities, can_confirm: bool) -> Iterator[Problem]:
     """Yield a problem for each new participant that differs from another only in case, and each reused CompID."""
+    remedy = _CONFIRM if can_confirm else "choose a new name"
     spellings = {name.casefold(): name for name in state.participants}
     for name in (each.name for each in given.participants if each.name not in state.participants):
         if (other := spellings.setdefault(name.casefold(), name)) != name:
-            yield Problem(f"participant[{name}]", f"differs from {other} only in case; {_CONFIRM}", is_conflict=True)
+            yield Problem(f"participant[{name}]", f"differs from {other} only in case; {remedy}", is_conflict=True)
     for session in (each for each in given.sessions if each.comp_id not in state.sessions):
         if (owner := state.session_owners.get(session.comp_id, session.participant)) != session.participant:
             effect = f"was a session of {owner}, so it would take over that session's open orders and kill switch"
-            yield Problem(f"session[{session.comp_id}]", f"{effect}; {_CONFIRM}", is_conflict=True)
+            yield Problem(f"session[{session.comp_id}]", f"{effect}; {remedy}", is_conflict=True)
 
 
 def find_existing(state: VenueState, given: Entities) -> Iterator[Problem]:

@@ -81,7 +81,10 @@ async def test_it_takes_over_no_name(venue: RunningVenue, admin: AdminClient, pa
         await ledger.submit(OpenAccount("payouts"))
     taken = await refuse(page.set_participant(Participant(name="payouts")))
     assert taken == "conflict: participant[payouts]: the ledger has an account of this name"
-    assert (await refuse(page.set_participant(Participant(name="acme")))).startswith("confirmation_required")
+    with pytest.raises(ApiError, match=r"^conflict: .* only in case; choose a new name$"):
+        await page.set_participant(Participant(name="acme"))
+    with pytest.raises(ApiError, match=r"already exists; choose a new name$"):
+        await page.add_participant("ACME", {})
 
     await page.add_participant("eve", {})
     for token in (Token(name="desk", role="market_operator"), trader("gone", "ACME")):
