@@ -25,6 +25,11 @@ function isPastClosingTime({ status: phase, closes_at }) {
   return phase === "closed" && closes_at != null && new Date(closes_at) <= new Date();
 }
 
+/** Whether a contract has a result, or its closing time has passed. */
+export function hasEnded(instrument) {
+  return (instrument.settlement_price ?? instrument.announced_price) != null || isPastClosingTime(instrument);
+}
+
 /** Return why trading has stopped, and the description and the terms that an instrument has. Most have none. */
 export function describeTerms(instrument) {
   const { description, quote, closes_at, settlement_price, status_reason } = instrument;
@@ -51,9 +56,9 @@ export function describeTerms(instrument) {
 
 /** Say how much free cash an order in a collateralized contract needs. The venue decides; this is only a guide. */
 export function describeNeed(order, instrument, { orders, valuation }) {
-  const { symbol, quote, max_price, tick, lot, settlement_price, announced_price } = instrument;
+  const { symbol, quote, max_price, tick, lot } = instrument;
+  if (hasEnded(instrument)) return "Trading has ended.";
   if (max_price == null) return null;
-  if ((settlement_price ?? announced_price) != null || isPastClosingTime(instrument)) return "Trading has ended.";
   if (!(order.quantity > 0 && order.price > 0)) return `Prices are above 0, and at most ${grouped(max_price)}.`;
   if (order.price - max_price > 0) return `The price can be at most ${grouped(max_price)}.`;
   const find = (asset) => valuation?.positions?.find((it) => it.asset === asset);

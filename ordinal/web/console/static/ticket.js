@@ -2,7 +2,7 @@
 // Every order has a limit, and that is never worse than a price that the user has had time to read (decision 166).
 
 import { ApiError, memberToken, randomId, sendUntilAnswered, sleep, storageKey } from "./api.js";
-import { describeNeed } from "./contract.js";
+import { describeNeed, hasEnded } from "./contract.js";
 import { el, patch } from "./dom.js";
 import { decimalsOf, formatLike, grouped, toLabel } from "./format.js";
 import { Instructions } from "./instructions.js";
@@ -302,6 +302,8 @@ export class Ticket {
   #findObstacle() {
     if (!this.#member.mayTrade) return "this token is read-only.";
     if (this.#isSending) return "the previous order was sent only a moment ago.";
+    // A retry stays possible, because it finds out what became of the order.
+    if (this.#instrument && hasEnded(this.#instrument) && !this.#unanswered) return "trading has ended.";
     return this.#isUnreadable ? "the price has only just appeared. Read it, and press the button again." : null;
   }
 

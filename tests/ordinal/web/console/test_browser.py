@@ -778,6 +778,7 @@ async def test_contract_is_listed_sold_short_and_settled(
     canceled = "Canceled: Buy 100 RAIN at 0.40. Trading in the contract has ended."
     await expect(phone.locator(".report")).to_have_text(canceled)
     await expect(need).to_have_text("Trading has ended.")
+    await expect(phone.locator(".need + button")).to_have_attribute("aria-disabled", "true")
 
     await page.get_by_role("link", name="Operator").click()
     await confirm(page, "Settle RAIN", **{"Settlement price": "0"})
