@@ -37,8 +37,9 @@ _STOPPED = ApiError("not_ready", "the event stream has stopped; reconnect with t
 def present_member(token: Token) -> MemberIdentity:
     """Describe a member token. Raises ApiError for any other token."""
     if token.participant is None:
-        remedy = "create one with `ordinal admin token add NAME --role trader --participant NAME`"
-        raise ApiError("forbidden", f"token {token.name} is not a member token; {remedy}")
+        problem = f'token {token.name} is not a member token; in the console, enter it as the "Operator token"'
+        remedy = "`ordinal admin token add NAME --role trader --participant NAME` creates a token that can trade"
+        raise ApiError("forbidden", f"{problem}. {remedy}")
     return MemberIdentity(token.name, token.participant, token.role == "trader")
 
 
