@@ -123,7 +123,8 @@ export async function get(path, query, signal, timeoutMs = TIMEOUT_MS) {
 /** GET a path below /api/v1/, and save the response as a file. Throws ApiError. */
 export async function download(path, query, name) {
   const file = await request(`${path}?${new URLSearchParams(query)}`, {}, (response) => response.blob());
-  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(file), download: name });
+  const fileName = name.replace(/[\s\\/:*?"<>|]+/g, " ").trim(); // a browser would turn these characters into "_"
+  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(file), download: fileName });
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), SAVE_MS);
 }
