@@ -117,13 +117,13 @@ async def test_guide_s_deposit_is_booked_once_whatever_the_account(api: Api) -> 
     book, now = load_recipe("Deposits from a bank").book_deposit, datetime.now(UTC)
     await check_bob(api)
     admin, bank = await api.connect(), await api.connect("bank")
-    await admin.submit_batch([op.OpenAccount("suspense"), op.FreezeAccount("bob")])
+    await admin.submit_batch([op.OpenAccount("suspense"), op.OpenAccount("payouts"), op.FreezeAccount("bob")])
     payments = ("1", "bob", "1"), ("2", "carol", "20"), ("3", "@external", "300")
     assert [await book(bank, *it, "USD", now) for it in payments] == ["bob", "suspense", "suspense"]
     await admin.submit(op.OpenAccount("carol"))
     successor = await api.connect("bank-2")
     assert [await book(successor, *it, "USD", now) for it in payments] == ["bob", "suspense", "suspense"]
-    for number, text in enumerate(("", "@fees", "x" * 200)):  # a payer can write anything
+    for number, text in enumerate(("", "@fees", "payouts", "x" * 200)):  # a payer can write anything
         assert await book(bank, f"text-{number}", text, "1", "USD", now) == "suspense"
 
     with pytest.raises(ApiError, match=r"^reference_conflict"):
@@ -137,7 +137,7 @@ async def test_guide_s_deposit_is_booked_once_whatever_the_account(api: Api) -> 
             await book(bank, "4", "carol", amount, asset, time)
     assert await book(bank, "4", "carol", "4000", "USD", now) == "carol"
     totals = [(await bank.get_balances(name)).balances["USD"].total for name in ("bob", "suspense", "carol")]
-    assert totals == ["1.00", "323.00", "4000.00"]
+    assert totals == ["1.00", "324.00", "4000.00"]
 
 
 async def test_guide_s_pending_withdrawal_pays_once_and_never_to_a_debtor(api: Api) -> None:
