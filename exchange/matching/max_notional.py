@@ -56,7 +56,7 @@ def check_max_notional(
     if _is_within(limit, instrument, worst, lots):
         return None
     subject, price = "value", likely
-    if worst != likely:
+    if worst != likely:  # it may pass by closing a position
         _charge_open_orders(market, participant, now)
         closable = _count_closable(market, participant, attributes, replaced, limit)
         opening = _count_opening(attributes, replaced, closable)
@@ -113,7 +113,7 @@ def _find_limit(market: Market, participant: str) -> tuple[int, int] | None:
 
 
 def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
-    """Charge for a check that reads all of a participant's open orders. Repeating it could else stall the matcher."""
+    """Charge for a check that reads all of a participant's open orders. Repeats could otherwise stall the matcher."""
     records = len(market.participants[participant].live_positions) // VISITS_PER_RECORD
     market.quotas.charge(participant, Work.ORDERS, records, now)
 
@@ -158,7 +158,8 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
         if lots <= 0 or not opposite.is_within(level.price, bound):
             break
         if instrument.volatility_auction_s and not instrument.lowest_price <= level.price <= instrument.highest_price:
-            # It may start an auction. If it is checked again there, only its trades within the band count now.
+            # It may start an auction, in which only its bound limits the price. A buy without one is checked again at
+            # the uncross, so only its trades within the band count now. That check skips collateralized contracts.
             return bound or (instrument.highest_price if instrument.max_price is None else None)
         if number == MAX_LEVELS:
             return bound or (opposite.worst() if instrument.max_price is None else None)
@@ -167,6 +168,7 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
 
 
 def _passes_own_orders(market: Market, participant: str, attributes: OrderAttributes) -> bool:
+    """Return whether an order cancels the participant's own orders that it meets, and so reaches further."""
     prevention = find_prevention(participant, attributes, market.self_trade_modes)
     return prevention is not None and prevention.mode is SelfTradeMode.CANCEL_OLDEST
 
@@ -188,7 +190,8 @@ def _count_closable(
     closable = (-position if is_buy else position) // instrument.lot_quantity
     if closable <= 0:
         return 0
-    most = to_exact(*limit) // to_exact(*find_value(instrument, 1, 1))  # in ticks times lots, which is faster
+    # An order that is within the limit by itself claims nothing. In ticks times lots, that is faster to test.
+    most = to_exact(*limit) // to_exact(*find_value(instrument, 1, 1))
     for other in _list_open(market, participant, instrument.symbol, is_buy):
         if other is order or _find_cost(instrument, attributes.side, other.price) * other.attributes.quantity <= most:
             continue

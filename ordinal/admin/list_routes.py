@@ -48,7 +48,7 @@ _Entry = TypeVar("_Entry", InstrumentEntry, ParticipantEntry)
 _Entity = TypeVar("_Entity", Instrument, Session)
 _SessionEntry = TypeVar("_SessionEntry", SessionSettings, SessionEntry)
 _RELEASE_1_2_KEYS = ("min_settlement_delay_s", "fee_basis")
-"""The keys of an instrument that clients of release 1.1 reject."""
+"""The keys of an instrument that clients of release 1.1 reject even if null. old_clients.py hides only the values."""
 
 
 class _OrdersQuery(Request, frozen=True):

@@ -4,8 +4,8 @@ Their AdminClient rejects a whole response for one key or value that it does not
 with such keys at their defaults. It sends that entity back when it replaces the settings, so the venue then keeps
 those keys as they were.
 
-Later clients name their release in User-Agent. These do not, and are recognized by what they send instead. A script
-that uses aiohttp in the same way counts as one of them. That costs a script written for release 1.1 nothing.
+Later clients name their release in User-Agent. The old ones do not, so they are recognized by the headers that they
+send. A script that uses aiohttp in the same way also counts as old, which is harmless if it was written for 1.1.
 """
 
 import re

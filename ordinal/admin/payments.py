@@ -17,9 +17,7 @@ from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.result_rules import describe_payment, list_due, plan_due_results, restart_delay
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.safe_mode_request import has_request
-from ordinal.exchange.records.trading.reference_data import (
-    RefdataRecord,
-)
+from ordinal.exchange.records.trading.reference_data import RefdataRecord
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.reasons import reason_of

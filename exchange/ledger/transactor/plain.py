@@ -26,6 +26,7 @@ def build_plain_movement(state: LedgerState, operation: Operation) -> tuple[Entr
 
 
 def _move(state: LedgerState, source: str, target: str, asset: str, amount: Amount) -> tuple[Entry, ...]:
+    """Return the debit and the credit, or none if the builder must decide. Only EXTERNAL may become negative."""
     try:
         payer, payee = state.accounts[source], state.accounts[target]
         source_total, source_held = payer.balances[asset]
