@@ -94,8 +94,10 @@ async def check_announcement(context: Context, symbol: str) -> None:
     if debtors := [name for name, amounts in available.items() if Decimal(amounts.get(symbol, 0)) < 0]:
         problem = f"{symbol} has no max_price, so its short sellers could withdraw what they owe before the payment"
         names = ", ".join(debtors[:LISTED_OVERDRAFTS])
-        key = "min_settlement_delay_s" if state.last_settings[symbol].min_settlement_delay_s else "after_s"
-        raise ApiError("overdraft_not_allowed", f"{key}: {problem} ({names}); omit it to pay at once\n{_REMEDY}")
+        key, remedy = "after_s", "omit it to pay at once"
+        if state.last_settings[symbol].min_settlement_delay_s:
+            key, remedy = "min_settlement_delay_s", "to pay at once, have an administrator remove it from the contract"
+        raise ApiError("overdraft_not_allowed", f"{key}: {problem} ({names}); {remedy}\n{_REMEDY}")
 
 
 async def find_checks_in_use(
