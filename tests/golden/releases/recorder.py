@@ -80,6 +80,11 @@ def trade_contract(venue: RunningVenue, dan: Client, eve: Client) -> None:
     admin(venue, "instrument add HAIL --tick 0.01 --lot 1 --largest-order 1000 --cash-settled --max-price 1")
     dan.sell("HAIL", 110, "0.40")
     eve.buy("HAIL", 100, "0.40")
+    # Eve sells most of her position before her stop triggers, so `max_notional` lowers the stop to the rest.
+    eve.sell("HAIL", 100, "0.30", stop_price="0.30")
+    for price in ("0.35", "0.30"):
+        dan.buy("HAIL", 40, price)
+        eve.sell("HAIL", 40, price)
     admin(venue, "instrument change HAIL --set 'description=Hail in Oslo' --confirm")
     admin(venue, "instrument halt HAIL")
     admin(venue, "instrument change HAIL --set partition=sym-2")
@@ -89,7 +94,7 @@ def trade_contract(venue: RunningVenue, dan: Client, eve: Client) -> None:
 def strain_limits(venue: RunningVenue, name: str, eve: Client, fay: Client) -> None:
     """Have a market order exceed `max_notional` at an uncross. Then overdraw its participant, and close it out."""
     admin(venue, "instrument add EPSI --tick 0.01 --lot 1 --largest-order 1000")
-    admin(venue, f"participant change {name} --set max_notional=100")
+    admin(venue, f"participant change {name} --set max_notional=45")
     fay.sell("EPSI", 1, "1.00")
     eve.buy("EPSI", 1, "1.00")
     admin(venue, "phase reopening-auction EPSI")

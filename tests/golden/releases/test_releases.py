@@ -30,7 +30,7 @@ from tests.tidy.sources import ROOT
 PARTITIONS = ("sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "session")
 FIRST_VOLUMES = {"ALFA": 120, "GAMA": 7, "RAIN": 100}
 VOLUMES = {"1.0.0": FIRST_VOLUMES, "1.1.0": FIRST_VOLUMES | {"BETA": 1, "SNOW": 100}}
-VOLUMES["1.2.0"] = VOLUMES["1.1.0"] | {"EPSI": 2, "HAIL": 100}
+VOLUMES["1.2.0"] = VOLUMES["1.1.0"] | {"EPSI": 2, "HAIL": 180}
 
 
 @pytest.fixture(params=RELEASES)

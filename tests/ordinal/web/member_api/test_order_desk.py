@@ -10,6 +10,7 @@ import pytest
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import Amendment, NewOrder
 from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.http.tokens import hash_token
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader
 from ordinal.web.member_api.token_session import Responses, TokenSession
@@ -53,7 +54,7 @@ async def open_desk(running: Venue) -> AsyncIterator[tuple[OrderDesk, LossySessi
     reports.pending = asyncio.Queue()
     delivery = asyncio.create_task(reports.deliver())
     gateways = await add_token_session(running)
-    session = LossySession(SESSION, SECRET, gateways, reports, lambda: False)
+    session = LossySession(SESSION, hash_token(SECRET), gateways, reports, lambda: False)
     probing = asyncio.create_task(gateways.run())
     try:
         async with running.gateway.open_hop(), asyncio.timeout(DEADLINE_S):
