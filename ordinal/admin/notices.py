@@ -48,10 +48,13 @@ def write_notices(state: VenueState, record: object) -> Iterator[Notice]:
 
 def _describe_replacement(old: ResultAnnounced, new: ResultAnnounced) -> Notice:
     time = time_text(new.settles_at)
-    if Decimal(new.price) == Decimal(old.price) and new.settles_at >= old.settles_at:
-        return Notice("PAYMENT_POSTPONED", f"{new.symbol}: the payment at {new.price} is postponed to {time}.", new.who)
-    text = f"{new.symbol}: the announced result {old.price} is replaced by {new.price}, to be paid at {time}."
-    return Notice("RESULT_REPLACED", text, new.who)
+    if Decimal(new.price) != Decimal(old.price):
+        text = f"{new.symbol}: the announced result {old.price} is replaced by {new.price}, to be paid at {time}."
+        return Notice("RESULT_REPLACED", text, new.who)
+    if new.settles_at < old.settles_at:
+        text = f"{new.symbol}: the payment at {new.price} is brought forward to {time}."
+        return Notice("RESULT_REPLACED", text, new.who)
+    return Notice("PAYMENT_POSTPONED", f"{new.symbol}: the payment at {new.price} is postponed to {time}.", new.who)
 
 
 async def publish_notices(peer: OperatorPeer, state: VenueState, notices: Sequence[Notice]) -> None:

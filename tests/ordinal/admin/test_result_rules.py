@@ -126,7 +126,7 @@ def test_result_that_fell_due_during_an_unrecorded_hold_gets_a_new_delay() -> No
     [
         ("1.0", 60, "PAYMENT_POSTPONED", "the payment at 1.0 is postponed to 2027-01-15T08:01:00"),
         ("0", 60, "RESULT_REPLACED", "the announced result 1 is replaced by 0, to be paid at 2027-01-15T08:01:00"),
-        ("1", 10, "RESULT_REPLACED", "the announced result 1 is replaced by 1, to be paid at 2027-01-15T08:00:10"),
+        ("1", 10, "RESULT_REPLACED", "the payment at 1 is brought forward to 2027-01-15T08:00:10"),
     ],
 )
 def test_members_are_told_of_a_change_of_an_announced_result(price: str, due_s: int, headline: str, text: str) -> None:
