@@ -35,7 +35,8 @@ async def find_old_processes(client: StatusClient, names: Iterable[str], timeout
 
     async def fetch(name: str) -> None:
         with suppress(OSError, ValueError):
-            statuses[name] = await asyncio.wait_for(client.fetch(name), timeout_s)
+            async with asyncio.timeout(timeout_s):  # a failed `wait_for` leaves a reference cycle on Python 3.11
+                statuses[name] = await client.fetch(name)
 
     await asyncio.gather(*map(fetch, names))
     return explain_old_processes(statuses)

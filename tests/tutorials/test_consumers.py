@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +23,7 @@ from tests.kit.fix_client import values
 from tests.kit.guide import Guide, Terminal
 from tests.kit.operations import edit_config
 from tests.kit.running_venue import RunningVenue, running_venue
-from tests.kit.waiting import DEADLINE_S, until, until_equal
+from tests.kit.waiting import DEADLINE_S, until_equal
 
 pytestmark = pytest.mark.long
 
@@ -73,6 +74,20 @@ async def trade(venue: RunningVenue, *quantities: int) -> list[str]:
     for member in (seller, buyer):
         await member.log_off()
     return ids
+
+
+async def wait_until_trading(venue: RunningVenue) -> None:
+    """Wait until an order is accepted. Just after a kill, readiness does not yet show the elections that follow."""
+    async with asyncio.timeout(2 * DEADLINE_S):
+        for attempt in count():
+            with suppress(AssertionError):  # the Logon was not served in time
+                member = await venue.logged_on("ACME-1")
+                await member.order(f"PROBE{attempt}", "sell 1 ALFA 10.01")
+                replies = await member.until(f"|11=PROBE{attempt}|")
+                await member.log_off()
+                if "|150=0|" in replies[-1]:
+                    return
+            await asyncio.sleep(0.1)
 
 
 async def read(admin: AdminClient, partition: str, **query: object) -> Any:
@@ -206,6 +221,6 @@ async def test_consumer_fails_over_in_a_cluster(tmp_path: Path) -> None:
             await wait_for_totals(consumer, tmp_path, 2, "45")
             for pid in re.findall(r"pid (\d+)", venue.printed)[-2:]:  # the last node and its server
                 os.kill(int(pid), signal.SIGKILL)
-            await until(lambda: '"failed"' not in venue.http("/health/ready")[1], 0.1)
+            await wait_until_trading(venue)
             await trade(venue, 400)
             await wait_for_totals(consumer, tmp_path, 3, "445")
