@@ -83,7 +83,7 @@ async def wait_until_trading(venue: RunningVenue) -> None:
             with suppress(AssertionError):  # the Logon was not served in time
                 member = await venue.logged_on("ACME-1")
                 await member.order(f"PROBE{attempt}", "sell 1 ALFA 10.01")
-                replies = await member.until(f"|11=PROBE{attempt}|")
+                replies = await member.until(f"=PROBE{attempt}|")  # a report, or the reject of a closed gate
                 await member.log_off()
                 if "|150=0|" in replies[-1]:
                     return
