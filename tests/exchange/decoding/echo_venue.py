@@ -1,5 +1,6 @@
 """An in-process sequencer and a test decoder replica that takes a checkpoint every ten records."""
 
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -16,6 +17,7 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.times import SECOND_NS
 from tests.exchange.decoding.echo import Echo
 from tests.kit.local_streams import address, append, sequencer, started
 from tests.kit.waiting import until
@@ -70,7 +72,11 @@ class EchoVenue:
 async def echo_venue(data: Path, disk: Disk = DISK) -> AsyncIterator[EchoVenue]:
     """Run a sequencer with all the partitions that a decoder needs."""
     limits = StreamLimits(inline_sync_bytes=1, recent_bytes=1)
-    async with sequencer(data, limits, disk, partitions=PARTITIONS, access=ACCESS) as running:
+    # The venue's time begins with a checkpoint interval. Otherwise that could end during a test, and add a checkpoint.
+    behind_ns = time.time_ns() % (CheckpointLimits().checkpoint_s * SECOND_NS)
+    async with sequencer(
+        data, limits, disk, partitions=PARTITIONS, access=ACCESS, wall_clock=lambda: time.time_ns() - behind_ns
+    ) as running:
         venue = EchoVenue(data, running)
         async with started(venue.operator):
             yield venue
