@@ -14,7 +14,7 @@ the two players who opened and closed that position count as each other's counte
 Honest players have price advantages too, and more so in a class whose prices jump about. An advantage is therefore
 compared with those of the classmates. Every player whose advantage is many times the usual one is flagged. A smaller
 advantage matters only if it has decided one of the top ranks. Those ranks are often close, so that honest advantages
-decide them too, and only the largest such case is flagged. Any flag may come from a typing error: the teacher decides.
+decide them too, and only the best such player is flagged. Any flag may come from a typing error: the teacher decides.
 """
 
 import statistics
@@ -32,6 +32,8 @@ from ordinal.game.house import is_house
 
 _MARKET_SECONDS = 9
 """The market's price before a trade, or after it, is the median over this many seconds in which others have traded."""
+_FEWEST_PRICES = 3
+"""Fewer prices, as at the start or the end of a round, may all be those of friends. The other side then decides."""
 _SEARCHED_SECONDS = 60
 """Those are looked for among this many seconds that have trades, which bounds the work."""
 _JUMP = Decimal("0.05")
@@ -39,6 +41,7 @@ _JUMP = Decimal("0.05")
 _FEWEST_ABOVE_USUAL = 2
 """So many classmates exceed the usual advantage even in a small class, so that one or two friends cannot set it."""
 _PART_FACTOR = Decimal("1.5")
+"""A counterparty counts as a giver above this multiple of the usual advantage."""
 _TOP_RANKS = 3
 
 
@@ -77,11 +80,13 @@ class _MarketPrices:
 
     def find_fair_price(self, trade: ClearedTrade, *players: str) -> Decimal:
         """Return the price at which everyone but `players` traded at the time of a trade."""
-        index, excluded = key = self._indexes[_find_second(trade)], frozenset(players)
+        index, excluded = self._indexes[_find_second(trade)], frozenset(players)
+        key = index, excluded
         if key not in self._markets:
             earlier = self._prices[max(index - _SEARCHED_SECONDS, 0) : index][::-1]
             later = self._prices[index : index + _SEARCHED_SECONDS]
-            sides = (list(islice(_list_prices(side, excluded), _MARKET_SECONDS)) for side in (earlier, later))
+            sides = [list(islice(_list_prices(side, excluded), _MARKET_SECONDS)) for side in (earlier, later)]
+            sides = [side for side in sides if len(side) >= _FEWEST_PRICES] or sides
             self._markets[key] = [statistics.median(side) for side in sides if side] or self._without_market
         low, high = min(self._markets[key]), max(self._markets[key])
         if high - low < self._jump:
@@ -94,7 +99,7 @@ def _find_second(trade: ClearedTrade) -> int:
 
 
 def _list_prices(seconds: Iterable[Mapping[tuple[str, str], Decimal]], excluded: frozenset[str]) -> Iterator[Decimal]:
-    """Yield one price for each second that has a trade of a new pair, or of the house, without the excluded players."""
+    """Yield one price for each second, without the excluded players. Each pair counts once, except two house bots."""
     counted: set[frozenset[str]] = set()
     for prices in seconds:
         for parties, price in reversed(list(prices.items())):
@@ -178,7 +183,7 @@ def find_gifts(
             decisive[player] = givers
     if not decisive:
         return large
-    player = max(decisive, key=lambda name: sum(decisive[name].values()))
+    player = max(decisive, key=pnls.__getitem__)
     return large | {player: decisive[player]}
 
 

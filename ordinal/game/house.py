@@ -9,8 +9,8 @@ Neither quote is ever beyond the results that are still possible.
 
 The distance from the mean to the maker's price is its *skew*: what the players' trades have told it. A public signal
 tells some of that again, so adding the old skew to the new mean would count it twice. The maker therefore drops the
-part of its skew that the signal has confirmed, and the rest shrinks with the variance of the possible results. A skew
-never grows at a signal, so trading against it afterwards earns at most what it has cost to build.
+part of its skew that the signal has confirmed, and the rest shrinks with the square of the range of possible results.
+A skew never grows at a signal, so trading against it afterwards earns at most what it has cost to build.
 
 A **taker** buys or sells at random at the best price, if the bid and the ask are at most `spread` apart. It pays the
 players who quote a tight market, and never takes a lone absurd price. It waits while either price is beyond the

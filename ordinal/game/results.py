@@ -119,7 +119,8 @@ def _list_flags(
             number: sum_amounts(advantages.get_amounts(player).get(giver, Decimal(0)) for giver in givers)
             for number, advantages in by_round.items()
         }
-        only_round = next((number for number, part in parts.items() if part >= total), None)
+        gaining = [number for number, part in parts.items() if part > 0]
+        only_round = gaining[0] if len(gaining) == 1 else None
         flags[player].append(Flag(only_round, sorted(names.get(giver, giver) for giver in givers), total))
     return flags
 

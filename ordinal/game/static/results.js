@@ -170,7 +170,7 @@ function listFlags(players, hasTrades) {
 /** A player's private news in a round, each item with the number that it has in the chart. */
 function listPrivateNews(player, { round }) {
   const item = ({ index, text, signal }) =>
-    el("span", { title: text }, el("span.news-number", index + 1), " ", el("b", el("bdi", signal)));
+    el("span", { title: text }, el("span.news-number", index + 1), " ", el("b", el("bdi", signal ?? text)));
   return el("div.private-news", player.rounds.find((it) => it.round === round)?.private_news.map(item));
 }
 

@@ -45,6 +45,8 @@ def find_givers(*trades: str, result: int = 50) -> dict[str, Decimal]:
             {"bob": 120},
         ),
         ([*MARKET, *["cy dee 1 1", "dee cy 1 1"] * 5, "ada bob 10 1", *MARKET], {"bob": 470}),
+        (["cy dee 1 1", "ada bob 10 1", *MARKET], {"bob": 470}),
+        ([*MARKET, "ada bob 10 1", "cy dee 1 1"], {"bob": 470}),
     ],
     ids=[
         "no market",
@@ -54,6 +56,8 @@ def find_givers(*trades: str, result: int = 50) -> dict[str, Decimal]:
         "inside the spread",
         "through the house",
         "false market",
+        "false market at the start",
+        "false market at the end",
     ],
 )
 def test_gift_is_flagged(trades: list[str], givers: dict[str, int]) -> None:
@@ -88,6 +92,11 @@ def test_small_advantage_is_flagged_only_if_it_decides_a_top_rank() -> None:
     gift = [*MARKET, "ada bob 5 18", *MARKET]
     assert find_givers("cy house-1 5 20", *gift) == {"bob": 150}
     assert find_givers("ada house-1 50 20", *gift) == {}
+
+
+def test_advantage_that_decides_a_lower_rank_does_not_hide_the_one_that_wins() -> None:
+    winner, third = ["ada house-1 10 20", "ada bob 5 18"], ["cy dee 6 18"]
+    assert find_givers("eve house-1 20 30", "fay house-1 5 30", *MARKET, *winner, *MARKET, *third, *MARKET) == {"bob": 150}
 
 
 class Game(NamedTuple):
