@@ -81,6 +81,11 @@ _READABLE_VALUES = {
     **{tag: frozenset(map(str.encode, FIELDS[tag].values)) for tag in (Tag.ORD_TYPE, Tag.TIME_IN_FORCE)},
 }
 DATA_FIELD_TAGS = frozenset((*DATA_TAGS, *DATA_TAGS.values()))
+_ALWAYS_KEPT = {
+    msg_type: frozenset(tags).union(HEADER_TAGS) - DATA_FIELD_TAGS - {Tag.EXEC_INST, Tag.PRICE}
+    for msg_type, tags in _VENUE_TAGS.items()
+}
+"""By MsgType, the tags that the venue sees whatever their values are."""
 _NEVER_ECHOED = REPORT_TAGS.union(
     HEADER_TAGS, CREDENTIAL_TAGS, DATA_FIELD_TAGS, (Tag.SELF_MATCH_PREVENTION_INSTRUCTION, PATCH_TAG)
 )
@@ -243,7 +248,8 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bo
         body = *xml_data, (Tag.CL_ORD_ID, WRAPPER_ID), (Tag.SYMBOL, NO_SYMBOL), (Tag.SIDE, b"%d" % Side.BUY)
         return rename(keep_header(frame, ORDER_STATUS_REQUEST, body), renamed)
     if frame.msg_type in _VENUE_TAGS:
-        fields = [field for field in fields if not _is_extra(frame, field)]
+        kept = _ALWAYS_KEPT[frame.msg_type]
+        fields = [field for field in fields if field[0] in kept or not _is_extra(frame, field)]
         if frame.find(Tag.SYMBOL) in (b"", NO_SYMBOL) and (security_id := frame.find(Tag.SECURITY_ID)):
             fields = [*(field for field in fields if field[0] != Tag.SYMBOL), (Tag.SYMBOL, security_id)]
     else:
@@ -251,7 +257,7 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bo
     if frame.msg_type in _MASS_REQUESTS:  # the client's own XmlData would be taken for the original
         fields = [field for field in fields if field[0] not in (Tag.XML_DATA_LEN, Tag.XML_DATA)]
     reaches_rules = frame.msg_type in _VENUE_TAGS or frame.msg_type in _MASS_REQUESTS
-    if reaches_rules and len(original) <= MAX_REQUEST_BYTES and all(tag != Tag.XML_DATA for tag, _ in fields):
+    if reaches_rules and len(original) <= MAX_REQUEST_BYTES and Tag.XML_DATA not in map(_TAG_OF, fields):
         fields[1:1] = xml_data
     if frame.msg_type == LOGON:
         fields = [*(field for field in fields if field[0] not in _IGNORED_IN_LOGON), (Tag.PASSWORD, DEMO.encode())]
@@ -260,7 +266,7 @@ def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bo
 
 def rename(frame: Frame, renamed: Mapping[Field, bytes]) -> Frame:
     """Give each field that is a key of `renamed` its new value."""
-    if not renamed:
+    if not renamed or renamed.keys().isdisjoint(frame.fields):
         return frame
     return Frame(frame.begin_string, [(it[0], renamed[it]) if it in renamed else it for it in frame.fields])
 

@@ -273,7 +273,10 @@ class Proxy:
 
     def find_session(self, name: str) -> SessionContext | None:
         """Return the session with a name, on any port."""
-        return next(filter(None, (port.registry.sessions.get(name) for port in self.gateway.ports.values())), None)
+        for port in self.gateway.ports.values():
+            if name in port.registry.sessions:
+                return port.registry.sessions[name]
+        return None
 
     def find_dialect(self, session: str) -> str:
         """Return the dialect of a session's messages."""
