@@ -28,12 +28,12 @@ def save_request(data_dir: Path, request: SafeModeRequest) -> None:
     write_private_file(data_dir / _NAME, msgspec.json.encode(request).decode())
 
 
-def has_request(data_dir: Path) -> bool:
+def has_request(data_dir: Path | str) -> bool:
     """Return whether there is a request, recorded or not. Never raises.
 
     A broken disk is no request: the monitor must go on serving kill switches, and one node must not stop a cluster.
     """
-    return os.path.exists(data_dir / _NAME)  # noqa: PTH110 - Path.exists raises for a broken disk
+    return os.path.exists(f"{data_dir}/{_NAME}")  # noqa: PTH110 - Path.exists raises for a broken disk, and is slow
 
 
 def load_request(data_dir: Path) -> SafeModeRequest | None:

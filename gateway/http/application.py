@@ -154,6 +154,10 @@ async def read_body(request: web.Request, max_bytes: int, timeout_ms: int) -> by
     body = bytearray()
     timeout_s = timeout_ms / 1000
     try:
+        if request.content.is_eof():  # a small body arrives with its headers, and needs no timer
+            body += request.content.read_nowait()
+            _check_size(len(body), max_bytes)
+            return bytes(body)
         async with asyncio.timeout(timeout_s):
             if request.version == HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
                 await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")

@@ -106,7 +106,7 @@ class HttpConnection(MeteredSocket):
         peer = self.origin
         if token is not None and self.table.port is not None:
             name = f"token {token.name}" if token.participant is None else f"participant {token.participant}"
-            peer = get_turns().authenticated.find_peer(name)
+            peer = peer.lane.turns.authenticated.find_peer(name)
         self.share.move_to(peer)
 
     def on_tls_failed(self, reason: str) -> None:

@@ -7,7 +7,7 @@ type of field.
 import asyncio
 import re
 import reprlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
@@ -45,7 +45,10 @@ async def convert_batch(
 ) -> list[records.Submission]:
     """Return one record per submission. Raise ApiError, with the index, for the first invalid or forbidden one."""
     converted: list[records.Submission] = []
-    convert_options = cache(partial(_convert_options, token, rules))  # the items of a batch usually have the same time
+    convert_options: Callable[[datetime | None, bool], records.SubmissionOptions | None]
+    convert_options = partial(_convert_options, token, rules)
+    if len(batch) > 1:  # its items usually have the same time
+        convert_options = cache(convert_options)
     try:
         for submission in batch:
             operation = submission.operation

@@ -176,7 +176,7 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
             stack.push_async_callback(client.close)
         stack.push_async_callback(api.close)
         try:
-            api.listen_tcp(config.ledger, lambda: plan_log.is_in_safe_mode or has_request(Path(config.data_dir)))
+            api.listen_tcp(config.ledger, lambda: plan_log.is_in_safe_mode or has_request(config.data_dir))
         except OSError as error:
             log.error("cannot listen on port", port=config.ledger.port, reason=error.strerror)
             return 1

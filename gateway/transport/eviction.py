@@ -4,7 +4,6 @@ The oldest connection goes, never the new one. Otherwise idle sockets could lock
 shares their address.
 """
 
-import contextlib
 import errno
 import os
 from collections.abc import Iterator
@@ -19,6 +18,8 @@ _SPARE_DESCRIPTORS = 8
 
 def site_of(address: str) -> str | int:
     """Return the key for per-address limits: the IPv4 address, or the IPv6 /64, which one host can control."""
+    if ":" not in address:  # each HTTP request gets here, and a failed parse is slow
+        return address
     try:
         peer = IPv6Address(address)
     except ValueError:
@@ -76,10 +77,13 @@ def lacks_descriptors() -> bool:
 
     This has to be probed in advance: when accept(2) fails with EMFILE, libuv drops the connection and reports nothing.
     """
-    with contextlib.ExitStack() as opened:
-        try:
-            for _ in range(_SPARE_DESCRIPTORS):
-                opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
-        except OSError as error:
-            return error.errno in (errno.EMFILE, errno.ENFILE)
+    opened: list[int] = []
+    try:
+        while len(opened) < _SPARE_DESCRIPTORS:
+            opened.append(os.open(os.devnull, os.O_RDONLY))
+    except OSError as error:
+        return error.errno in (errno.EMFILE, errno.ENFILE)
+    finally:
+        for descriptor in opened:
+            os.close(descriptor)
     return False
