@@ -140,7 +140,7 @@ class Gateway:
 
     def _is_in_safe_mode(self) -> bool:
         is_recorded = any(reader.state.safe_mode is not None for reader in self._references.values())
-        return is_recorded or has_request(Path(self._config.data_dir))
+        return is_recorded or has_request(self._config.data_dir)
 
     def open_hop(self) -> AbstractAsyncContextManager[None]:
         """Return a context in which monitors can connect for the member API, if this gateway serves order entry."""

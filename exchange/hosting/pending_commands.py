@@ -81,8 +81,9 @@ class PendingCommands:
     def __init__(self, data_dir: Path) -> None:
         self.path = data_dir / FILE_NAME
         digest = hashlib.sha256(os.fsencode(data_dir.resolve())).hexdigest()[:16]
-        self.spare_path = SPARE_DIRECTORY / f"ordinal-{digest}" / FILE_NAME
-        """It has a private directory, because anyone may be able to make hard links to a file that they can reach."""
+        self._spare_directory = SPARE_DIRECTORY / f"ordinal-{digest}"
+        """It is private, because anyone may be able to make hard links to a file that they can reach."""
+        self.spare_path = self._spare_directory / FILE_NAME
         self._run_dir = data_dir / "run"
 
     def reserve(self) -> None:
@@ -154,10 +155,10 @@ class PendingCommands:
     def _remove(
         self, path: Path, is_selected: Callable[[PendingCommand], bool], is_abandoned: threading.Event
     ) -> list[PendingCommand]:
+        if not self._has_file(path):
+            return []
         # The lock waits for a stalled write, which would bring its command back. Reading works on a read-only disk.
-        with self._open_for_reading(path) as reading:
-            if reading is None:
-                return []
+        with _open(path, os.O_RDONLY) as reading:
             fcntl.flock(reading, fcntl.LOCK_EX)
             if is_abandoned.is_set():
                 return []
@@ -175,25 +176,25 @@ class PendingCommands:
         return sorted(dict.fromkeys(filter(None, map(_decode, slots))), key=lambda pending: pending.given_at)
 
     def _read(self, path: Path, size: int = _MAX_SLOTS * _SLOT_BYTES) -> bytes:
-        with self._open_for_reading(path) as descriptor:
-            return b"" if descriptor is None else os.pread(descriptor, size, 0)
+        if not self._has_file(path):
+            return b""
+        with _open(path, os.O_RDONLY) as descriptor:
+            return os.pread(descriptor, size, 0)
 
-    @contextmanager
-    def _open_for_reading(self, path: Path) -> Iterator[int | None]:
-        """Yield None if the file does not exist, or is a spare file that another user may have written."""
+    def _has_file(self, path: Path) -> bool:
+        """Return False if a file does not exist, or is a spare file that another user may have written."""
+        is_spare = path is not self.path
         try:
-            exists = (path == self.path or self._is_spare_private()) and bool(path.lstat())
+            if is_spare and not self._is_spare_private():
+                return False
+            os.lstat(path)
         except (FileNotFoundError, NotADirectoryError):
-            exists = False
+            return False
         except OSError:
-            if path == self.path:
-                raise
-            exists = False  # the venue must run without access to the spare directory
-        if exists:
-            with _open(path, os.O_RDONLY) as descriptor:
-                yield descriptor
-        else:
-            yield None
+            if is_spare:  # the venue must run without access to the spare directory
+                return False
+            raise
+        return True
 
     @contextmanager
     def _open_for_adding(self, path: Path) -> Iterator[int]:
@@ -209,7 +210,7 @@ class PendingCommands:
 
     def _make_spare_directory(self) -> None:
         """Raise OSError unless the venue will trust what this process writes there."""
-        directory, owner = self.spare_path.parent, self._find_owner()
+        directory, owner = self._spare_directory, self._find_owner()
         if os.geteuid() not in (0, owner):
             raise PermissionError(_OTHER_USER)
         with suppress(FileExistsError):
@@ -221,7 +222,7 @@ class PendingCommands:
 
     def _is_spare_private(self) -> bool:
         # Only its owner can replace an entry of a sticky directory, so it stays the one that was checked.
-        found = self.spare_path.parent.lstat()
+        found = self._spare_directory.lstat()
         is_private = not found.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
         return stat.S_ISDIR(found.st_mode) and is_private and found.st_uid == self._find_owner()
 

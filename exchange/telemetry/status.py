@@ -666,4 +666,11 @@ def select_parts(status: ProcessStatus | None, kind: type[_Kind]) -> list[_Kind]
 
 def find_part(status: ProcessStatus | None, kind: type[_Kind]) -> _Kind | None:
     """Return the first of `select_parts`, or None."""
-    return next(iter(select_parts(status, kind)), None)
+    # The monitor calls this hundreds of times a second, so it builds no list.
+    if isinstance(status, kind):
+        return status
+    if isinstance(status, HostStatus):
+        for service in status.services.values():
+            if isinstance(service, kind):
+                return service
+    return None

@@ -124,6 +124,8 @@ class StallGate:
             self._delayed_since = None
         self._was_delayed = is_input_delayed
         before, self._announced = self._announced, self.closed_partitions(now)
+        if before == self._announced:
+            return []
         changed = sorted(set(before) ^ set(self._announced))
         return [self._detector.build_news(partition, partition in self._announced) for partition in changed]
 

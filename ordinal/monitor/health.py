@@ -410,7 +410,9 @@ class HealthEvaluator:
         return "" if status.ready else f"{process} is starting"
 
     def _tracker(self, name: str) -> _PositionTracker:
-        return self._trackers.setdefault(name, _PositionTracker(self._stale_after_s))
+        if name not in self._trackers:
+            self._trackers[name] = _PositionTracker(self._stale_after_s)
+        return self._trackers[name]
 
 
 def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: MonotonicSeconds) -> Check:
@@ -527,14 +529,16 @@ def read_clock(partition: PartitionStatus) -> VenueClock:
 
 
 def _join_reasons(reasons: Iterable[str]) -> str:
-    return "; ".join(reason for reason in reasons if reason)
+    return "; ".join(filter(None, reasons))
 
 
 def find_decoder_status(status: ProcessStatus | None, role: Role) -> DecoderStatus | None:
     """Return the entry for one role in a process's status, or None if there is none."""
-    wanted = (role.kind, role.partition, role.tag)
-    decoders = [decoder for part in select_parts(status, DecoderHostStatus) for decoder in part.decoders]
-    return next((decoder for decoder in decoders if (decoder.kind, decoder.partition, decoder.tag) == wanted), None)
+    for part in select_parts(status, DecoderHostStatus):
+        for decoder in part.decoders:
+            if decoder.partition == role.partition and decoder.kind == role.kind and decoder.tag == role.tag:
+                return decoder
+    return None
 
 
 def _node_reasons(supervisors: Iterable[NodeStatus]) -> dict[str, str]:

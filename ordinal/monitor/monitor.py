@@ -7,7 +7,6 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from pathlib import Path
 
 from prometheus_client import CollectorRegistry, generate_latest
 
@@ -130,7 +129,7 @@ class Monitor:
         self.wrong_tokens = WrongTokens(config.limits.select(GatewayLimits).failed_logons)
         self.wrong_codes = WrongTokens(config.limits.select(GatewayLimits).failed_logons, "join code")
         """Apart from the tokens, so that mistyped join codes cannot delay an operator."""
-        self._observer = PipelineObserver()
+        self._observer = PipelineObserver(config)
         self.pipeline = Pipeline(config.venue, datetime.now(UTC), self.health.status, {}, [], [], [])
 
     async def poll_once(self) -> None:
@@ -186,7 +185,7 @@ class Monitor:
         self._health_log.observe(health, {name for name, status in supervisors.items() if not status.open}, now)
         self._collector.observe(self._poller.latest, health)
         self._metrics.clear()
-        self.pipeline = self._observer.observe(self.config, self.polled, health, datetime.now(UTC))
+        self.pipeline = self._observer.observe(self.polled, health, datetime.now(UTC))
 
     @property
     def venue_time(self) -> UtcNs:
@@ -205,7 +204,7 @@ class Monitor:
 
     def is_in_safe_mode(self) -> bool:
         """Return whether the venue is in safe mode, or has yet to record a request for it."""
-        return self.entities.safe_mode is not None or has_request(Path(self.config.data_dir))
+        return self.entities.safe_mode is not None or has_request(self.config.data_dir)
 
     def are_payments_held(self) -> bool:
         """Return whether the venue is in safe mode, or a matcher has last reported the venue's kill switch."""

@@ -7,7 +7,7 @@ The document is public, so it names no participant, session or order.
 from collections import deque
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -185,23 +185,44 @@ class Pipeline(Struct, frozen=True, omit_defaults=True):
     leaders: dict[str, str | None] = {}
 
 
-class PipelineObserver:
-    """Derives the Pipeline from successive polls."""
+class _Reader(NamedTuple):
+    """A replica, clock or auditor, with the name of its check, and its stage without components."""
 
-    def __init__(self) -> None:
+    name: str
+    process: str
+    role: Role
+    stage: Stage
+
+
+def _place_readers(config: ProcessConfig) -> Iterator[_Reader]:
+    """Put each reader in the stage `KIND:INPUT` of its own kind and that of its input partition."""
+    assert config.monitor is not None
+    specs = decoder_specs(config.projections)
+    for process, role in config.monitor.list_readers():
+        source, spec = _find_stage(str(role.partition)), specs.get(role.kind)
+        targets = [
+            _find_stage(home.name)
+            for home in config.partitions
+            if spec is not None and spec.output_patterns(home.name, role.partition or "")
+        ]
+        inputs, outputs = ([], [source]) if role.kind == CLOCK else ([source], list(dict.fromkeys(targets)))
+        yield _Reader(str(role), process, role, Stage(f"{role.kind}:{source}", inputs, outputs, []))
+
+
+class PipelineObserver:
+    """Derives the Pipeline from successive polls. `config` is the monitor's."""
+
+    def __init__(self, config: ProcessConfig) -> None:
+        self._config = config
+        self._readers = list(_place_readers(config))
         self._events = EventLog()
         self._samples: dict[Hashable, deque[tuple[UtcNs, int]]] = {}
 
-    def observe(
-        self,
-        config: ProcessConfig,
-        polled: Mapping[str, PollResult],
-        health: Health,
-        now: datetime,
-    ) -> Pipeline:
+    def observe(self, polled: Mapping[str, PollResult], health: Health, now: datetime) -> Pipeline:
         """Return the document for one round of polls."""
+        config = self._config
         self._events.observe(config, polled, health, now)
-        stages = _StageBuilder(config, polled, health, self._samples).build()
+        stages = _StageBuilder(config, self._readers, polled, health, self._samples).build()
         problems = {check.name: check.reason for check in health.checks if check.reason}
         processes, events = list(self._events.processes.values()), list(self._events.events)
         indexer, nodes = select_indexer(config, polled), list_nodes(config, polled)
@@ -225,6 +246,7 @@ class _StageBuilder:
     def __init__(
         self,
         config: ProcessConfig,
+        readers: Sequence[_Reader],
         polled: Mapping[str, PollResult],
         health: Health,
         samples: dict[Hashable, deque[tuple[UtcNs, int]]],
@@ -232,6 +254,7 @@ class _StageBuilder:
         assert config.monitor is not None
         self._config = config
         self._monitor = config.monitor
+        self._readers = readers
         self._polled = polled
         self._checks = {check.name: check for check in health.checks}
         self._samples = samples
@@ -260,26 +283,15 @@ class _StageBuilder:
         ]
 
     def _build_decoder_stages(self) -> Iterable[Stage]:
-        """Return a stage `KIND:INPUT` for each kind of decoder, clock or auditor and each kind of input partition."""
-        specs = decoder_specs(self._config.projections)
         stages: dict[str, Stage] = {}
-        for process, role in self._monitor.list_readers():
-            source = _find_stage(str(role.partition))
-            stage_id = f"{role.kind}:{source}"
-            if stage_id not in stages:
-                spec = specs.get(role.kind)
-                targets = [
-                    _find_stage(home.name)
-                    for home in self._config.partitions
-                    if spec is not None and spec.output_patterns(home.name, role.partition or "")
-                ]
-                inputs, outputs = ([], [source]) if role.kind == CLOCK else ([source], list(dict.fromkeys(targets)))
-                stages[stage_id] = Stage(stage_id, inputs, outputs, [])
+        for name, process, role, stage in self._readers:
+            if stage.id not in stages:
+                stages[stage.id] = replace(stage, components=[])
             status = self._polled[process].status
             decoder = find_decoder_status(status, role)
             lag = None if decoder is None or role.kind == CLOCK else max(0, decoder.input_end - decoder.position)
-            rate = self._measure_rate(str(role), status, decoder.position if decoder else None)
-            stages[stage_id].components.append(self._describe(str(role), process, rate, lag, role))
+            rate = self._measure_rate(name, status, decoder.position if decoder else None)
+            stages[stage.id].components.append(self._describe(name, process, rate, lag, role))
         return stages.values()
 
     def _describe_partitions(self, kind: PartitionKind) -> Iterator[Component]:
@@ -348,7 +360,8 @@ class _StageBuilder:
 
     def _measure_rate(self, key: Hashable, status: ProcessStatus | None, count: int | None) -> float | None:
         """Return the growth of `count` per second. A count that decreases, as after a restart, begins a new series."""
-        samples = self._samples.setdefault(key, deque(maxlen=_RATE_SAMPLES))
+        if (samples := self._samples.get(key)) is None:
+            samples = self._samples[key] = deque(maxlen=_RATE_SAMPLES)
         if count is None or (samples and count < samples[-1][1]):
             samples.clear()
         if status is None or count is None:

@@ -540,7 +540,7 @@ def _partition_status(appender: Appender, clock: VenueClock) -> PartitionStatus:
 
 def _by_tag(appender: Appender, counter: str) -> dict[str, dict[str, int]]:
     return {
-        stream.name: {tag or "": count for tag, count in getattr(stream, counter).items()}
+        stream.name: {tag or "": count for tag, count in counts.items()}
         for stream in appender.streams
-        if getattr(stream, counter)
+        if (counts := getattr(stream, counter))
     }

@@ -78,6 +78,9 @@ class ServedSubscription:
         frames: list[Frame] = []
         appender = self.appender
         end = appender.levels[self.level]
+        if self.next >= end:  # as for most timers
+            self.deferred = False
+            return frames
         # A reader either lists the streams that it wants, or takes all but those that it has asked to ignore.
         wanted = None if self.streams is None else self._find_numbers(self.streams)
         is_unwanted = self._ignored.issuperset if wanted is None else wanted.isdisjoint

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import TapeRecord
@@ -145,18 +146,25 @@ class FeedReader:
 
     async def find_time(self, feed: Feed, since: UtcNs, batch_size: int) -> int:
         """Return the first position that may be at or after `since`. Removed records may be."""
+        with suppress(HistoryRemovedError):  # most scopes are older than their streams, which one read shows
+            if feed.end and await self._read_time(feed, 0, batch_size) >= since:
+                return 0
         first, search = 0, LogSearch(0, feed.end)
         for position in search:
             try:
-                records = map(decode_user_feed, await self.read(feed.name, position, batch_size))
+                time = await self._read_time(feed, position, batch_size)
             except HistoryRemovedError:
                 search.skip_removed()
                 continue
-            time = next((record.transact_time for record in records if isinstance(record, TapeRecord)), 0)
             search.answer(time >= since)
             if time < since:
                 first = position + 1
         return first
+
+    async def _read_time(self, feed: Feed, position: int, batch_size: int) -> UtcNs:
+        """Return the time of the first report in the batch at a position, or 0 if it has none."""
+        records = map(decode_user_feed, await self.read(feed.name, position, batch_size))
+        return next((record.transact_time for record in records if isinstance(record, TapeRecord)), 0)
 
     # --- commit levels
 

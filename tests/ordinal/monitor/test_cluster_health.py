@@ -68,7 +68,7 @@ class Watch:
 
     def __init__(self, monitor: str = "monitor-1") -> None:
         self._config = PLAN[monitor]
-        self._evaluator, self._observer = HealthEvaluator(self._config), PipelineObserver()
+        self._evaluator, self._observer = HealthEvaluator(self._config), PipelineObserver(self._config)
         self._second = 0
         self.advance()
 
@@ -86,7 +86,7 @@ class Watch:
             for fault in faults:
                 fault(self._polled)
             self.health = self._evaluator.evaluate(self._polled, self._second)
-            self.pipeline = self._observer.observe(self._config, self._polled, self.health, datetime.now(UTC))
+            self.pipeline = self._observer.observe(self._polled, self.health, datetime.now(UTC))
         return self
 
     def scrape(self, metric: str, **labels: str) -> list[tuple[object, ...]]:

@@ -24,13 +24,13 @@ class Rounds:
     """Feeds rounds of polls, one second apart, to the health evaluator and the observer."""
 
     def __init__(self, config: ProcessConfig) -> None:
-        self.config, self.evaluator, self.observer = config, HealthEvaluator(config), PipelineObserver()
+        self.config, self.evaluator, self.observer = config, HealthEvaluator(config), PipelineObserver(config)
         self.second = 0
 
     def observe(self, polled: dict[str, PollResult]) -> Pipeline:
         health = self.evaluator.evaluate(polled, self.second)
         now = datetime.fromtimestamp(self.second, UTC)
-        return self.observer.observe(self.config, polled, health, now)
+        return self.observer.observe(polled, health, now)
 
     def advance(self, changes: dict[str, PollResult | dict[str, object]] | None = None) -> Pipeline:
         """Observe the idle demo, with the given poll results or status fields by process."""
