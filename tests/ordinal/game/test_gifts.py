@@ -96,7 +96,8 @@ def test_small_advantage_is_flagged_only_if_it_decides_a_top_rank() -> None:
 
 def test_advantage_that_decides_a_lower_rank_does_not_hide_the_one_that_wins() -> None:
     winner, third = ["ada house-1 10 20", "ada bob 5 18"], ["cy dee 6 18"]
-    assert find_givers("eve house-1 20 30", "fay house-1 5 30", *MARKET, *winner, *MARKET, *third, *MARKET) == {"bob": 150}
+    second_and_fourth = ["eve house-1 20 30", "fay house-1 5 30"]
+    assert find_givers(*second_and_fourth, *MARKET, *winner, *MARKET, *third, *MARKET) == {"bob": 150}
 
 
 class Game(NamedTuple):
