@@ -1,5 +1,6 @@
 """`ordinal sandbox` and its subcommands. The console script loads them without the others, for a quick start."""
 
+import gc
 import json
 import sys
 import tempfile
@@ -26,6 +27,8 @@ from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 _FOLLOW_S = 0.2
 _LOOPBACK = "127.0.0.1"
+_YOUNG_OBJECTS = 50_000
+"""The new objects after which garbage is collected. A burst of orders has fewer in flight."""
 
 sandbox_app = typer.Typer(invoke_without_command=True)
 
@@ -88,6 +91,10 @@ def _run(
         raise UsageError(f"{rules_file}: {line}" for line in str(error).splitlines()) from error
     hide_routine_events(True)
     set_up_server_logging("sandbox")
+    # By default, the requests in flight would count as long-lived, and keep causing scans of all remembered orders.
+    # The older generations get low thresholds, because only a full collection frees the venue that a reset replaces.
+    gc.freeze()
+    gc.set_threshold(_YOUNG_OBJECTS, 1, 1)
     with ExitStack() as stack:
         directory = (data or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ordinal-")))).absolute()
 

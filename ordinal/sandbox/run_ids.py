@@ -10,6 +10,7 @@ import itertools
 import secrets
 import string
 import time
+from operator import itemgetter
 
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
 from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
@@ -62,7 +63,7 @@ class RunIds:
     def to_client(self, frame: Frame) -> Frame:
         """Add the suffix to each ID in a message, and to the ApplIDs of a drop copy, whose numbers also start again."""
         fields = [
-            (it[0], self._add_suffix(it[1])) if _PARTITION in it[1] and it[0] not in _UNCHANGED_TAGS else it
+            it if it[1].find(_PARTITION) < 0 or it[0] in _UNCHANGED_TAGS else (it[0], self._add_suffix(it[1]))
             for it in frame.fields
         ]
         if counted := _COUNTED_IDS.get(frame.msg_type):
@@ -72,6 +73,8 @@ class RunIds:
     def to_venue(self, frame: Frame) -> Frame:
         """Remove this run's suffix. An ID of another run keeps its own, and so names nothing."""
         named = self._named
+        if named not in b"\x01".join(map(itemgetter(1), frame.fields)):  # as in most requests
+            return frame
         fields = [
             (it[0], it[1].replace(named, _PARTITION)) if named in it[1] and it[0] not in _UNCHANGED_TAGS else it
             for it in frame.fields

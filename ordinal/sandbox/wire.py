@@ -81,8 +81,10 @@ _READABLE_VALUES = {
     **{tag: frozenset(map(str.encode, FIELDS[tag].values)) for tag in (Tag.ORD_TYPE, Tag.TIME_IN_FORCE)},
 }
 DATA_FIELD_TAGS = frozenset((*DATA_TAGS, *DATA_TAGS.values()))
+_SOMETIMES_KEPT = frozenset((Tag.EXEC_INST, Tag.PRICE))
+"""The tags of an order that the venue sees only with certain values or order types."""
 _ALWAYS_KEPT = {
-    msg_type: frozenset(tags).union(HEADER_TAGS) - DATA_FIELD_TAGS - {Tag.EXEC_INST, Tag.PRICE}
+    msg_type: frozenset(tags).union(HEADER_TAGS) - DATA_FIELD_TAGS - _SOMETIMES_KEPT
     for msg_type, tags in _VENUE_TAGS.items()
 }
 """By MsgType, the tags that the venue sees whatever their values are."""
@@ -343,12 +345,12 @@ def encode_echo(
     unreported = [
         field
         for field in terms
-        if field[0] in (Tag.EXEC_INST, Tag.PRICE)
+        if field[0] in _SOMETIMES_KEPT
         and int(field[0]) not in omitted
         and (_is_extra(frame, field) or (field[0] == Tag.EXEC_INST and Tag.EXEC_INST in dict(before)))
     ]
     if before:
-        replaced = add_members(tag for tag, _ in terms).union((Tag.EXEC_INST, Tag.PRICE))
+        replaced = add_members(tag for tag, _ in terms).union(_SOMETIMES_KEPT)
         before = [field for field in before if field[0] not in replaced]
     return encode_all([*unreported, *list_echoed(terms, omitted, added), *before])
 
@@ -361,7 +363,7 @@ def append_echo(fields: bytes, echo: bytes) -> bytes:
 
 def mask_credentials(data: bytes) -> bytes:
     """Return a frame for the message log: with its user name, but without its secrets."""
-    return _SECRET.sub(rb"\1***", data)
+    return _SECRET.sub(lambda secret: secret[1] + b"***", data)
 
 
 def decode_text(value: bytes) -> str:

@@ -59,7 +59,8 @@ class Description(NamedTuple):
 
 def describe(fields: Iterable[Field]) -> Description | None:
     """Return the instrument that some fields name, if any. Without a Symbol(55), that is their SecurityID(48)."""
-    symbol, qualifiers = b"", dict[bytes, bytes]()
+    symbol = b""
+    qualifiers: dict[bytes, bytes] = {}
     for tag, value in fields:
         if tag == Tag.SYMBOL and not symbol and value != NO_SYMBOL:
             symbol = value

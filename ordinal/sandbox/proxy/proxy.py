@@ -443,8 +443,11 @@ class Relay:
         self.session, logon = self._proxy.first_use.names[self.identity], self.client.logon
         sender, target = logon.find(Tag.SENDER_COMP_ID), logon.find(Tag.TARGET_COMP_ID)
         name, venue = self.session.encode(), VENUE_COMP_ID.encode()
-        self._to_venue = {(Tag.SENDER_COMP_ID, sender): name, (Tag.TARGET_COMP_ID, target): venue}
-        self._to_client = {(Tag.SENDER_COMP_ID, venue): target, (Tag.TARGET_COMP_ID, name): sender}
+        self._to_venue, self._to_client = {}, {}
+        if sender != name:
+            self._to_venue[Tag.SENDER_COMP_ID, sender], self._to_client[Tag.TARGET_COMP_ID, name] = name, sender
+        if target != venue:
+            self._to_venue[Tag.TARGET_COMP_ID, target], self._to_client[Tag.SENDER_COMP_ID, venue] = venue, target
         for (tag, value), stand_in in find_logon_stand_ins(logon).items():
             self._to_venue[tag, value], self._to_client[tag, stand_in] = stand_in, value
         return True
@@ -599,7 +602,7 @@ class Relay:
         is_for_rules = is_order_entry and not is_served
         if frame.msg_type in FILTERING_TYPES:
             return self._adapt_filters(adapt_inbound(frame, self._to_venue, is_for_rules), symbols)
-        renamed = {(Tag.SYMBOL, named.symbol): symbol for named, symbol in symbols.items()}
+        renamed = {(Tag.SYMBOL, named.symbol): symbol for named, symbol in symbols.items() if symbol != named.symbol}
         return adapt_inbound(frame, self._to_venue | renamed, is_for_rules)
 
     def _adapt_filters(self, frame: Frame, symbols: Symbols) -> Frame:
