@@ -32,7 +32,7 @@ SHORTEST_CORRECTION_S = 60
 RECOVERY_S = 600
 """How long the venue must have worked before it pays a result, unless the result's whole delay is shorter."""
 UNRECORDED_DELAY_S = 600
-"""The new delay of a result that was announced under the rules of release 1.1, which do not record its delay."""
+"""The assumed delay of a result that was announced under the rules of release 1.1, which do not record its delay."""
 
 
 def choose_delay_s(contract: Instrument, after_s: int) -> int:
@@ -77,7 +77,8 @@ def plan_due_results(
     """
     records: list[RefdataRecord] = []
     for result in list_due(state, now):
-        earliest = up_since + min(state.payment_delays.get(result.symbol, 0), RECOVERY_S) * SECOND_NS
+        delay_s = state.payment_delays.get(result.symbol, UNRECORDED_DELAY_S)
+        earliest = up_since + min(delay_s, RECOVERY_S) * SECOND_NS
         was_held = isinstance(result, PaymentHeld) or result.settles_at <= held_until
         if is_held:
             if state.rules >= Rules.RELEASE_1_2 and not isinstance(result, PaymentHeld):

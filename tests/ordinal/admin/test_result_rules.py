@@ -103,6 +103,13 @@ def test_result_that_falls_due_soon_after_an_outage_is_postponed(delay_s: int, u
     assert rain.run_timer(paid_s, up_since_s=up_since_s) == [PAID]
 
 
+def test_result_of_release_1_1_is_postponed_after_an_outage_too() -> None:
+    rain = Contract(Rules.RELEASE_1_1)
+    rain.announce(100)
+    assert rain.run_timer(100, up_since_s=90) == [ResultAnnounced("RAIN", "1", at(690), "ana")]
+    assert rain.run_timer(690, up_since_s=90) == [PAID]
+
+
 def test_result_that_falls_due_during_a_hold_gets_a_new_delay_afterwards() -> None:
     rain = Contract()
     rain.announce(30)
