@@ -24,7 +24,8 @@ from ordinal.api.admin_messages import (
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.config.venue import Venue
-from ordinal.exchange.records.partitions import has_consumers
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from ordinal.exchange.records.partitions import CLEARING, has_consumers
 from ordinal.exchange.records.platform.epochs import LOSS_STREAM
 from ordinal.exchange.records.platform.projection import STREAMS, ProjectionEntry, projection_stream
 from ordinal.exchange.records.trading.order_entry import order_stream
@@ -196,13 +197,27 @@ def _find_projection(venue: Venue, partition: str, stream: str) -> ProjectionEnt
     return None
 
 
+def list_needed_pairs(venue: Venue, partition: str, stream: str) -> list[tuple[str, str]]:
+    """Return the kind and input of each decoder without which records are missing in a stream, or in the partition.
+
+    The ledger's transactions also need the decoders that bring the trades into its partition.
+    """
+    specs, pairs = venue.decoders, venue.decoder_pairs
+    if not stream:
+        return [(kind, source) for kind, source in pairs if specs[kind].output_patterns(partition, source)]
+    needed = [(kind, source) for kind, source in pairs if specs[kind].writes(partition, stream, source)]
+    if (partition, stream) == (CLEARING, TRANSACTIONS):
+        for tape in venue.symbol_partitions:
+            needed += list_needed_pairs(venue, CLEARING, trades_stream(tape))
+    return needed
+
+
 def _explain_stall(context: Context, partition: str, stream: str) -> str:
     """Return why a partition or its stream cannot advance now, or ""."""
-    venue, checks = context.venue, context.streams.list_checks()
+    checks = context.streams.list_checks()
     groups = [[check for check in checks if check.name == partition]]
-    for kind, source in venue.decoder_pairs:
-        if venue.decoders[kind].writes(partition, stream, source):
-            groups.append([check for check in checks if check.name.startswith(f"{kind}:{source}:")])
+    for kind, source in list_needed_pairs(context.venue, partition, stream):
+        groups.append([check for check in checks if check.name.startswith(f"{kind}:{source}:")])
     for group in groups:
         if group and not any(check.alive for check in group):
             reasons = "; ".join(f"{check.name}: {check.reason}" for check in group)
