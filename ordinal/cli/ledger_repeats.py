@@ -48,7 +48,8 @@ async def submit_once(
     unused = [index for index in range(len(batch)) if index not in outcomes]
     if unused or not batch:  # the service explains that a batch must not be empty
         # An item whose history is gone may be as old as any other. With that time, the ledger rejects it if in doubt.
-        oldest = created_at or min((each.time for found in uses for each in found or ()), default=None)
+        times = (each.time for found in uses for each in found or () if each.shared_reference)
+        oldest = created_at or min(times, default=None)
         timed = [add_time([batch[it]], oldest)[0] if uses[it] is None else batch[it] for it in unused]
         submitted = await ledger.submit_batch(timed, wait, created_at)
         outcomes |= zip(unused, submitted, strict=True)
@@ -72,20 +73,22 @@ async def _look_up(
 
 
 async def _find_uses(ledger: LedgerClient, reference: str) -> list[Transaction] | None:
-    """Return the first uses of a reference in the command line's set, newest first, or None if the log cannot tell."""
+    """Return the first uses of a reference by any submitter, newest first, or None if the log cannot tell."""
     try:
-        found = await ledger.find_transactions(reference)
+        return await ledger.find_transactions(reference)
     except ApiError as error:
         if error.code not in ("history_removed", "history_damaged"):
             raise
         return None
-    return [each for each in found if each.shared_reference]
 
 
 async def _compare(
     ledger: LedgerClient, batch: list[Submission], uses: list[list[Transaction] | None]
 ) -> dict[int, Outcome]:
-    """Return the outcome of each item whose reference was used, by index. Raises ApiError if any item is invalid."""
+    """Return the outcome of each item whose reference was used, by index. Raises ApiError if any item is invalid.
+
+    Raises CheckFailedError if a token with references of its own has executed an item. The ledger would do so again.
+    """
     scales = {each.asset: each.scale for each in await ledger.list_assets()}
     operator = Token(name="operator", role="administrator")
     presenter, outcomes = Presenter(scales, {}, operator), {}
@@ -93,8 +96,14 @@ async def _compare(
         if found := uses[index]:
             # As the service shows it, so that 10.5 and 10.50 are the same amount.
             operation = msgspec.json.decode(msgspec.json.encode(presenter.describe(record.operation)))
-            if first := next((each for each in found if each.operation == operation), None):
+            shared = [each for each in found if each.shared_reference]
+            if first := next((each for each in shared if each.operation == operation), None):
                 outcomes[index] = Outcome(first.id, first.status, duplicate=True)
-            else:
-                outcomes[index] = Outcome(found[0].id, _CONFLICT, message=explain_conflict(found[0].id))
+            elif shared:
+                outcomes[index] = Outcome(shared[0].id, _CONFLICT, message=explain_conflict(shared[0].id))
+            elif twin := next((each for each in found if each.operation == operation and each.status == "ok"), None):
+                raise CheckFailedError(
+                    f"reference {twin.reference!a}: {twin.submitter} has executed the same operation with it, as "
+                    f"transaction {twin.id}. Nothing was submitted; use another reference only if both should be paid"
+                )
     return outcomes

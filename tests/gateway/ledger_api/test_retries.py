@@ -226,7 +226,8 @@ async def test_command_that_is_run_again_does_not_pay_again(small: Api, run: Run
     assert [await run(line) for line in (f"{withdraw} wire-7", batch, f"{withdraw} wire-9")] == [(0, "ok")] * 3
     assert await read_total(small) == "96.00"
     assert await run(f"{withdraw} new --created-at 2020-01-01T00:00:00Z") == (1, "too_old")
-    assert await run(f"{withdraw} private") == (0, "ok")
+    assert ((await run(f"{withdraw} private"))[0], await read_total(small)) == (1, "96.00")
+    assert await run("withdraw alice 2 USD --ref private") == (0, "ok")
     assert (await run(f"{withdraw} new --created-at yesterday"))[0] == 2
 
 
