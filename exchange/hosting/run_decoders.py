@@ -124,7 +124,7 @@ class _Decoders:
         self._waiting.append(driver)
         active = "none is" if decisions.version is None else f"{decisions.version} is"
         if decisions.version_ranges:  # in a new venue, a container may start before the first activation
-            log.error(
+            log.warning(
                 "version is not active", decoder=kind, partition=partition, installed=version, active=decisions.version
             )
         activate = f"ordinal admin CONFIG activate {kind} {partition} --version {version} --why TEXT"

@@ -49,7 +49,8 @@ async def fetch_replica_status(
             try:
                 status = await client.fetch(process.name)
             except TimeoutError as error:
-                raise UnreachableError(f"{process.name} is not responding; stop it first") from error
+                remedy = "wait until its supervisor has restarted it, or kill it, and then repeat the command"
+                raise UnreachableError(f"{process.name} is not responding; {remedy}") from error
             except ValidationError as error:
                 raise UnreachableError(f"{process.name} sent a malformed status ({error}); stop it first") from error
             except (OSError, ValueError) as error:
