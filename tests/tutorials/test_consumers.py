@@ -76,12 +76,12 @@ async def trade(venue: RunningVenue, *quantities: int) -> list[str]:
     return ids
 
 
-async def wait_until_trading(venue: RunningVenue) -> None:
+async def wait_until_trading(venue: RunningVenue, session: str) -> None:
     """Wait until an order is accepted. Just after a kill, readiness does not yet show the elections that follow."""
     async with asyncio.timeout(2 * DEADLINE_S):
         for attempt in count():
             with suppress(AssertionError):  # the Logon was not served in time
-                member = await venue.logged_on("ACME-1")
+                member = await venue.logged_on(session)
                 await member.order(f"PROBE{attempt}", "sell 1 ALFA 10.01")
                 replies = await member.until(f"=PROBE{attempt}|")  # a report, or the reject of a closed gate
                 await member.log_off()
@@ -221,6 +221,7 @@ async def test_consumer_fails_over_in_a_cluster(tmp_path: Path) -> None:
             await wait_for_totals(consumer, tmp_path, 2, "45")
             for pid in re.findall(r"pid (\d+)", venue.printed)[-2:]:  # the last node and its server
                 os.kill(int(pid), signal.SIGKILL)
-            await wait_until_trading(venue)
+            for session in ("ACME-1", "BOLT-1"):  # each user partition has a gate of its own
+                await wait_until_trading(venue, session)
             await trade(venue, 400)
             await wait_for_totals(consumer, tmp_path, 3, "445")
