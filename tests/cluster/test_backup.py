@@ -104,7 +104,9 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
     config, data, backup = write_cluster(tmp_path, DISTANT_DAY_END, append=TLS), tmp_path / "data", tmp_path / "backup"
     with running_venue(data, config) as venue:
         acme = asyncio.run(back_up_while_trading(venue, backup))
-        ends = asyncio.run(read_ends(venue))
+        # A consumer loses nothing in a quiet partition until that has had a clock tick since the backup.
+        saved = asyncio.run(read_ends(venue))
+        ends = wait_until(lambda: asyncio.run(read_ends(venue)), lambda now: all(now[it] > saved[it] for it in saved))
         code, refusal = run(venue, "restore", str(backup))
         assert (code, "jetstream.generation: 0 is not above that of the backup" in refusal) == (2, True), refusal
         edit_config(config, append="generation = 7\n")
