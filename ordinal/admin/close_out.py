@@ -5,18 +5,21 @@ Docstrings of handlers appear in the OpenAPI document.
 
 import re
 import time
+from collections.abc import Container
 from contextlib import suppress
 from decimal import Decimal, localcontext
 from typing import NamedTuple
 
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import ByName, Context, find_instrument, find_participant
+from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import read_booked_balances
 from ordinal.api.admin_messages import CloseOutOrder, Result
 from ordinal.api.errors import ApiError
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CommandError, RejectedError, UsageError
 from ordinal.exchange.record_text import quantity_text
+from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.entities import Instrument, find_token_name, name_close_out_session
 from ordinal.exchange.records.trading.ids import format_order_id
@@ -69,9 +72,10 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
         # Two partitions can trade the same asset. Holding the stream in all lets one close-out run at a time.
         for each in context.venue.symbol_partitions:
             await peer.open(each, _STREAM)
+        used = await list_used_sessions(peer)
         end = await peer.partition_end(partition)
         balances = await read_booked_balances(context, name, await_blocks=True) or Balances(name, {})
-        command = build_close_out(state, BalanceReading(balances, end, time.time_ns()), body, context.who)
+        command = build_close_out(state, BalanceReading(balances, end, time.time_ns()), body, context.who, used)
         context.authorize()
         confirmation = await peer.publish(
             partition, _STREAM, [encode_checked(command)], await_matcher=True, is_response=_ends_order
@@ -82,7 +86,14 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
     return Result(f"{outcome}: {confirmation.location}\n{await _describe_debt(context, name)}")
 
 
-def build_close_out(state: VenueState, reading: BalanceReading, order: CloseOutOrder, who: str) -> CloseOut:
+async def list_used_sessions(peer: OperatorPeer) -> set[str]:
+    """Return the sessions that have a journal. Any other will get no report from before its first Logon."""
+    return {name for name, end in (await peer.stream_ends(SESSION)).items() if end}
+
+
+def build_close_out(
+    state: VenueState, reading: BalanceReading, order: CloseOutOrder, who: str, used_sessions: Container[str]
+) -> CloseOut:
     """Return the command for the matcher. Raises ApiError if the balances do not allow the order."""
     balances, instrument = reading.balances, find_instrument(state, order.symbol)
     name = balances.account
@@ -98,7 +109,7 @@ def build_close_out(state: VenueState, reading: BalanceReading, order: CloseOutO
     if order.quantity is not None and Decimal(order.quantity) > largest:
         problem = f"{order.quantity} exceeds the position of {name}"
         raise ApiError("conflict", f"quantity: {problem}; allowed: at most {largest:f}")
-    recipient = _select_recipient(state, name)
+    recipient = _select_recipient(state, name, used_sessions)
     return CloseOut(
         participant=name,
         session=name_close_out_session(recipient),
@@ -130,14 +141,14 @@ def _find_cash(balances: Balances, asset: str) -> Decimal:
     return max(Decimal(0), Decimal(it.total) - Decimal(it.held) - Decimal(it.collateral) + Decimal(it.credit_line))
 
 
-def _select_recipient(state: VenueState, name: str) -> str:
+def _select_recipient(state: VenueState, name: str, used_sessions: Container[str]) -> str:
     """Return the one FIX session that gets the reports, if any. With several, a member could book a fill twice."""
     candidates = (
-        (comp_id in state.disabled, it.session.read_only, comp_id)
+        (comp_id not in used_sessions, comp_id in state.disabled, it.session.read_only, comp_id)
         for comp_id, it in state.sessions.items()
         if it.session.participant == name and it.session.purpose == "order_entry" and find_token_name(comp_id) is None
     )
-    return min(candidates, default=(False, False, ""))[2]
+    return min(candidates, default=(False, False, False, ""))[3]
 
 
 def _select_account(state: VenueState, name: str, recipient: str) -> str | None:

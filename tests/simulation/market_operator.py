@@ -18,7 +18,7 @@ from ordinal.config.venue import Venue
 from ordinal.exchange.ledger.service.queries import LedgerQueries
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.entities import WEEKDAYS, Instrument, Token, TradingHours
+from ordinal.exchange.records.trading.entities import WEEKDAYS, Instrument, Token, TradingHours, find_recipient
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
@@ -138,8 +138,11 @@ def drop_lines(name: str, state: VenueState) -> Wanted:
     return Wanted(Entities(participants=(participant,)))
 
 
-def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries) -> CloseOut | None:
-    """Draw a close-out as the operator service builds it, from balances that may lag. None if it refuses."""
+def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries, used: set[str]) -> CloseOut | None:
+    """Draw a close-out as the operator service builds it, from balances that may lag. None if it refuses.
+
+    It is None too if no session of the member is among the `used`, because then none is owed the reports.
+    """
     presenter = Presenter(ledger.scales, {}, Token(name=_WHO, role="administrator"))
     positions = [
         (name, symbol)
@@ -159,9 +162,11 @@ def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries)
     price = rng.choice(("9.50", "9.50", "0.01") if amounts[symbol].total > 0 else ("10.10", "10.10", "20"))
     order = CloseOutOrder(symbol=symbol, price=price, quantity=rng.choice((None, "1", "2")), why=_WHY)
     try:
-        return build_close_out(state, reading, order, _WHO)
+        command = build_close_out(state, reading, order, _WHO, used)
     except ApiError:
         return None
+    recipient = find_recipient(command.session)
+    return command if not recipient or recipient in used else None
 
 
 def _draw_rates(rng: random.Random, is_collateralized: bool) -> dict[str, Any]:

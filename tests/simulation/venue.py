@@ -15,6 +15,7 @@ from typing import Any
 from msgspec import structs
 
 from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
+from ordinal.admin.close_out import list_used_sessions
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.result_rules import list_due, restart_delay
 from ordinal.admin.start import publish_reference_data
@@ -230,8 +231,9 @@ class SimulatedVenue:
         rng = self.world.rng
         async with operator_peer(self._venue, DATA) as peer:
             state = await VenueWriter(self._venue, DATA).log.update(peer)
+            used = await list_used_sessions(peer)
         with suppress(UnavailableError):
-            if self.ledger is not None and (command := draw_close_out(rng, state, self.ledger.open_queries("test"))):
+            if self.ledger and (command := draw_close_out(rng, state, self.ledger.open_queries("test"), used)):
                 await _send_commands(self._venue, self.symbols[command.symbol], [command] * rng.choice((1, 2)))
 
     def change_terms(self) -> None:
