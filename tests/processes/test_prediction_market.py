@@ -143,7 +143,6 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
         for name in ("cy", "di"):
             await staff.add_participant(name, {"opening_balances": {"USD": "100"}})
             tokens.append((await staff.set_token(Token(name=name, role="trader", participant=name))).secret)
-        await staff.set_session(Session(comp_id="cy-0", participant="cy"), PASSWORD)  # it never logs on
         await staff.set_session(Session(comp_id="cy-1", participant="cy"), PASSWORD)
         for name in ("cy-dc", "cy-books"):
             await staff.set_session(Session(comp_id=name, participant="cy", purpose="drop_copy"), PASSWORD)
