@@ -21,7 +21,12 @@ from ordinal.errors import CommandError, RejectedError, UsageError
 from ordinal.exchange.record_text import quantity_text
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.trading import operator_commands
-from ordinal.exchange.records.trading.entities import Instrument, find_token_name, name_close_out_session
+from ordinal.exchange.records.trading.entities import (
+    Instrument,
+    find_recipient,
+    find_token_name,
+    name_close_out_session,
+)
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.operator_commands import DECIMAL_PATTERN, CloseOut
 from ordinal.exchange.records.trading.order_entry import Side
@@ -83,11 +88,14 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
         if confirmation.rejection:
             raise RejectedError(confirmation.rejection)
     outcome = _describe_order(partition, command, confirmation.response)
-    return Result(f"{outcome}: {confirmation.location}\n{await _describe_debt(context, name)}")
+    lines = [f"{outcome}: {confirmation.location}", await _describe_debt(context, name)]
+    if (recipient := find_recipient(command.session)) and (recipient not in used or recipient in state.disabled):
+        lines.append(f"WARNING: no enabled order-entry session of {name} has ever logged on, so inform {name} yourself")
+    return Result("\n".join(lines))
 
 
 async def list_used_sessions(peer: OperatorPeer) -> set[str]:
-    """Return the sessions that have a journal. Any other will get no report from before its first Logon."""
+    """Return the sessions that have ever logged on. A session gets no report from before its first Logon."""
     return {name for name, end in (await peer.stream_ends(SESSION)).items() if end}
 
 

@@ -260,7 +260,8 @@ async def test_close_out_is_at_most_the_largest_order_and_has_the_account_of_the
     await desk.admin.set_account(Account(name=f"{name}-b", participant=name))
     await desk.admin.set_session(Session(comp_id=f"{name}-1", participant=name, default_account=f"{name}-b"), "secret")
     await buyer.buy(coin, 1, "0.01")
-    await desk.admin.close_out(name, order)
+    warning = f"WARNING: no enabled order-entry session of {name} has ever logged on, so inform {name} yourself"
+    assert (await desk.admin.close_out(name, order)).message.splitlines()[-1] == warning
     orders = [await debtor.get_order(fill.order_id) for fill in await debtor.list_fills(coin)]
     assert [it.account for it in orders] == [f"{name}-b", f"{name}-a"]
     await desk.ledger.submit(Deposit(name, "500", "USD"))
