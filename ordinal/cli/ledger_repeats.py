@@ -24,6 +24,10 @@ _ADVICE = (
     "nothing was submitted. Look at those transactions first (`transaction ID`), because they may have paid these items"
     " already. An item without a reference is named by its position, so add new items at the end of the file"
 )
+_OWN_REFERENCES_ADVICE = (
+    "nothing was submitted. To complete that token's batch, send it again with that token. Use another reference only"
+    " if the operation should be executed twice"
+)
 
 
 async def submit_once(
@@ -43,8 +47,7 @@ async def submit_once(
         if it.status == _CONFLICT
     ]
     if conflicts and len(batch) > 1:
-        more = [f"and {len(conflicts) - _LISTED_CONFLICTS} more"] if len(conflicts) > _LISTED_CONFLICTS else []
-        raise CheckFailedError([*conflicts[:_LISTED_CONFLICTS], *more, _ADVICE])
+        raise CheckFailedError([*_shorten(conflicts), _ADVICE])
     unused = [index for index in range(len(batch)) if index not in outcomes]
     if unused or not batch:  # the service explains that a batch must not be empty
         # An item whose history is gone may be as old as any other. With that time, the ledger rejects it if in doubt.
@@ -54,6 +57,11 @@ async def submit_once(
         submitted = await ledger.submit_batch(timed, wait, created_at)
         outcomes |= zip(unused, submitted, strict=True)
     return [outcomes[index] for index in range(len(batch))]
+
+
+def _shorten(lines: list[str]) -> list[str]:
+    more = [f"and {len(lines) - _LISTED_CONFLICTS} more"] if len(lines) > _LISTED_CONFLICTS else []
+    return [*lines[:_LISTED_CONFLICTS], *more]
 
 
 async def _look_up(
@@ -91,7 +99,7 @@ async def _compare(
     """
     scales = {each.asset: each.scale for each in await ledger.list_assets()}
     operator = Token(name="operator", role="administrator")
-    presenter, outcomes = Presenter(scales, {}, operator), {}
+    presenter, outcomes, executed = Presenter(scales, {}, operator), {}, []
     for index, record in enumerate(await convert_batch(batch, operator, scales, LATEST_RULES)):
         if found := uses[index]:
             # As the service shows it, so that 10.5 and 10.50 are the same amount.
@@ -102,8 +110,10 @@ async def _compare(
             elif shared:
                 outcomes[index] = Outcome(shared[0].id, _CONFLICT, message=explain_conflict(shared[0].id))
             elif twin := next((each for each in found if each.operation == operation and each.status == "ok"), None):
-                raise CheckFailedError(
+                executed.append(
                     f"reference {twin.reference!a}: {twin.submitter} has executed the same operation with it, as "
-                    f"transaction {twin.id}. Nothing was submitted; use another reference only if both should be paid"
+                    f"transaction {twin.id}"
                 )
+    if executed:
+        raise CheckFailedError([*_shorten(executed), _OWN_REFERENCES_ADVICE])
     return outcomes
