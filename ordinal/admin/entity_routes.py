@@ -537,7 +537,8 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
     """Create a token and return its secret, or change the role of an operator's token.
 
     Unless `shared_references` is given, it is true for a new token that can move funds, and stays as it is later.
-    The role onboarding may only create the token of a credit-checked member that has never held funds.
+    The role onboarding may only create the first token of a member that it has added, and that has never had funds or
+    a session.
     """
     name, request = parameters.name, _split_body(Token, parameters.name, body)
     if context.is_onboarding:

@@ -1,7 +1,7 @@
 """Decides when a contract's result is paid (decision 184). These functions do no I/O.
 
 A payment cannot be undone, so its delay is the only time in which a wrong result can be corrected. That time counts
-only if the venue works normally when it ends. A result is therefore paid on time or not at all:
+only if the venue works normally when it ends. A result is therefore paid on time, or given a new delay:
 
 - If it falls due during a hold, which is safe mode or the venue's kill switch, its payment is recorded as held.
 - When the hold ends, the result is announced again, and its delay starts anew.

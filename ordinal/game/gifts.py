@@ -14,7 +14,8 @@ the two players who opened and closed that position count as each other's counte
 Honest players have price advantages too, and more so in a class whose prices jump about. An advantage is therefore
 compared with those of the classmates. Every player whose advantage is many times the usual one is flagged. A smaller
 advantage matters only if it has decided one of the top ranks. Those ranks are often close, so that honest advantages
-decide them too, and only the best such player is flagged. Any flag may come from a typing error: the teacher decides.
+decide them too, and only the highest-ranked such player is flagged. Any flag may come from a typing error, so the
+teacher decides.
 """
 
 import statistics
@@ -33,7 +34,10 @@ from ordinal.game.house import is_house
 _MARKET_SECONDS = 9
 """The market's price before a trade, or after it, is the median over this many seconds in which others have traded."""
 _FEWEST_PRICES = 3
-"""Fewer prices, as at the start or the end of a round, may all be those of friends. The other side then decides."""
+"""Fewer prices, as at the start or the end of a round, may all be those of friends.
+
+If there are too few prices before a trade, only those after it count, and vice versa.
+"""
 _SEARCHED_SECONDS = 60
 """Those are looked for among this many seconds that have trades, which bounds the work."""
 _JUMP = Decimal("0.05")
