@@ -226,10 +226,13 @@ class OperatorService:
             await asyncio.sleep(_RESULTS_INTERVAL_S)
             if not (now := monitor.venue_time):
                 continue
+            is_held = monitor.are_payments_held()
+            held_until = math.inf if is_held else min(held_until, now)  # it may end while this waits for the plan log
+            if not monitor.is_plan_log_alive():
+                continue  # no result can be withdrawn, so this is an outage even if other partitions work
             if abs(now - seen) > _OUTAGE_NS:  # also at this monitor's start, because it cannot know what came before
                 up_since = now
-            seen, is_held = now, monitor.are_payments_held()
-            held_until = math.inf if is_held else min(held_until, now)  # it may end while this waits for the plan log
+            seen = now
             if not monitor.entities.announced:
                 continue
             if not plan_due_results(monitor.entities, now, is_held, up_since, held_until):

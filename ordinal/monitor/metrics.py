@@ -43,6 +43,7 @@ from ordinal.exchange.telemetry.status import (
     select_unread,
 )
 from ordinal.gateway.messages.rejects import CODES
+from ordinal.monitor.market_state import select_markets
 from ordinal.monitor.trading import PartitionTotals, update_totals
 from ordinal.polling import (
     PollResult,
@@ -82,11 +83,11 @@ class _ReportedFaults:
 
     def observe(self, hosts: Collection[DecoderHostStatus]) -> None:
         """Replace the faults of the partitions that have a working matcher or auditor."""
-        # A matcher that has stopped, or is still replaying, has the state of an earlier time.
-        matchers = [(host, role.partition, role.trading) for host in hosts for role in host.decoders if role.trading]
-        for host, partition, market in sorted(matchers, key=lambda matcher: matcher[2].tape_end):
-            self.kill_switches[partition] = Counter(it.scope for it in host.kill_switches if it.partition == partition)
-            self.halted[partition] = [it for it, phase in market.phases.items() if phase == TradingPhase.HALTED.name]
+        for partition, market in select_markets(hosts).items():
+            if market.trading is not None:
+                phases = market.trading.phases
+                self.kill_switches[partition] = Counter(it.scope for it in market.kill_switches)
+                self.halted[partition] = [it for it, phase in phases.items() if phase == TradingPhase.HALTED.name]
         self.audit_mismatches -= _list_audited(hosts)
         self.audit_mismatches |= {role.partition for host in hosts for role in host.decoders if role.difference}
 

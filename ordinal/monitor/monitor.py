@@ -41,9 +41,10 @@ from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.plan_log_reader import PlanLogReader
 from ordinal.monitor import safe_mode
 from ordinal.monitor.health import HealthEvaluator
+from ordinal.monitor.market_state import list_active_switches
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
-from ordinal.polling import INTERVAL_S, PollResult, StatusPoller, list_supervisors, select_statuses
+from ordinal.polling import INTERVAL_S, PollResult, StatusPoller, list_statuses, list_supervisors, select_statuses
 from ordinal.times import SECOND_NS, MonotonicSeconds, UtcNs
 
 log = logger()
@@ -207,9 +208,13 @@ class Monitor:
         return self.entities.safe_mode is not None or has_request(self.config.data_dir)
 
     def are_payments_held(self) -> bool:
-        """Return whether the venue is in safe mode, or a matcher has last reported the venue's kill switch."""
-        hosts = select_statuses(self.polled, DecoderHostStatus).values()
-        return self.is_in_safe_mode() or any(it.scope == "venue" for host in hosts for it in host.kill_switches)
+        """Return whether the venue is in safe mode, or the matchers have last reported the venue's kill switch."""
+        switches = list_active_switches(list_statuses(self.polled, DecoderHostStatus))
+        return self.is_in_safe_mode() or any(it.scope == "venue" for it in switches)
+
+    def is_plan_log_alive(self) -> bool:
+        """Return whether the partition of the plan log took records at the last poll."""
+        return any(check.name == COMMAND and check.alive for check in self._evaluated.checks)
 
     @property
     def health(self) -> Health:

@@ -27,7 +27,6 @@ from ordinal.exchange.telemetry.status import (
     Check,
     ChildStatus,
     DecoderHostStatus,
-    DecoderStatus,
     GatewayStatus,
     HaltedInstrument,
     Health,
@@ -50,6 +49,7 @@ from ordinal.exchange.telemetry.status import (
     select_unread,
 )
 from ordinal.history.venue_log import connect_status, read_log
+from ordinal.monitor.market_state import MarketState, list_active_switches, select_markets
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.polling import (
@@ -220,7 +220,8 @@ def _combine(
     partitions = [partition for status in sequencers.values() for partition in status.partitions]
     partitions += [] if indexer is None else indexer.partitions
     roles = [role for host in hosts for role in host.decoders]
-    halted = {instrument for host in hosts for instrument in host.halted}  # both matcher replicas report them
+    markets = select_markets(hosts)
+    halted = [instrument for market in markets.values() for instrument in market.halted]
     latest = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
     unread = select_unread(row for gateway in gateways for row in gateway.sessions)
     rejected_reports = count_rejected_reports(row for gateway in gateways for row in gateway.sessions)
@@ -253,10 +254,10 @@ def _combine(
             for row in gateway.sessions
         ],
         halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
-        phases=_list_phases(roles),
+        phases=_list_phases(markets),
         safe_mode=newest_monitor.safe_mode if newest_monitor else None,
         announced_results=newest_monitor.announced_results if newest_monitor else [],
-        kill_switches=sorted({switch for host in hosts for switch in host.kill_switches}, key=astuple),
+        kill_switches=sorted(list_active_switches(hosts), key=astuple),
         history=[
             RetentionRow(name, retention.history, retention.free_point, retention.segments)
             for name, status in sequencers.items()
@@ -293,9 +294,9 @@ def _log(config: ProcessConfig, any_running: bool) -> History | None:
         raise
 
 
-def _list_phases(roles: Sequence[DecoderStatus]) -> list[PhaseRow]:
-    """Return the instruments that are closed or in an auction, as the matcher replica that is ahead reports them."""
-    trading = {role.partition: role.trading for role in sorted(roles, key=lambda role: role.position) if role.trading}
+def _list_phases(markets: Mapping[str, MarketState]) -> list[PhaseRow]:
+    """Return the instruments that are closed or in an auction."""
+    trading = {partition: market.trading for partition, market in markets.items() if market.trading}
     return sorted(
         PhaseRow(partition, symbol, name.lower())
         for partition, status in trading.items()

@@ -102,6 +102,9 @@ class Payer:
     def are_payments_held(self) -> bool:
         return False
 
+    def is_plan_log_alive(self) -> bool:
+        return True  # otherwise `venue_time` stands still
+
     async def run(self) -> None:
         """Pay results and complete interrupted plans. Never returns."""
         paying = self._service.pay_results(cast(Monitor, self))

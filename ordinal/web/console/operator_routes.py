@@ -20,9 +20,10 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.search import Search, SearchText
 from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
+from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.pipeline import Pipeline
-from ordinal.polling import group_rejected_logons, select_statuses
+from ordinal.polling import group_rejected_logons, list_statuses, select_statuses
 from ordinal.web.console.log_queries import BookQuery, LogQueryRunner, MessagesQuery, OrdersQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     AccountRow,
@@ -136,9 +137,8 @@ async def list_messages(context: ConsoleContext, parameters: MessagesQuery) -> M
 
 async def list_phases(context: ConsoleContext, parameters: Search) -> InstrumentRows:
     """List the instruments with their trading phases, as the matchers last reported them."""
-    hosts = select_statuses(context.monitor.polled, DecoderHostStatus).values()
-    markets = [(it.partition, it.trading) for host in hosts for it in host.decoders if it.trading is not None]
-    phases = {partition: market.phases for partition, market in sorted(markets, key=lambda it: it[1].tape_end)}
+    markets = select_markets(list_statuses(context.monitor.polled, DecoderHostStatus))
+    phases = {partition: market.trading.phases for partition, market in markets.items() if market.trading}
     instruments = (record.instrument for record in context.monitor.entities.instruments.values())
     page, total = parameters.select(instruments, lambda it: (it.symbol, it.name or ""))
     rows = []
@@ -171,8 +171,8 @@ async def list_unready(context: ConsoleContext, parameters: _UnreadyQuery) -> Un
 
 async def list_kill_switches(context: ConsoleContext, parameters: Request) -> KillSwitches:
     """List the kill switches that are active in any partition."""
-    hosts = select_statuses(context.monitor.polled, DecoderHostStatus).values()
-    switches = {(switch.scope, switch.name): switch for host in hosts for switch in host.kill_switches}
+    hosts = list_statuses(context.monitor.polled, DecoderHostStatus)
+    switches = {(switch.scope, switch.name): switch for switch in list_active_switches(hosts)}
     return KillSwitches([switch for _, switch in sorted(switches.items())])
 
 
