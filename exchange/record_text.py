@@ -162,7 +162,8 @@ def value_text(name: str, value: object) -> str:
     if name in TIME_FIELDS and isinstance(value, int):
         return time_text(value)
     if isinstance(value, dict):
-        return "{" + " ".join(f"{printable(inner)}={value_text(inner, item)}" for inner, item in value.items()) + "}"
+        pairs = (f"{printable(str(key))}={value_text(str(key), item)}" for key, item in value.items())
+        return "{" + " ".join(pairs) + "}"
     if isinstance(value, tuple | list):
         return ",".join(value_text("", item) for item in value)
     return _NAMES[name].get(value, str(value)) if name in _NAMES and isinstance(value, int) else printable(str(value))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from ordinal.exchange.record_text import payload_text
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.registry import decode_record
 from tests.golden.recordings import CASES, DIRECTORY, find_unversioned_change, load, load_inputs, replay
@@ -32,6 +33,11 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.MARK_CHANGED, Kind.NEWS_DELIVERED, Kind.HALT_EXPLAINED, Kind.INSTRUMENT_MOVED}
     output_kinds |= {Kind.TRADE_AMENDED, Kind.FILL_AMENDED, Kind.TRADE_BUSTED, Kind.TRADE_CORRECTED}
     assert output_kinds - {decode_record(payload).kind for payload in payloads} == set()  # new inputs may cover more
+
+
+def test_every_output_can_be_shown_as_text() -> None:
+    payloads = {payload for name in CASES for event, *_, payload in load(name)["events"] if event != "snapshot"}
+    assert all(payload_text(payload).isprintable() for payload in payloads)
 
 
 def test_golden_files_cover_a_lasting_snapshot_part() -> None:
