@@ -175,7 +175,10 @@ async def bust_trade(context: Context, parameters: _ByTradeId, body: MoveFunds) 
 
 
 async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectTrade) -> Result:
-    """Correct the price of a trade, or lower its quantity. A price more than 10% from the trade's needs `confirm`."""
+    """Correct the price of a trade, or lower its quantity. A price more than 10% from the trade's needs `confirm`.
+
+    In a contract with `min_settlement_delay_s`, only an administrator can confirm such a price.
+    """
     if body.price is None and body.quantity is None:
         raise UsageError("correct: nothing to change; give a price, a quantity or both")
     for key, value in (("price", body.price), ("quantity", body.quantity)):
@@ -183,8 +186,9 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
             remedy = "pass a positive decimal number, or use `bust` to remove the trade"
             raise UsageError(f"{key}: {value!a} is not allowed; {remedy}")
     partition, cause, number = parse_trade_id(context.venue, parameters.trade_id)
-    if body.price is not None and not body.confirm:
-        await _check_near_trade(context, FindTradePrice(partition, cause, number), body.price)
+    if body.price is not None:
+        check = _check_may_confirm if body.confirm else _check_near_trade
+        await check(context, FindTradePrice(partition, cause, number), body.price)
     command = AmendTrade(cause, number, body.price, body.quantity, context.who, body.why)
     return Result(f"{parameters.trade_id} corrected: {await _amend_trade(context, partition, command, body)}")
 
@@ -213,13 +217,31 @@ async def _carry_positions(context: Context, peer: OperatorPeer, partition: str)
 
 async def _check_near_trade(context: Context, query: FindTradePrice, price: str) -> None:
     remedy = "if it is right, repeat the command with `confirm` (--confirm)"
-    traded, is_removed = await context.queries.run(query)
+    traded, _, is_removed = await context.queries.run(query)
     if is_removed:
         raise ApiError("confirmation_required", f"price: the log no longer has the trade; {remedy}")
     # If there is no such trade, the matcher rejects the command.
-    if traded is not None and abs(Fraction(price) - Fraction(traded)) * 100 > _FAR_PERCENT * Fraction(traded):
+    if traded is not None and _is_far(price, traded):
         problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
         raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
+
+
+async def _check_may_confirm(context: Context, query: FindTradePrice, price: str) -> None:
+    """Raise ApiError if a market operator would avoid a minimum delay: a far price pays like a result, but at once."""
+    if (token := context.authorize()) is None or token.role == "administrator":
+        return
+    instruments = (await context.read_state()).last_settings
+    if guarded := {symbol for symbol, it in instruments.items() if it.min_settlement_delay_s}:
+        traded, symbol, is_removed = await context.queries.run(query)
+        if is_removed:
+            context.require_role("administrator", "price: correcting a trade that the log no longer has")
+        if traded is not None and symbol in guarded and _is_far(price, traded):
+            problem = f"{price} is more than {_FAR_PERCENT}% from {traded}, and {symbol} has a min_settlement_delay_s"
+            context.require_role("administrator", f"price: {problem}")
+
+
+def _is_far(price: str, traded: str) -> bool:
+    return abs(Fraction(price) - Fraction(traded)) * 100 > _FAR_PERCENT * Fraction(traded)
 
 
 async def _set_kill_switch(context: Context, scope: KillScope, name: str, active: bool, body: Command) -> Result:

@@ -170,6 +170,7 @@ async def publish_plan(context: Context, peer: OperatorPeer, records: Sequence[R
 async def _plan(context: Context, peer: OperatorPeer, wanted: Wanted, why: str) -> Plan:
     """Plan a change, and check it against the halts and the ledger. Raises InvalidKeysError."""
     _check_lowered_delays(context, wanted.entities.instruments)
+    _check_avoided_delays(context, wanted.entities.instruments)
     if problems := await find_checks_in_use(context, peer, wanted.entities.participants):
         raise InvalidKeysError(problems)
     plan = await context.writer.plan_with_halts(peer, wanted, context.who, why)
@@ -190,6 +191,23 @@ def _check_lowered_delays(context: Context, instruments: Iterable[Instrument]) -
         if new.cash_settled and before and after < before:
             key = f"instrument[{new.symbol}].min_settlement_delay_s"
             context.require_role("administrator", f"{key}: lowering it from {before} to {after}")
+
+
+def _check_avoided_delays(context: Context, instruments: Iterable[Instrument]) -> None:
+    """Raise ApiError if anyone but an administrator makes a change that defeats a `min_settlement_delay_s`.
+
+    A rebate passes the fees of resting orders to another member at once. A new description just before the payment can
+    reverse what the announced result means.
+    """
+    state = context.writer.log.state
+    for new in instruments:
+        old, key = state.last_settings.get(new.symbol), f"instrument[{new.symbol}]"
+        if old is None or not old.min_settlement_delay_s:
+            continue
+        if min(new.fee_rates) < 0 and (new.fee_rates, new.fee_basis) != (old.fee_rates, old.fee_basis):
+            context.require_role("administrator", f"{key}: new fees with a rebate, under a min_settlement_delay_s")
+        if new.symbol in state.announced and new.description != old.description:
+            context.require_role("administrator", f"{key}.description: changing it while a result is announced")
 
 
 async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str, outcome: str) -> Result:

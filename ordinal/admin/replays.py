@@ -206,9 +206,10 @@ class ListNews(_Query, frozen=True):
 
 
 class TradePrice(NamedTuple):
-    """The price of a trade, or None if there is no such trade or retention has removed it."""
+    """The price and the symbol of a trade, or None if there is no such trade or retention has removed it."""
 
     price: str | None
+    symbol: str | None
     is_removed: bool
 
 
@@ -224,8 +225,10 @@ class FindTradePrice(_Query, frozen=True):
         try:
             trade = _find_trade(read_log(deployment.observer), self.partition, self.cause, self.number)
         except HistoryRemovedError:
-            return TradePrice(None, is_removed=True)
-        return TradePrice(None if trade is None else price_text(trade.price, trade.units), is_removed=False)
+            return TradePrice(None, None, is_removed=True)
+        if trade is None:
+            return TradePrice(None, None, is_removed=False)
+        return TradePrice(price_text(trade.price, trade.units), trade.symbol, is_removed=False)
 
 
 def _find_trade(log: History, partition: str, cause: Position, number: int) -> trade_tape.Trade | None:

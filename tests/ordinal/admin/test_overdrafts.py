@@ -598,6 +598,24 @@ async def test_revoking_a_token_names_the_results_that_it_has_announced(desk: De
         await desk.admin.withdraw_result(symbol)
 
 
+async def test_market_operator_cannot_pay_an_accomplice_around_the_minimum_delay(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
+    accomplice, victim = await desk.add_member({"USD": "100"}), await desk.add_member({"USD": "100"})
+    trade_id = await trade(accomplice, victim, rain, 10, "0.10")
+    await desk.operator.correct(trade_id, CorrectTrade(price="0.11", confirm=True))
+    await desk.operator.change_instrument(rain, {"taker_fee": "1", "description": "It rains"}, confirm=True)
+    await desk.operator.settle(rain, "1")
+    for send_as in (
+        lambda staff: staff.correct(trade_id, CorrectTrade(price="0.12", confirm=True)),
+        lambda staff: staff.change_instrument(rain, {"maker_fee": "50", "taker_fee": "-50"}),
+        lambda staff: staff.change_instrument(rain, {"description": "It stays dry"}, confirm=True),
+    ):
+        assert (await find_refusal(send_as(desk.operator)))[0] == "forbidden"
+        await send_as(desk.admin)
+    await desk.operator.change_instrument(rain, {"largest_order": "500"})
+    await desk.operator.withdraw_result(rain)
+
+
 async def test_only_an_administrator_shortens_the_minimum_delay(desk: Desk) -> None:
     rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
     without = Instrument(symbol=rain, tick="0.01", lot="1", largest_order="1000", cash_settled=True, max_price="1")
