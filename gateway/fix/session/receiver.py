@@ -304,8 +304,7 @@ class MessageReceiver:
         state, gap = self._state, self._state.gap
         self.requested_until = gap.requested_until
         gap.is_request_deferred = False
-        if gap.request_seq_num:  # the first request follows the Logon, so the peer's range already covers it
-            state.resends.on_resend_request_sent(state.next_out)
+        state.resends.on_resend_request_sent(state.next_out)
         gap.request_seq_num = state.next_out
         gap.progress_at = now.monotonic
         end = gap.requested_until if self._settings.resend_request_messages else 0

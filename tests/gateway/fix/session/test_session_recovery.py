@@ -179,6 +179,7 @@ def test_out_of_sequence_resend_request_is_served_once(venue: Venue) -> None:
         sent("2", 3, "7=2|16=0|"),
         sent("4", 1, f"{DUP}123=Y|36=2|"),
         sent("8", 2, f"{DUP}17=E0|"),
+        sent("4", 3, f"{DUP}123=Y|36=4|"),  # QuickFIX has answered message 3, but still waits for that number
     ]
     events = venue.feed(from_client("D", 2, DUP + ORDER) + from_client("D", 3, DUP + ORDER))
     assert orders(events) == [2, 3]
