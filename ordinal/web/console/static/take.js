@@ -18,10 +18,15 @@ export class ShownPrices {
     return history;
   }
 
-  /** Return the lowest recent price for a buy, or the highest for a sell. Null if the button has just been empty. */
+  /**
+   * Return the lowest recent price for a buy, or the highest for a sell. Null if the button was empty READ_MS ago.
+   *
+   * A later gap does not matter. There is one whenever a market maker cancels its quote and enters the next.
+   */
   findLimit(side) {
-    const prices = this.show(this.#history.at(-1).price).map(({ price }) => price);
-    if (prices.includes(null)) return null;
+    const history = this.show(this.#history.at(-1).price);
+    if (history[0].price === null) return null;
+    const prices = history.map(({ price }) => price).filter((price) => price !== null);
     return prices.reduce((best, price) => (subtract(price, best).startsWith("-") === (side === "buy") ? price : best));
   }
 }

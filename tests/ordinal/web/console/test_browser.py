@@ -625,6 +625,19 @@ async def test_one_click_takes_the_price_that_could_be_read(page: Page, offers: 
     assert await offers.bolt.list_fills(offers.symbol) == []
 
 
+async def test_one_click_trades_although_a_requote_has_emptied_the_row(page: Page, offers: Offers) -> None:
+    old = await offers.bolt.buy(offers.symbol, 10, 700)
+    await turn_on_one_click(page)
+    await expect(page.get_by_role("button", name="Sell 10 now at 700")).to_be_visible()
+    await stop_time(page)
+    await page.clock.run_for(2000)
+    await offers.bolt.cancel(old.order_id)
+    await expect(page.locator(".bids")).to_have_text("No bids")
+    await offers.bolt.buy(offers.symbol, 10, 701)
+    await page.get_by_role("button", name="Sell 10 now at 701").click()
+    await expect(page.locator("#notices")).to_contain_text(f"Sold 10 {offers.symbol} at 701")
+
+
 async def test_click_on_an_own_order_cancels_it_and_never_trades(
     page: Page, traded: TradedVenue, offers: Offers
 ) -> None:
