@@ -141,7 +141,7 @@ def drop_lines(name: str, state: VenueState) -> Wanted:
 def draw_close_out(rng: random.Random, state: VenueState, ledger: LedgerQueries, used: set[str]) -> CloseOut | None:
     """Draw a close-out as the operator service builds it, from balances that may lag. None if it refuses.
 
-    It is None too if no session of the member is among the `used`, because then none is owed the reports.
+    It is None too if no session of the member is among the `used`, because then none gets the reports.
     """
     presenter = Presenter(ledger.scales, {}, Token(name=_WHO, role="administrator"))
     positions = [
