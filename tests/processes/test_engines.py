@@ -180,7 +180,8 @@ async def assert_in_sync(member: Member, expected: dict[str, tuple[str, ...]]) -
     new = sum("|43=Y|" not in text for _, text in traffic)
     print(f"{member.engine}: {new} messages, {len(traffic) - new} resent, {member.proxy.cuts} cuts, {dict(types)}")
     assert member.rejected() == []
-    assert (types["A"], types["5"]) == (2 * (CUTS + 1), 0)
+    accepted_logons = sum(msg_type == "A" and "|49=ORDINAL|" in text for msg_type, text in traffic)
+    assert (accepted_logons, types["5"]) == (CUTS + 1, 0)
     assert (member.received, member.duplicates) == (expected, [])
     assert (new >= 10_000, member.proxy.cuts) == (True, CUTS)
 
@@ -201,6 +202,8 @@ async def test_third_party_engines_stay_in_sync_across_disconnects(scratch: Path
                 for member in members:
                     group.create_task(member.trade())
             print("disconnects:", Counter((it["session"], it["reason"]) for it in venue.events("disconnected")))
+            # An engine may reconnect before a busy gateway has seen the cut. That Logon gets no reply, and is repeated.
+            assert [it for it in venue.events("logon rejected") if "ALREADY_LOGGED_ON" not in it["reason"]] == []
             reports = await asyncio.to_thread(reports_in, venue.data, ("user-1", "user-2"))
             for member in members:
                 await assert_in_sync(member, states_in(expected_reports(member.comp_id, reports)))
