@@ -41,7 +41,8 @@ def bolt_client(url: str) -> Iterator[Client]:
 def run_python(code: str) -> tuple[str, str]:
     command = [sys.executable, "-X", "dev", "-c", code]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
-    return done.stdout, done.stderr
+    # Development mode reports unclosed resources, but also each callback that a busy machine has slowed down.
+    return done.stdout, re.sub(r"(?m)^Executing <.* took [\d.]+ seconds\n", "", done.stderr)
 
 
 def test_importing_the_package_loads_nothing_else() -> None:
