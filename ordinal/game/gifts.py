@@ -34,10 +34,7 @@ from ordinal.game.house import is_house
 _MARKET_SECONDS = 9
 """The market's price before a trade, or after it, is the median over this many seconds in which others have traded."""
 _FEWEST_PRICES = 3
-"""Fewer prices, as at the start or the end of a round, may all be those of friends.
-
-If there are too few prices before a trade, only those after it count, and vice versa.
-"""
+"""Fewer prices, as at the start or the end of a round, may all be those of friends."""
 _SEARCHED_SECONDS = 60
 """Those are looked for among this many seconds that have trades, which bounds the work."""
 _JUMP = Decimal("0.05")
@@ -89,13 +86,21 @@ class _MarketPrices:
         if key not in self._markets:
             earlier = self._prices[max(index - _SEARCHED_SECONDS, 0) : index][::-1]
             later = self._prices[index : index + _SEARCHED_SECONDS]
-            sides = [list(islice(_list_prices(side, excluded), _MARKET_SECONDS)) for side in (earlier, later)]
-            sides = [side for side in sides if len(side) >= _FEWEST_PRICES] or sides
+            before, after = (list(islice(_list_prices(it, excluded), _MARKET_SECONDS)) for it in (earlier, later))
+            sides = _add_neighbours(before, after), _add_neighbours(after, before)
             self._markets[key] = [statistics.median(side) for side in sides if side] or self._without_market
         low, high = min(self._markets[key]), max(self._markets[key])
         if high - low < self._jump:
             return (low + high) / 2
         return min(max(trade.price, low), high)  # while news moves the market, any price on its way is fair
+
+
+def _add_neighbours(prices: list[Decimal], neighbours: list[Decimal]) -> list[Decimal]:
+    """If there are too few prices after a trade, add the nearest ones before it, or vice versa.
+
+    The added prices are the majority, so friends cannot set the median. A real move at the end of a round still counts.
+    """
+    return prices + neighbours[:_FEWEST_PRICES] if 0 < len(prices) < _FEWEST_PRICES <= len(neighbours) else prices
 
 
 def _find_second(trade: ClearedTrade) -> int:

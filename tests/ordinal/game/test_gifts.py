@@ -83,6 +83,12 @@ def test_gain_is_not_flagged(trades: list[str]) -> None:
     assert find_givers(*trades) == {}
 
 
+def test_last_prices_of_a_round_count_only_if_those_before_the_trade_confirm_them() -> None:
+    last = ["ada bob 20 20", "cy dee 1 20", "eve fay 1 20"]
+    assert find_givers(*MARKET, "gil hal 1 20", "ivy jo 1 20", *last) == {}
+    assert find_givers(*MARKET, *last) == {"bob": 560}
+
+
 def test_without_a_market_only_a_price_beyond_both_the_average_and_the_result_is_a_gift() -> None:
     assert find_givers("bob ada 20 50", result=31) == {}
     assert find_givers("bob ada 20 50", "ada cy 20 11", result=31) == {"cy": 400}
