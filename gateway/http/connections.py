@@ -149,6 +149,11 @@ class _HttpProtocol(web.RequestHandler):
             await self.connection.share.meter(super().start())
         except ValueError:  # such as an invalid IDNA host in the target; no timeout would end the connection
             self.force_close()
+        except (AssertionError, TypeError):
+            # A connection can end while a step waits for its turn. aiohttp expects no such pause, and goes on to use
+            # the attributes that its `connection_lost` has set to None. No handler has seen the request by then.
+            if self.connection.is_open:
+                raise
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: MonotonicSeconds | None

@@ -1,6 +1,7 @@
 """A request overtakes the work that a flood has sent before it, whatever form that has, even from the same address."""
 
 import asyncio
+import itertools
 import socket
 import ssl
 import time
@@ -250,6 +251,48 @@ async def test_port_stays_open_after_an_exception_in_one_connection(monkeypatch:
         reader, _ = await server.connect()
         assert await reader.read() == b""
         assert await server.probe() == 0
+
+
+@pytest.mark.parametrize("step", range(8))
+@pytest.mark.parametrize(
+    "sent",
+    [
+        pytest.param(request("/") * 8, id="requests"),
+        pytest.param((request("/", CHUNKED, "POST") + b"1\r\nx\r\n0\r\n\r\n") * 8, id="bodies"),
+        pytest.param(request("/socket", UPGRADE) + b"\x81\x80\0\0\0\0" * 2_000, id="WebSocket"),
+    ],
+)
+async def test_connection_may_end_while_any_step_waits_for_its_turn(
+    sent: bytes, step: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop, steps = asyncio.get_running_loop(), itertools.count()
+    errors: list[str] = []
+    loop.set_exception_handler(lambda _, context: errors.append(repr(context.get("exception"))))
+    closed: asyncio.Future[None] = loop.create_future()
+    open_connection = HttpConnection.open
+
+    def open_with_a_late_turn(connection: HttpConnection) -> None:
+        def delay_step() -> asyncio.Future[None] | None:
+            if not connection.is_open or next(steps) != step:
+                return None
+            connection.abort()  # as an eviction does
+            return closed
+
+        monkeypatch.setattr(HttpConnection, "open", open_connection)
+        monkeypatch.setattr(connection.share, "delay_step", delay_step)
+        open_connection(connection)
+
+    async with serve() as server:
+        monkeypatch.setattr(HttpConnection, "open", open_with_a_late_turn)
+        reader, writer = await server.connect()
+        await server.probe()  # so that the first connection has to wait for its request
+        if not writer.is_closing():
+            writer.write(sent)
+        with suppress(ConnectionError):
+            await reader.read()
+        closed.set_result(None)
+        await server.probe()
+    assert errors == []
 
 
 PROXY = Proxies([HOST])
