@@ -97,7 +97,9 @@ class Proxies:
         if FORWARDED_FOR in headers or self.remove_prefix(path) != path:
             return True
         origin = f"{self._url.scheme}://{self._url.netloc}"
-        return bool(self.public_url) and (headers.get("Host") == self._url.netloc or headers.get("Origin") == origin)
+        default_port = ":443" if self._url.scheme == "https" else ":80"
+        host = headers.get("Host", "").lower().removesuffix(default_port)
+        return bool(self.public_url) and (host == self._url.netloc or headers.get("Origin") == origin)
 
     def find_mistakes(self, peer: str, path: str, headers: Mapping[str, str]) -> Iterator[Mistake]:
         """Yield what a request shows to be wrong with the proxy, or with the settings for it."""
@@ -121,4 +123,4 @@ def _parse_address(text: str) -> IPv4Address | IPv6Address | None:
         address = ip_address(text.partition("%")[0])
     except ValueError:
         return None
-    return address.ipv4_mapped or address if isinstance(address, IPv6Address) else address
+    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address

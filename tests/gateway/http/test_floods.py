@@ -268,7 +268,7 @@ async def test_connection_may_end_while_any_step_waits_for_its_turn(
     loop, steps = asyncio.get_running_loop(), itertools.count()
     errors: list[str] = []
     loop.set_exception_handler(lambda _, context: errors.append(repr(context.get("exception"))))
-    closed: asyncio.Future[None] = loop.create_future()
+    late_turn: asyncio.Future[None] = loop.create_future()
     open_connection = HttpConnection.open
 
     def open_with_a_late_turn(connection: HttpConnection) -> None:
@@ -276,9 +276,9 @@ async def test_connection_may_end_while_any_step_waits_for_its_turn(
             if not connection.is_open or next(steps) != step:
                 return None
             connection.abort()  # as an eviction does
-            return closed
+            return late_turn
 
-        monkeypatch.setattr(HttpConnection, "open", open_connection)
+        monkeypatch.setattr(HttpConnection, "open", open_connection)  # later connections are served as usual
         monkeypatch.setattr(connection.share, "delay_step", delay_step)
         open_connection(connection)
 
@@ -290,7 +290,7 @@ async def test_connection_may_end_while_any_step_waits_for_its_turn(
             writer.write(sent)
         with suppress(ConnectionError):
             await reader.read()
-        closed.set_result(None)
+        late_turn.set_result(None)
         await server.probe()
     assert errors == []
 

@@ -35,6 +35,11 @@ def test_no_proxy_is_trusted_unless_it_is_named() -> None:
     assert Proxies((), "https://school.test").find_client("127.0.0.1", ["192.0.2.1"]) == "127.0.0.1"
 
 
+def test_the_public_host_is_a_sign_of_a_proxy_in_any_spelling() -> None:
+    hosts = ("school.test", "School.TEST", "school.test:443", "school.test:9080")
+    assert [PROXIES.is_forwarded("/", {"Host": host}) for host in hosts] == [True, True, True, False]
+
+
 def test_unparsed_request_names_its_client_only_in_complete_headers() -> None:
     head = b"POST / HTTP/1.1\r\nx-forwarded-for: 203.0.113.9\r\nX-Forwarded-For: 192.0.2.1\r\n"
     assert PROXIES.peek_client("127.0.0.1", head) == "127.0.0.1"
