@@ -98,7 +98,7 @@ class _MarketPrices:
 def _add_neighbours(prices: list[Decimal], neighbours: list[Decimal]) -> list[Decimal]:
     """If there are too few prices after a trade, add the nearest ones before it, or vice versa.
 
-    The added prices are the majority, so friends cannot set the median. A real move at the end of a round still counts.
+    The added prices are the majority, so the few cannot set the median. A real move at a round's end still counts.
     """
     return prices + neighbours[:_FEWEST_PRICES] if 0 < len(prices) < _FEWEST_PRICES <= len(neighbours) else prices
 
