@@ -187,8 +187,7 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
             raise UsageError(f"{key}: {value!a} is not allowed; {remedy}")
     partition, cause, number = parse_trade_id(context.venue, parameters.trade_id)
     if body.price is not None:
-        check = _check_may_confirm if body.confirm else _check_near_trade
-        await check(context, FindTradePrice(partition, cause, number), body.price)
+        await _check_corrected_price(context, FindTradePrice(partition, cause, number), body.price, body.confirm)
     command = AmendTrade(cause, number, body.price, body.quantity, context.who, body.why)
     return Result(f"{parameters.trade_id} corrected: {await _amend_trade(context, partition, command, body)}")
 
@@ -215,29 +214,37 @@ async def _carry_positions(context: Context, peer: OperatorPeer, partition: str)
         raise CheckFailedError(f"recorded, but {problem}: {reason_of(error)}; repeat the command") from error
 
 
-async def _check_near_trade(context: Context, query: FindTradePrice, price: str) -> None:
-    remedy = "if it is right, repeat the command with `confirm` (--confirm)"
-    traded, _, is_removed = await context.queries.run(query)
-    if is_removed:
-        raise ApiError("confirmation_required", f"price: the log no longer has the trade; {remedy}")
-    # If there is no such trade, the matcher rejects the command.
-    if traded is not None and _is_far(price, traded):
-        problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
-        raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
-
-
-async def _check_may_confirm(context: Context, query: FindTradePrice, price: str) -> None:
-    """Raise ApiError if a market operator would avoid a minimum delay: a far price pays like a result, but at once."""
-    if (token := context.authorize()) is None or token.role == "administrator":
+async def _check_corrected_price(context: Context, query: FindTradePrice, price: str, is_confirmed: bool) -> None:
+    """Refuse a price that may be far from the trade's, unless someone with the right role has confirmed it."""
+    guarded = await _list_guarded_contracts(context)
+    if is_confirmed and not guarded:
         return
+    traded, symbol, is_removed = await context.queries.run(query)
+    if is_removed:
+        problem = "the log no longer has the trade"
+    elif traded is None and guarded:
+        # This cannot be left to the matcher: an accomplice could make the trade before the command arrives there.
+        remedy = "check the ID, or retry if the trade is new"
+        raise RejectedError(f"rejected: UNKNOWN_TRADE (the log has no such trade); {remedy}")
+    elif traded is not None and _is_far(price, traded):
+        problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
+    else:
+        return
+    if not is_confirmed:
+        remedy = "if it is right, repeat the command with `confirm` (--confirm)"
+        raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
+    if is_removed:
+        context.require_role("administrator", f"price: {problem}")
+    if symbol in guarded:
+        context.require_role("administrator", f"price: {problem}, and {symbol} has a min_settlement_delay_s")
+
+
+async def _list_guarded_contracts(context: Context) -> set[str]:
+    """Return the contracts whose minimum delay binds the caller. A far price pays like a result, but at once."""
+    if (token := context.authorize()) is None or token.role == "administrator":
+        return set()
     instruments = (await context.read_state()).last_settings
-    if guarded := {symbol for symbol, it in instruments.items() if it.min_settlement_delay_s}:
-        traded, symbol, is_removed = await context.queries.run(query)
-        if is_removed:
-            context.require_role("administrator", "price: correcting a trade that the log no longer has")
-        if traded is not None and symbol in guarded and _is_far(price, traded):
-            problem = f"{price} is more than {_FAR_PERCENT}% from {traded}, and {symbol} has a min_settlement_delay_s"
-            context.require_role("administrator", f"price: {problem}")
+    return {symbol for symbol, it in instruments.items() if it.min_settlement_delay_s}
 
 
 def _is_far(price: str, traded: str) -> bool:

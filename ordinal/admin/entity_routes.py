@@ -196,7 +196,7 @@ def _check_lowered_delays(context: Context, instruments: Iterable[Instrument]) -
 def _check_avoided_delays(context: Context, instruments: Iterable[Instrument]) -> None:
     """Raise ApiError if anyone but an administrator makes a change that defeats a `min_settlement_delay_s`.
 
-    A rebate passes the fees of resting orders to another member at once. A new description just before the payment can
+    A rebate passes the fees of resting orders to another member at once. A new wording just before the payment can
     reverse what the announced result means.
     """
     state = context.writer.log.state
@@ -206,8 +206,8 @@ def _check_avoided_delays(context: Context, instruments: Iterable[Instrument]) -
             continue
         if min(new.fee_rates) < 0 and (new.fee_rates, new.fee_basis) != (old.fee_rates, old.fee_basis):
             context.require_role("administrator", f"{key}: new fees with a rebate, under a min_settlement_delay_s")
-        if new.symbol in state.announced and new.description != old.description:
-            context.require_role("administrator", f"{key}.description: changing it while a result is announced")
+        if new.symbol in state.announced and (reworded := list_reworded(old, new)):
+            context.require_role("administrator", f"{key}.{reworded[0]}: changing it while a result is announced")
 
 
 async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str, outcome: str) -> Result:

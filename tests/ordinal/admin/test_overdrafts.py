@@ -609,11 +609,21 @@ async def test_market_operator_cannot_pay_an_accomplice_around_the_minimum_delay
         lambda staff: staff.correct(trade_id, CorrectTrade(price="0.12", confirm=True)),
         lambda staff: staff.change_instrument(rain, {"maker_fee": "50", "taker_fee": "-50"}),
         lambda staff: staff.change_instrument(rain, {"description": "It stays dry"}, confirm=True),
+        lambda staff: staff.change_instrument(rain, {"name": "Dry"}, confirm=True),
     ):
         assert (await find_refusal(send_as(desk.operator)))[0] == "forbidden"
         await send_as(desk.admin)
     await desk.operator.change_instrument(rain, {"largest_order": "500"})
     await desk.operator.withdraw_result(rain)
+
+
+@pytest.mark.parametrize("confirm", [False, True])
+async def test_market_operator_cannot_correct_a_trade_before_it_happens(desk: Desk, confirm: bool) -> None:
+    """The matcher must not get the command, because the trade could reach it first, with any price."""
+    await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
+    correction = desk.operator.correct("sym-1-999999999-T1", CorrectTrade(price="0.99", confirm=confirm))
+    _, message = await find_refusal(correction)
+    assert message == "rejected: UNKNOWN_TRADE (the log has no such trade); check the ID, or retry if the trade is new"
 
 
 async def test_only_an_administrator_shortens_the_minimum_delay(desk: Desk) -> None:
