@@ -49,6 +49,7 @@ from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnreachableError, UsageError
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
+from ordinal.exchange.records.positions import Position
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.operator_commands import (
     DECIMAL_PATTERN,
@@ -168,7 +169,10 @@ async def cancel_order(context: Context, parameters: _ByOrderId, body: Command) 
 
 
 async def bust_trade(context: Context, parameters: _ByTradeId, body: MoveFunds) -> Result:
-    """Bust a trade. The ledger reverses it, and no quantity returns to the book. A bust is final."""
+    """Bust a trade. The ledger reverses it, and no quantity returns to the book. A bust is final.
+
+    Once a contract with `min_settlement_delay_s` has had a result, only an administrator can bust its trades.
+    """
     partition, cause, number = parse_trade_id(context.venue, parameters.trade_id)
     command = AmendTrade(cause, number, None, "0", context.who, body.why)
     return Result(f"{parameters.trade_id} busted: {await _amend_trade(context, partition, command, body)}")
@@ -177,7 +181,8 @@ async def bust_trade(context: Context, parameters: _ByTradeId, body: MoveFunds) 
 async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectTrade) -> Result:
     """Correct the price of a trade, or lower its quantity. A price more than 10% from the trade's needs `confirm`.
 
-    In a contract with `min_settlement_delay_s`, only an administrator can confirm such a price.
+    In a contract with `min_settlement_delay_s`, only an administrator can confirm such a price, or correct a trade
+    once the contract has had a result.
     """
     if body.price is None and body.quantity is None:
         raise UsageError("correct: nothing to change; give a price, a quantity or both")
@@ -186,8 +191,8 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
             remedy = "pass a positive decimal number, or use `bust` to remove the trade"
             raise UsageError(f"{key}: {value!a} is not allowed; {remedy}")
     partition, cause, number = parse_trade_id(context.venue, parameters.trade_id)
-    if body.price is not None:
-        await _check_corrected_price(context, FindTradePrice(partition, cause, number), body.price, body.confirm)
+    if body.price is not None and not body.confirm:
+        await _check_near_trade(context, FindTradePrice(partition, cause, number), body.price)
     command = AmendTrade(cause, number, body.price, body.quantity, context.who, body.why)
     return Result(f"{parameters.trade_id} corrected: {await _amend_trade(context, partition, command, body)}")
 
@@ -195,6 +200,7 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
 async def _amend_trade(context: Context, partition: str, command: AmendTrade, body: MoveFunds) -> str:
     encode_checked(command)  # so that the preview gets a valid record
     async with guard_overdrafts(context, body.allow_overdraft), context.connect() as peer:
+        await _check_avoided_delay(context, peer, partition, command)
         if not body.allow_overdraft:
             await check_amendment(context, peer, partition, command)
         try:
@@ -214,37 +220,45 @@ async def _carry_positions(context: Context, peer: OperatorPeer, partition: str)
         raise CheckFailedError(f"recorded, but {problem}: {reason_of(error)}; repeat the command") from error
 
 
-async def _check_corrected_price(context: Context, query: FindTradePrice, price: str, is_confirmed: bool) -> None:
-    """Refuse a price that may be far from the trade's, unless someone with the right role has confirmed it."""
-    guarded = await _list_guarded_contracts(context)
-    if is_confirmed and not guarded:
+async def _check_near_trade(context: Context, query: FindTradePrice, price: str) -> None:
+    remedy = "if it is right, repeat the command with `confirm` (--confirm)"
+    traded, _, is_removed = await context.queries.run(query)
+    if is_removed:
+        raise ApiError("confirmation_required", f"price: the log no longer has the trade; {remedy}")
+    # If there is no such trade, the matcher rejects the command.
+    if traded is not None and _is_far(price, traded):
+        problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
+        raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
+
+
+async def _check_avoided_delay(context: Context, peer: OperatorPeer, partition: str, command: AmendTrade) -> None:
+    """Refuse a market operator's bust or correction if it could defeat a `min_settlement_delay_s`.
+
+    A far price pays like a result, but at once. Once there is a result, any amendment changes who is paid, and nobody
+    may have time to object.
+    """
+    if (token := context.authorize()) is None or token.role == "administrator":
         return
+    state = await context.writer.log.update(peer)
+    guarded = {symbol for symbol, it in state.last_settings.items() if it.min_settlement_delay_s}
+    if not guarded:
+        return
+    query = FindTradePrice(partition, Position(command.trade_cause), command.trade_number)
     traded, symbol, is_removed = await context.queries.run(query)
     if is_removed:
-        problem = "the log no longer has the trade"
-    elif traded is None and guarded:
+        context.require_role("administrator", "trade_id: the log no longer has the trade")
+    if traded is None:
         # This cannot be left to the matcher: an accomplice could make the trade before the command arrives there.
         remedy = "check the ID, or retry if the trade is new"
         raise RejectedError(f"rejected: UNKNOWN_TRADE (the log has no such trade); {remedy}")
-    elif traded is not None and _is_far(price, traded):
-        problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
-    else:
+    if symbol not in guarded:
         return
-    if not is_confirmed:
-        remedy = "if it is right, repeat the command with `confirm` (--confirm)"
-        raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
-    if is_removed:
-        context.require_role("administrator", f"price: {problem}")
-    if symbol in guarded:
-        context.require_role("administrator", f"price: {problem}, and {symbol} has a min_settlement_delay_s")
-
-
-async def _list_guarded_contracts(context: Context) -> set[str]:
-    """Return the contracts whose minimum delay binds the caller. A far price pays like a result, but at once."""
-    if (token := context.authorize()) is None or token.role == "administrator":
-        return set()
-    instruments = (await context.read_state()).last_settings
-    return {symbol for symbol, it in instruments.items() if it.min_settlement_delay_s}
+    rule = f"{symbol} has a min_settlement_delay_s"
+    if symbol in state.announced or symbol in state.withdrawn or symbol in state.delisted:
+        context.require_role("administrator", f"trade_id: {rule}, and has had a result or is delisted")
+    if command.price is not None and _is_far(command.price, traded):
+        problem = f"{command.price} is more than {_FAR_PERCENT}% from {traded}"
+        context.require_role("administrator", f"price: {problem}, and {rule}")
 
 
 def _is_far(price: str, traded: str) -> bool:

@@ -626,6 +626,27 @@ async def test_market_operator_cannot_correct_a_trade_before_it_happens(desk: De
     assert message == "rejected: UNKNOWN_TRADE (the log has no such trade); check the ID, or retry if the trade is new"
 
 
+@pytest.mark.parametrize("result", ["announced", "withdrawn", "paid"])
+async def test_only_an_administrator_amends_a_trade_once_there_is_a_result(desk: Desk, result: str) -> None:
+    delay_s = 1 if result == "paid" else 600
+    rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=delay_s)
+    accomplice, victim = await desk.add_member({"USD": "100"}), await desk.add_member({"USD": "100"})
+    trade_id = await trade(accomplice, victim, rain, 10, "0.50")
+    await desk.operator.correct(trade_id, CorrectTrade(quantity="9"))
+    await desk.operator.settle(rain, "1", confirm=True)
+    if result == "withdrawn":
+        await desk.operator.withdraw_result(rain)
+    if result == "paid":
+        await wait_for_terms(desk, rain, settlement_price="1")
+    for send_as in (
+        lambda staff: staff.correct(trade_id, CorrectTrade(price="0.55")),
+        lambda staff: staff.correct(trade_id, CorrectTrade(quantity="1")),
+        lambda staff: staff.bust(trade_id),
+    ):
+        assert (await find_refusal(send_as(desk.operator)))[0] == "forbidden"
+    await desk.admin.bust(trade_id)
+
+
 async def test_only_an_administrator_shortens_the_minimum_delay(desk: Desk) -> None:
     rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
     without = Instrument(symbol=rain, tick="0.01", lot="1", largest_order="1000", cash_settled=True, max_price="1")
