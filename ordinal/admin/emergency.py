@@ -34,7 +34,6 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CommandRejected, KillSwitchChanged
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import (
-    ForeignRecordsError,
     LogError,
     retry_until_connected,
 )
@@ -244,7 +243,7 @@ async def _send(delivery: _Delivery, partition: str, payload: bytes) -> _Outcome
             return await peer.publish(partition, stream, [payload], await_matcher=True, repeatable=True)
     except CommandError as error:
         return error
-    except (ForeignRecordsError, LogError) as error:
+    except LogError as error:
         return CheckFailedError(f"{partition}: {error}")
 
 
@@ -299,7 +298,7 @@ async def _find_name(
                         await asyncio.sleep(_PATIENCE_S)
                         if len(known) < len(peers):  # only its home partition defines a session
                             known[partition] += await retry_until_connected(partial(_list_sessions, peer, partition))
-        except (CommandError, ForeignRecordsError, LogError) as error:
+        except (CommandError, LogError) as error:
             silent.append(str(error))
         return partition
 

@@ -191,6 +191,9 @@ class OperatorPeer:
             raise UnreachableError(f"{subject}: {self._engine} is not responding ({reason})") from error
         except StreamClientError as error:
             raise CheckFailedError(f"{subject}: {error}") from error
+        except ForeignRecordsError as error:
+            problem = "another command, or a start of the venue, has taken over while this command was disconnected"
+            raise CheckFailedError(f"{subject}: {problem}; check `ordinal status` before you repeat it") from error
 
     async def open(self, partition: str, stream: str, spares: Iterable[str] = ()) -> str:
         """Become the exclusive writer of a stream, or else of one of `spares`, and return its name.
@@ -320,7 +323,9 @@ class OperatorPeer:
         streams = (stream, trade_tape.STREAM) if await_matcher else (stream,)
         client.subscribe(partition, confirmation, SETTLED, None, streams)
         async with self._limit_time(partition):
-            await _wait_until(lambda: confirmation.reading, client)
+            # After a reconnection, opening the stream again shows whether another command has written to it. If records
+            # were staged before that, those of the other command would be mistaken for them.
+            await _wait_until(lambda: confirmation.reading and (writer.is_open or writer.lost), client)
         try:
             for first in range(0, len(payloads), _BATCH_RECORDS):
                 writer.stage(list(payloads[first : first + _BATCH_RECORDS]))

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -144,6 +144,30 @@ async def test_fenced_writer_commits_nothing(engine: str, tmp_path: Path, monkey
                 await writer.commit(stale, plan.records)
         await change(tmp_path, onboarding("NEW"))
         assert (await find(tmp_path, "OLD"), await find(tmp_path, "NEW")) == ([False] * 4, [True] * 4)
+
+
+async def test_command_says_that_another_has_written_while_it_was_disconnected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The venue restarts during a command, such as `activate`, and its start publishes to the same stream."""
+    first, second = tmp_path / "a", tmp_path / "b"
+    first.mkdir()
+
+    async def run_command() -> None:
+        async with AsyncExitStack() as stack:
+            async with running("local", first, monkeypatch):
+                stale = await stack.enter_async_context(operator_peer(VENUE, first))
+                await stale.open("command", "operator")
+            first.rename(second)  # so that the command cannot reconnect yet
+            async with running("local", second, monkeypatch), operator_peer(VENUE, second) as other:
+                await other.open("command", "operator")
+                await other.publish("command", "operator", [b"activation"])
+            second.rename(first)
+            async with running("local", first, monkeypatch):
+                await stale.publish("command", "operator", [b"rollback"])
+
+    with pytest.raises(CheckFailedError, match="another command, or a start of the venue, has taken over"):
+        await run_command()
 
 
 async def test_concurrent_writers_take_turns(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
