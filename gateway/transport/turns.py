@@ -156,6 +156,8 @@ class Turns:
         self._lanes: deque[Lane] = deque()
         """Those in which a peer waits."""
         self._left_ns = self._left_to_start_ns = _ROUND_NS
+        self._started_lanes: set[Lane] = set()
+        """Those in which a task has used a turn in this round."""
         self._has_next_round = False
         self._wake_up: asyncio.TimerHandle | None = None
         self._round_began_ns = 0
@@ -173,9 +175,16 @@ class Turns:
         self._request_round()
         return True
 
-    def may_start(self) -> bool:
-        """Return whether a task may use its turn. It has to wait again if those before it were costly."""
-        return self._left_to_start_ns > 0
+    def may_start(self, lane: Lane) -> bool:
+        """Return whether a task may use its turn. It has to wait again if those before it were costly.
+
+        The first task of each lane never has to, because a costly lane can come before it in every round.
+        """
+        return self._left_to_start_ns > 0 or lane not in self._started_lanes
+
+    def note_start(self, lane: Lane) -> None:
+        """Note that a task uses its turn."""
+        self._started_lanes.add(lane)
 
     def enqueue(self, peer: Peer) -> None:
         """Note that a connection of a peer waits."""
@@ -218,6 +227,7 @@ class Turns:
         other_work_ns = began_ns - self._round_began_ns - self._charged_in_round_ns
         self._left_ns = self._left_to_start_ns = min(max(other_work_ns, _ROUND_NS), _LONGEST_ROUND_NS)
         self._charged_in_round_ns = 0
+        self._started_lanes.clear()
         paused: list[Lane] = []
         has_served = False
         while self._lanes and self._left_ns > 0:
@@ -323,9 +333,10 @@ class Share(_Entrant):
     async def wait_for_turn(self) -> None:
         """Wait until a task may begin a new piece of work. Call it inside `meter`. It returns once closed, too."""
         has_turn = self._has_turn
-        while not (self._is_closed or (has_turn and self._turns.may_start())):
-            await self._request_turn(may_be_at_once=self._turns.may_start())
+        while not (self._is_closed or (has_turn and self._turns.may_start(self.peer.lane))):
+            await self._request_turn(may_be_at_once=self._turns.may_start(self.peer.lane))
             has_turn = True
+        self._turns.note_start(self.peer.lane)
         self._has_turn, self._starter = False, self.peer
 
     def delay_step(self) -> asyncio.Future[None] | None:

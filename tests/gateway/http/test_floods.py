@@ -22,7 +22,7 @@ from ordinal.gateway.http.limits import ListenerLimits
 from ordinal.gateway.http.listener import PROXIES, HttpListener, bind_tcp
 from ordinal.gateway.http.proxies import NO_PROXIES, Proxies
 from ordinal.gateway.http.tokens import hash_token
-from ordinal.gateway.transport.turns import Share, get_turns
+from ordinal.gateway.transport.turns import Lane, Share, get_turns
 from tests.kit.load.http_flood import create_client_context, request
 from tests.kit.macos import needs_linux
 from tests.kit.ports import HOST
@@ -229,6 +229,24 @@ async def test_request_that_waits_for_a_busy_server_does_not_time_out() -> None:
         for connection in server.pile_up(30, request("/costly", headers)):
             connection.setblocking(False)
             assert (await asyncio.get_running_loop().sock_recv(connection, 12)) == b"HTTP/1.1 200"
+
+
+async def test_costly_lane_does_not_take_the_turns_of_another() -> None:
+    turns, server = get_turns(), Server(AsyncExitStack(), None)
+
+    async def flood(share: Share) -> None:
+        for _ in range(5):
+            await share.wait_for_turn()
+            server.work(HOST)
+
+    shares = [Share(turns.authenticated.find_peer("participant BOLT")) for _ in range(16)]
+    floods = asyncio.gather(*(share.meter(flood(share)) for share in shares))
+    await asyncio.sleep(0)
+    newcomer = Share(Lane(turns, port=80).find_peer(HOST))
+    await newcomer.meter(newcomer.wait_for_turn())
+    done_before = server.done.total()
+    await floods
+    assert done_before < 10
 
 
 async def test_failed_handshake_is_counted() -> None:
