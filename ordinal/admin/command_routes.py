@@ -234,8 +234,8 @@ async def _check_near_trade(context: Context, query: FindTradePrice, price: str)
 async def _check_avoided_delay(context: Context, peer: OperatorPeer, partition: str, command: AmendTrade) -> None:
     """Refuse a market operator's bust or correction if it could defeat a `min_settlement_delay_s`.
 
-    A far price pays like a result, but at once. Once there is a result, any amendment changes who is paid, and nobody
-    may have time to object.
+    A correction of the price by more than 10% moves money as a result does, but at once. Once there is a result, any
+    amendment changes who is paid, and nobody may have time to object.
     """
     if (token := context.authorize()) is None or token.role == "administrator":
         return

@@ -70,11 +70,13 @@ class OrderDesk:
         self._session = session
         self._attempts = attempts
         self._change_in_doubt: _ChangeInDoubt | None = None
+        self._timeout: asyncio.Timeout | None = None
 
     async def run(self, work: Callable[[], Awaitable[_Result]], is_read: bool = False) -> _Result:
         """Load the participant's reports, and return the result of `work`. A read first waits for the latest ones."""
+        self._timeout = asyncio.timeout(MEMBER_REQUEST_TIMEOUT_S)
         try:
-            async with asyncio.timeout(MEMBER_REQUEST_TIMEOUT_S):
+            async with self._timeout:
                 await self.reports.load()
                 if not self.reports.reader.client.connected:
                     raise ApiError("not_ready", "the venue's log cannot be reached; retry, or see /health/ready")
@@ -90,6 +92,11 @@ class OrderDesk:
         if self._change_in_doubt is not None:
             raise ApiError("outcome_unknown", f"{problem}. The outcome is unknown: {self._change_in_doubt.remedy}")
         raise ApiError("not_ready", f"{problem}. This request has changed nothing; retry, or see /health/ready")
+
+    def stop_timeout(self) -> None:
+        """End the time limit of `run`. Only work that has a limit of its own may call this."""
+        assert self._timeout is not None
+        self._timeout.reschedule(None)
 
     async def enter(self, order: NewOrder) -> Order:
         """Enter an order, and return its state after any immediate fills. A retry returns its current state."""

@@ -179,6 +179,7 @@ async def get_own_positions(context: Context, parameters: Request) -> Valuation:
 async def get_own_statement(context: Context, parameters: StatementQuery) -> Statement:
     """List the changes of the participant's balances in a range of trading days, newest first, between two balances."""
     participant = present_member(context.token).participant
+    context.desk.stop_timeout()  # a replay has a low priority, so on a busy machine it needs longer than an order may
     statement = await context.statements.read(participant, parameters, context.read_balances)
     context.charge(len(statement.entries) // _ENTRIES_PER_REQUEST)
     return statement

@@ -3,6 +3,7 @@
 A page starts from the account's balances after one transaction, and follows the ledger's history back from there.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -29,6 +30,8 @@ from ordinal.web.valuation import MonitorLedger
 
 STATEMENT_READS = 2
 """Pages that are read from the ledger at once. The members take turns."""
+STATEMENT_TIMEOUT_S = 25
+"""Time for one page, including its waits for turns. The Python client waits 30 s, and so gets our error."""
 REMEMBERED_PAGES = 256
 """The pages whose opening balances are kept, so that the next page needs no replay of the log."""
 _YEARS = range(1971, 2200)
@@ -91,7 +94,18 @@ class StatementReader:
     async def read(
         self, account: str, query: StatementQuery, read_booked: Callable[[], Awaitable[Booked]]
     ) -> Statement:
-        """Return one page. Raises ApiError."""
+        """Return one page within STATEMENT_TIMEOUT_S. Raises ApiError."""
+        try:
+            async with asyncio.timeout(STATEMENT_TIMEOUT_S):
+                return await self._build_statement(account, query, read_booked)
+        except TimeoutError as error:
+            problem = f"the statement took over {STATEMENT_TIMEOUT_S} s"
+            remedy = "retry later, or start again without last_day, which needs no replay of the log"
+            raise ApiError("query_timeout", f"{problem}; {remedy}") from error
+
+    async def _build_statement(
+        self, account: str, query: StatementQuery, read_booked: Callable[[], Awaitable[Booked]]
+    ) -> Statement:
         calendar = self._get_calendar()
         start = None if query.first_day is None else _find_day_end(calendar, query.first_day - timedelta(days=1))
         end = None if query.last_day is None else _find_day_end(calendar, query.last_day)

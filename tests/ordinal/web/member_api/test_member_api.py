@@ -14,6 +14,7 @@ import pytest
 from docs.generators.http_pages import http_pages
 from ordinal.client.member import AsyncClient, Settlement
 from ordinal.gateway.http.tokens import hash_token
+from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S
 from tests.gateway.public_api.api_client import DOCUMENT, Json
 from tests.kit.fix_client import FixClient, values
 from tests.kit.member_client import MemberClient, MemberStream, add_token, build_order, open_member
@@ -641,3 +642,23 @@ async def test_the_examples_of_the_reference_succeed(venue: RunningVenue, acme: 
             await socket.send_str(message)
             replies.append((await MemberStream(socket).receive("event"))["type"])
     assert replies == ["authenticated", "order", "canceled"]
+
+
+async def test_statement_of_a_past_day_may_take_longer_than_an_order(
+    venue: RunningVenue, acme: MemberClient, bolt: MemberClient
+) -> None:
+    await acme.expect("POST", "orders", build_order("buy"))
+    await bolt.expect("POST", "orders", build_order("sell"))
+    # The child that replays the log first reads this file. As a pipe, it delays the child as a busy machine would.
+    config = venue.data / "run" / f"{venue.find('monitor')}.json"
+    original = config.rename(config.with_suffix(".original"))
+    os.mkfifo(config)
+    try:
+        request = asyncio.create_task(bolt.call("GET", "statement", last_day="2001-01-01"))
+        await asyncio.wait([request], timeout=MEMBER_REQUEST_TIMEOUT_S + 1)
+        assert not request.done(), request.result()
+        await asyncio.to_thread(config.write_bytes, original.read_bytes())
+    finally:
+        original.replace(config)
+    status, statement = await request
+    assert (status, statement["entries"]) == (200, [])

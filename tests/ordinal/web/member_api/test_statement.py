@@ -1,5 +1,6 @@
 """A member's statement, from a log that a real sequencer and transactor wrote over several days."""
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -39,6 +40,7 @@ from ordinal.web.member_api.statement import StatementQuery, StatementReader
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
 from tests.kit.clearing_partition import TRADE
 from tests.kit.records import instrument_set
+from tests.kit.waiting import DEADLINE_S
 
 TOKYO = CalendarSet(calendar=Calendar(time_zone="Asia/Tokyo"), zone=ZoneOffsets("Asia/Tokyo", 9 * 3600))
 
@@ -191,3 +193,18 @@ async def test_only_a_range_that_may_lack_entries_reports_removed_history(statem
         assert (last.next, last.history_removed) == (None, is_removed)
     with pytest.raises(ApiError, match="the history of those days has been removed"):
         await statements.get(1, 1)
+
+
+async def test_replay_that_never_gets_a_turn_ends_with_advice_for_a_member(
+    statements: Statements, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    statements.set_day(2)
+    await statements.venue.submit(Deposit("alice", "USD", 1))
+    monkeypatch.setattr("ordinal.web.member_api.statement.STATEMENT_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(statements, "run", lambda *_: asyncio.Future())
+    with pytest.raises(ApiError) as raised:
+        await asyncio.wait_for(statements.get(last=1), DEADLINE_S)
+    assert str(raised.value) == (
+        "query_timeout: the statement took over 0.05 s; "
+        "retry later, or start again without last_day, which needs no replay of the log"
+    )
