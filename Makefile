@@ -84,12 +84,14 @@ test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX)
 	$(BIN)/pytest -m "long and not soak" $(ALONE)
 
 .PHONY: long-tests long-simulations
+# A venue replays its log and checks passwords at niceness 10. The tests start there, so that one test's load cannot
+# starve that work in the venue of another.
 long-tests:
-	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) tests/simulation)
+	nice -n 10 $(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) tests/simulation)
 
 # Simulated time has no deadlines, so these use the CPU time that the other tests leave.
 long-simulations:
-	nice $(BIN)/pytest -m "long and not soak" tests/simulation
+	nice -n 19 $(BIN)/pytest -m "long and not soak" tests/simulation
 
 # A short subset on the newest supported Python, in a venv of its own. The interpreter comes from PATH or conda-forge.
 .PHONY: test-newest test-subset

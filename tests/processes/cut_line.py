@@ -19,17 +19,23 @@ class Proxy:
         self._to_engine: set[asyncio.StreamWriter] = set()
         self._connections: list[asyncio.Task[None] | None] = []
         self._recordings: list[bytearray] = []
+        self._may_forward = asyncio.Event()
         self.cuts = 0
 
     async def open(self) -> int:
-        """Start listening and return the port."""
+        """Start listening and return the port. Connections wait for `start_forwarding`."""
         self._server = await asyncio.start_server(self._connected, self._venue[0], 0)
         port: int = self._server.sockets[0].getsockname()[1]
         return port
 
+    def start_forwarding(self) -> None:
+        """Let connections reach the venue."""
+        self._may_forward.set()
+
     async def close(self) -> None:
         """Stop listening and wait for all connections to end. Stop the engine first."""
         self._server.close()
+        self.start_forwarding()  # or a waiting connection would never end
         await asyncio.gather(*filter(None, self._connections))
 
     def drop_responses(self) -> None:
@@ -51,6 +57,7 @@ class Proxy:
 
     async def _connected(self, from_engine: asyncio.StreamReader, to_engine: asyncio.StreamWriter) -> None:
         self._connections.append(asyncio.current_task())
+        await self._may_forward.wait()
         from_venue, to_venue = await asyncio.open_connection(*self._venue)
         self._to_venue.add(to_venue)
         self._to_engine.add(to_engine)

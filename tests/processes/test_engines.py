@@ -155,6 +155,9 @@ async def members_of(
             member = Member(engine, comp_id, list(layout.symbols), proxy)
             await engine.start(comp_id, PASSWORD, await proxy.open(), scratch)
             members.append(member)
+        # Not earlier: loading a dictionary blocks the loop for seconds, so another engine's Logon would be overdue.
+        for member in members:
+            member.proxy.start_forwarding()
         yield members
     finally:
         for member in members:

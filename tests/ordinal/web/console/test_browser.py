@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import pytest
 import pytest_asyncio
-from playwright.async_api import Browser, Locator, Page, Route, WebSocketRoute, async_playwright, expect
+from playwright.async_api import Browser, Error, Locator, Page, Route, WebSocketRoute, async_playwright, expect
 
 from ordinal import AsyncClient
 from ordinal.client import Instrument, Participant, Token, connect_admin
@@ -467,7 +467,12 @@ async def offers(page: Page, traded: TradedVenue) -> AsyncIterator[Offers]:
 
 async def stop_time(page: Page) -> None:
     """Let what is shown become old, and then stop the page's clock, so that any later change stays new."""
-    await page.clock.pause_at(await page.evaluate("Date.now()") / 1000 + 2)
+    while True:
+        try:
+            return await page.clock.pause_at(await page.evaluate("Date.now()") / 1000 + 2)
+        except Error as error:
+            if "to the past" not in error.message:  # on a busy machine, the clock can pass that time between the calls
+                raise
 
 
 async def find_center(target: Locator) -> tuple[float, float]:
