@@ -84,8 +84,8 @@ test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX)
 	$(BIN)/pytest -m "long and not soak" $(ALONE)
 
 .PHONY: long-tests long-simulations
-# A venue replays its log and checks passwords at niceness 10. The tests start there, so that one test's load cannot
-# starve that work in the venue of another.
+# A venue runs queries of its log and checks passwords at niceness 10. These tests have the same niceness, so that one
+# test's load cannot starve that work in the venue of another.
 long-tests:
 	nice -n 10 $(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) tests/simulation)
 

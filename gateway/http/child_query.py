@@ -153,7 +153,8 @@ async def _run_child(module: str, config_path: Path, query: object, file: IO[byt
         raise ApiError(error.code, error.message)
     if child.returncode:
         log.error("query failed", module=module, exit_code=child.returncode)
-        raise ApiError("internal_error", f"the query exited with code {child.returncode}; see the log of the venue")
+        problem = f"the query exited with code {child.returncode}"
+        raise ApiError("internal_error", f"{problem}; retry, or see the log of the venue")
     return output or b""
 
 

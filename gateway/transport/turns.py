@@ -178,7 +178,7 @@ class Turns:
     def may_start(self, lane: Lane) -> bool:
         """Return whether a task may use its turn. It has to wait again if those before it were costly.
 
-        The first task of each lane never has to, because a costly lane can come before it in every round.
+        A lane's first task in a round may always start. Otherwise a costly lane could come before it in every round.
         """
         return self._left_to_start_ns > 0 or lane not in self._started_lanes
 

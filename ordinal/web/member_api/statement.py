@@ -21,6 +21,7 @@ from ordinal.exchange.records.amounts import EXACT
 from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
 from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.trading_calendar import DayRule
+from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.child_query import QUERIES_PER_HOLDER
 from ordinal.gateway.ledger_api.responses import Booked, Entry, Transaction
 from ordinal.gateway.ledger_api.statements import PastBalances
@@ -31,7 +32,7 @@ from ordinal.web.valuation import MonitorLedger
 STATEMENT_READS = 2
 """Pages that are read from the ledger at once. The members take turns."""
 STATEMENT_TIMEOUT_S = 25
-"""Time for one page, including its waits for turns. The Python client waits 30 s, and so gets our error."""
+"""Time for one page, including its waits for turns. It is below the 30 s for which the Python client waits."""
 REMEMBERED_PAGES = 256
 """The pages whose opening balances are kept, so that the next page needs no replay of the log."""
 _YEARS = range(1971, 2200)
@@ -51,6 +52,8 @@ _KINDS: dict[object, EntryKind] = {
     "expire_hold": "release",
     "reversal": "reversal",
 }
+
+log = logger()
 
 
 class StatementQuery(Request, frozen=True):
@@ -99,9 +102,11 @@ class StatementReader:
             async with asyncio.timeout(STATEMENT_TIMEOUT_S):
                 return await self._build_statement(account, query, read_booked)
         except TimeoutError as error:
-            problem = f"the statement took over {STATEMENT_TIMEOUT_S} s"
-            remedy = "retry later, or start again without last_day, which needs no replay of the log"
-            raise ApiError("query_timeout", f"{problem}; {remedy}") from error
+            log.warning("statement timed out", account=account)
+            remedy = "retry later"
+            if query.last_day is not None:
+                remedy += ", or ask for a range that ends today, which is faster"
+            raise ApiError("query_timeout", f"the statement took over {STATEMENT_TIMEOUT_S} s; {remedy}") from error
 
     async def _build_statement(
         self, account: str, query: StatementQuery, read_booked: Callable[[], Awaitable[Booked]]

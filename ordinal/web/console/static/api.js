@@ -105,15 +105,15 @@ async function request(path, options, read = (response) => response.json()) {
 }
 
 /** GET a path below /api/v1/ and return its JSON. Throws ApiError, or the signal's reason once it is aborted. */
-export async function get(path, query, signal) {
+export async function get(path, query, signal, timeoutMs = TIMEOUT_MS) {
   const isOperators = OPERATOR_PATH.test(path);
-  const mayReplayLog = isOperators || path === "statement"; // that is slow, and the monitor limits its time
-  const limit = () => (mayReplayLog ? signal : AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]));
+  // The monitor limits the time of operator queries, some of which are slow.
+  const limit = () => (isOperators ? signal : AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]));
   try {
     return await inTurn(() => request(`${path}?${new URLSearchParams(query)}`, { signal: limit() }));
   } catch (error) {
     signal.throwIfAborted();
-    if (error.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal));
+    if (error.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal, timeoutMs));
     if (isOperators && TOKEN_CODES.includes(error.code))
       dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
     throw error;

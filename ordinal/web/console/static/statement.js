@@ -3,8 +3,9 @@
 import { attempt, get } from "./api.js";
 import { el, patch } from "./dom.js";
 import { dateAndTime, grouped, subtract, toLabel } from "./format.js";
-import { actionButton, amount, errorNotice, field, form, notice, onAction, profit, table } from "./widgets.js";
+import { actionButton, amount, field, form, notice, onAction, profit, table } from "./widgets.js";
 
+const TIMEOUT_MS = 40_000; // longer than the venue may take to replay its log for a past day
 const ENTRY_COLUMNS = [
   ["Kind", (entry) => el("b", toLabel(entry.kind)), "title"],
   ["Amount", (entry) => [profit(entry.amount), ` ${entry.asset}`], "aside.number"],
@@ -27,7 +28,7 @@ export class Statement {
     const range = form(() => this.#load(), fields, el("button.secondary", "Show"));
     this.#signal = signal;
     this.node = el("div.scroll.statement", { tabindex: 0, hidden: "" }, range, this.#result);
-    onAction(this.#result, { older: () => this.#load(this.#loaded) });
+    onAction(this.#result, { older: () => this.#load(this.#loaded), retry: () => this.#load() });
   }
 
   /** It is loaded when it appears, and not kept current. */
@@ -47,12 +48,16 @@ export class Statement {
     const signal = AbortSignal.any([this.#signal, this.#request.signal]);
     const cursor = pages.length > 0 && { cursor: pages.at(-1).next };
     const read = async () => {
-      this.#loaded = { query, pages: [...pages, await get("statement", { ...query, ...cursor }, signal)] };
+      this.#loaded = { query, pages: [...pages, await get("statement", { ...query, ...cursor }, signal, TIMEOUT_MS)] };
       patch(this.#result, describePages(this.#loaded.pages));
     };
     if (!cursor) patch(this.#result, notice("Loading…"));
-    attempt(read, (error) => patch(this.#result, errorNotice(error)), signal);
+    attempt(read, (error) => patch(this.#result, describeFailure(error)), signal);
   }
+}
+
+function describeFailure({ message }) {
+  return [notice("The statement was not loaded", message), el("div.steps", actionButton("retry", "Try again"))];
 }
 
 function describePages(pages) {

@@ -467,12 +467,14 @@ async def offers(page: Page, traded: TradedVenue) -> AsyncIterator[Offers]:
 
 async def stop_time(page: Page) -> None:
     """Let what is shown become old, and then stop the page's clock, so that any later change stays new."""
-    while True:
-        try:
-            return await page.clock.pause_at(await page.evaluate("Date.now()") / 1000 + 2)
-        except Error as error:
-            if "to the past" not in error.message:  # on a busy machine, the clock can pass that time between the calls
-                raise
+
+    async def pause() -> None:
+        await page.clock.pause_at(await page.evaluate("Date.now()") / 1000 + 2)
+
+    try:
+        await pause()
+    except Error:  # on a busy machine, that time can pass between the two calls; the clock has now stopped
+        await pause()
 
 
 async def find_center(target: Locator) -> tuple[float, float]:
@@ -686,6 +688,20 @@ async def test_member_on_a_phone_trades_from_the_first_screen_and_reads_its_stat
     await page.get_by_label("To", exact=True).fill("2001-01-01")
     await page.get_by_role("button", name="Show", exact=True).click()
     await expect(page.locator(".statement")).to_contain_text("No entries")
+
+
+async def test_statement_that_failed_can_be_tried_again(
+    page: Page, traded: TradedVenue, failed_requests: list[str]
+) -> None:
+    await page.route("**/api/v1/statement?*", lambda route: route.abort())
+    await sign_in(page, traded, "ACME", "market?symbol=BETA")
+    await expect(page.locator(".ticket header")).to_have_text("Order ticketACME")
+    await page.get_by_role("button", name="Statement").click()
+    await expect(page.locator(".statement")).to_contain_text("The statement was not loaded")
+    await page.unroute_all()
+    await page.get_by_role("button", name="Try again").click()
+    await expect(page.locator(".statement")).to_contain_text("Closing")
+    failed_requests.clear()
 
 
 async def test_cancel_button_that_has_just_moved_does_nothing(page: Page, traded: TradedVenue, offers: Offers) -> None:

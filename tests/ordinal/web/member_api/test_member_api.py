@@ -653,11 +653,22 @@ async def test_statement_of_a_past_day_may_take_longer_than_an_order(
     config = venue.data / "run" / f"{venue.find('monitor')}.json"
     original = config.rename(config.with_suffix(".original"))
     os.mkfifo(config)
+
+    def release_child() -> bool:
+        try:
+            pipe = os.open(config, os.O_WRONLY | os.O_NONBLOCK)
+        except OSError:  # the child has not opened it yet
+            return False
+        os.set_blocking(pipe, True)
+        with os.fdopen(pipe, "wb") as file:
+            file.write(original.read_bytes())
+        return True
+
     try:
         request = asyncio.create_task(bolt.call("GET", "statement", last_day="2001-01-01"))
         await asyncio.wait([request], timeout=MEMBER_REQUEST_TIMEOUT_S + 1)
         assert not request.done(), request.result()
-        await asyncio.to_thread(config.write_bytes, original.read_bytes())
+        await until(release_child)
     finally:
         original.replace(config)
     status, statement = await request

@@ -11,6 +11,7 @@ from typing import Any, cast
 import msgspec
 import pytest
 from msgspec.structs import astuple, replace
+from structlog.testing import capture_logs
 
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import Statement
@@ -202,9 +203,8 @@ async def test_replay_that_never_gets_a_turn_ends_with_advice_for_a_member(
     await statements.venue.submit(Deposit("alice", "USD", 1))
     monkeypatch.setattr("ordinal.web.member_api.statement.STATEMENT_TIMEOUT_S", 0.05)
     monkeypatch.setattr(statements, "run", lambda *_: asyncio.Future())
-    with pytest.raises(ApiError) as raised:
+    with capture_logs() as events, pytest.raises(ApiError) as raised:
         await asyncio.wait_for(statements.get(last=1), DEADLINE_S)
-    assert str(raised.value) == (
-        "query_timeout: the statement took over 0.05 s; "
-        "retry later, or start again without last_day, which needs no replay of the log"
-    )
+    remedy = "retry later, or ask for a range that ends today, which is faster"
+    assert str(raised.value) == f"query_timeout: the statement took over 0.05 s; {remedy}"
+    assert [it["account"] for it in events if it["event"] == "statement timed out"] == ["alice"]
