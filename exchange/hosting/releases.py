@@ -12,7 +12,7 @@ from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.telemetry.status import HostStatus, ProcessStatus
 
-PREVIOUS_RELEASE = Rules.RELEASE_1_1
+PREVIOUS_RELEASE = Rules.RELEASE_1_2
 
 
 def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:
@@ -25,7 +25,7 @@ def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:
     return (
         f"release {latest} cannot run beside release {oldest}, which runs in {', '.join(old)}; "
         f"stop the whole venue and start it with release {latest}, or first upgrade every process to "
-        f"release {PREVIOUS_RELEASE.release} (docs/venue/upgrade.md, Upgrade from release {oldest})"
+        f"release {PREVIOUS_RELEASE.release} (docs/venue/upgrade.md, Upgrade from an earlier release)"
     )
 
 

@@ -11,7 +11,7 @@ from ordinal.api.errors import reason_of
 if TYPE_CHECKING:
     import aiohttp  # every command loads this package, and importing aiohttp would slow them all
 
-USER_AGENT = "ordinal-client/1.2"
+USER_AGENT = "ordinal-client/1.3"
 """Names the release, so that a later venue can leave out what this client cannot read."""
 _KEEPALIVE_S = 5
 """Below the servers' default timeouts, so that the client closes an idle connection first."""

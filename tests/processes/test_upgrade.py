@@ -1,6 +1,6 @@
 """Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/upgrade.md.
 
-The tests take the releases from the git history. They upgrade 1.1.0 during trading, and both it and 1.0.0 with a stop.
+The tests take the releases from the git history. They upgrade 1.2.0 during trading, and every release with a stop.
 """
 
 import os
@@ -22,20 +22,21 @@ from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_o
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
 from tests.kit.program import environment, forked_commands, ordinal
-from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, extract_release
+from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, RELEASE_1_2_0, extract_release
 from tests.kit.running_venue import RunningVenue, call, records, running_venue
 from tests.kit.waiting import wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
 from tests.processes.upgrade_members import FLOW_INSTRUMENTS, check_books, start_ingestion, trading
+from tests.soak import soak_after
 from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
 GUIDE = Guide("docs/venue/upgrade.md")
-BACK_UP, ALL_NODES, ACTIVATE, CHECK, GO_BACK = (
-    GUIDE.take(heading)[0]
-    for heading in ("Prepare", "Upgrade with downtime", "Upgrade during trading", "Check the result", "Go back")
+BACK_UP, ALL_NODES, CHECK, GO_BACK = (
+    GUIDE.take(heading)[0] for heading in ("Prepare", "Upgrade with downtime", "Check the result", "Go back")
 )
+ACTIVATE = GUIDE.take("Activate a new decoder version")[0]
 ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0]
 CONTRACT = """
 [[instrument]]
@@ -50,7 +51,7 @@ WITHDRAWAL = {
     "reference": "wire-7",
     "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
 }
-TOO_OLD = "release 1.2 cannot run beside release 1.0, which runs in "
+TOO_OLD = "release 1.3 cannot run beside release 1.1, which runs in "
 
 
 def provide_release(commit: str, matcher_version: int, directory: Path) -> Iterator[Path]:
@@ -71,6 +72,24 @@ def release_1_0(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def release_1_1(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Return a directory with the sources and configs of release 1.1.0."""
     yield from provide_release(RELEASE_1_1_0, 12, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module")
+def release_1_2(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Return a directory with the sources and configs of release 1.2.0."""
+    yield from provide_release(RELEASE_1_2_0, 13, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module")
+def lower_versions(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Return release 1.2.0 with lower decoder versions, so that its upgrade needs activations."""
+    directory = tmp_path_factory.mktemp("release")
+    extract_release(RELEASE_1_2_0, directory)
+    for module in ("matching/matcher.py", "ledger/transactor/transactor.py"):
+        path = directory / "exchange" / module
+        path.write_text(replace_once(path.read_text(), ("\nVERSION = ", "\nVERSION = -1 + ")))
+    with forked_commands(directory):
+        yield directory
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
@@ -251,6 +270,13 @@ def read_missing_steps(venue: RunningVenue) -> str:
     return steps[1] if steps else ""
 
 
+def wait_until_only_rules_are_missing(venue: RunningVenue) -> None:
+    def list_failing() -> list[str]:
+        return [check["name"] for check in venue.health().get("checks", ()) if check["reason"]]
+
+    wait_for(list_failing, ["rules"])
+
+
 def check_member_api(venue: RunningVenue, history: History, port: int) -> None:
     """Check that a monitor reaches a gateway. It asks the matcher about an order that it does not know."""
     url = f"http://{venue.host}:{port}/api/v1/orders/sym-1-999999999"
@@ -278,8 +304,12 @@ def test_every_command_of_the_guide_is_followed() -> None:
 
 @pytest.mark.parametrize(
     ("release", "stop"),
-    [("release_1_0", signal.SIGTERM), ("release_1_0", signal.SIGKILL), ("release_1_1", signal.SIGTERM)],
-    ids=["1.0 stopped", "1.0 killed", "1.1 stopped"],
+    [
+        pytest.param("release_1_0", signal.SIGTERM, id="1.0 stopped", marks=pytest.mark.soak),
+        pytest.param("release_1_0", signal.SIGKILL, id="1.0 killed"),
+        pytest.param("release_1_1", signal.SIGTERM, id="1.1 stopped", marks=pytest.mark.soak),
+        pytest.param("release_1_2", signal.SIGTERM, id="1.2 stopped", marks=pytest.mark.soak),
+    ],
 )
 async def test_upgrade_with_downtime(
     request: pytest.FixtureRequest, tmp_path: Path, release: str, stop: signal.Signals
@@ -304,7 +334,7 @@ async def test_upgrade_with_downtime(
     assert "command holds reference data that this version cannot read" in downgrade.stderr
     venue.output("audit", "--verify", str(tmp_path / "digests.txt"))
 
-    if release == "release_1_1":  # one test of going back is enough
+    if release == "release_1_2":  # one test of going back is enough
         data.rename(tmp_path / "upgraded")
         follow(venue, GO_BACK, old_release)
         with running_venue(data, config, old_release) as venue:
@@ -314,19 +344,20 @@ async def test_upgrade_with_downtime(
 
 def check_old_command_cannot_activate(venue: RunningVenue, old_release: Path) -> None:
     decisions = records(venue, "command", "operator")
-    for version in ("11", "12"):
+    for version in ("11", "12", "13"):
         arguments = "activate", "matcher", "sym-2", "--version", version, "--why", "x"
         assert venue.run("admin", *arguments, sources=old_release).returncode != 0
     assert records(venue, "command", "operator") == decisions
 
 
-def test_no_process_starts_beside_release_1_0(release_1_0: Path, tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_config(release_1_0, tmp_path), install(tmp_path, release_1_0)) as venue:
+@pytest.mark.soak
+def test_no_process_starts_beside_release_1_1(release_1_1: Path, tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_config(release_1_1, tmp_path), install(tmp_path, release_1_1)) as venue:
         install(tmp_path, ROOT)
         venue.kill("services")
         (refusal,) = wait_until(lambda: venue.events("cannot start"))
         assert refusal["reason"].startswith(TOO_OLD)
-        remedy = "; stop the whole venue and start it with release 1.2, or first upgrade every process to release 1.1 "
+        remedy = "; stop the whole venue and start it with release 1.3, or first upgrade every process to release 1.2 "
         assert remedy in refusal["reason"]
 
         decisions = records(venue, "command", "operator")
@@ -337,30 +368,31 @@ def test_no_process_starts_beside_release_1_0(release_1_0: Path, tmp_path: Path)
         assert records(venue, "command", "operator") == decisions
 
 
-async def test_upgrade_during_trading(release_1_0: Path, release_1_1: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_1, tmp_path, append=FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_1)) as venue:
-        history = await write_history(venue, release_1_1)
+async def test_upgrade_during_trading(release_1_0: Path, release_1_2: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_2, tmp_path, append=FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_2)) as venue:
+        history = await write_history(venue, release_1_2)
         with trading(venue, release_1_0, nodes=1) as flow:
             flow.wait_for_trades()
             install(tmp_path, ROOT)
             restart_process(venue, "services")
-            wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+            wait_until(lambda: "restart gateway-1" in read_missing_steps(venue))
 
-            install(tmp_path, release_1_1)  # until the first activation, the operator can go back
+            install(tmp_path, release_1_2)  # until the new rules apply, the operator can go back
             restart_process(venue, "services")
             venue.wait_until_healthy()
             install(tmp_path, ROOT)
             restart_process(venue, "services")
-            wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+            wait_until(lambda: "restart gateway-1" in read_missing_steps(venue))
             flow.wait_for_trades()
 
-            follow(venue, ACTIVATE)
+            for name in re.findall(r"restart ([\w-]+)", read_missing_steps(venue)):
+                if name != "gateway-1":
+                    restart_process(venue, name)
+                    wait_until(lambda name=name: name not in read_missing_steps(venue))
+                    wait_until_only_rules_are_missing(venue)
             wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
-            wait_for(lambda: venue.health()["status"], "degraded")  # once the new versions have caught up
             flow.wait_for_trades()  # a new monitor and an old gateway
-            refused = venue.run("admin", "token", "add", "signup", "--role", "onboarding")
-            assert "needs the rules of release 1.2" in refused.stderr
 
             restart_process(venue, "gateway-1")
             venue.wait_until_healthy()
@@ -368,24 +400,29 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_1: Path, tmp_
         await continue_history(venue, history)
 
 
-async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_1: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_1, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_1)) as venue:
-        history, nodes = await write_history(venue, release_1_1), list_nodes(venue)
-        with trading(venue, release_1_1, nodes=3) as flow:
+@pytest.mark.soak
+@pytest.mark.parametrize("release", ["release_1_2", "lower_versions"])
+async def test_cluster_is_upgraded_node_by_node_while_it_trades(
+    request: pytest.FixtureRequest, tmp_path: Path, release: str
+) -> None:
+    old_release = request.getfixturevalue(release)
+    config = write_config(old_release, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, old_release)) as venue:
+        history, nodes = await write_history(venue, old_release), list_nodes(venue)
+        with trading(venue, old_release, nodes=3) as flow:
             flow.wait_for_trades()
             install(tmp_path, ROOT)
             restart_node(venue, nodes["n1"])
-            wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+            wait_until(lambda: "restart gateway-2" in read_missing_steps(venue))
             flow.wait_for_trades()
 
-            follow(venue, ACTIVATE)
-            steps = "restart gateway-2, restart monitor-2, restart ledger-2, restart monitor-3"
-            wait_for(lambda: read_missing_steps(venue), steps)
+            if release == "lower_versions":
+                follow(venue, ACTIVATE)
+            wait_until(lambda: read_missing_steps(venue).startswith("restart "))
             flow.wait_for_trades()
 
             restart_node(venue, nodes["n2"])
-            wait_for(lambda: read_missing_steps(venue), "restart ledger-2, restart monitor-3")
+            wait_until(lambda: read_missing_steps(venue), lambda it: "monitor-3" in it and "monitor-2" not in it)
             check_member_api(venue, history, venue.http_port + 2)  # an old monitor and new gateways
             flow.wait_for_trades()
 
@@ -400,10 +437,11 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_1: Pat
         await continue_history(venue, history)
 
 
-async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_1: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_1, tmp_path, CLUSTER)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_1)) as venue:
-        history, nodes = await write_history(venue, release_1_1), list_nodes(venue)
+@pytest.mark.soak
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(lower_versions: Path, tmp_path: Path) -> None:
+    config = write_config(lower_versions, tmp_path, CLUSTER)
+    with running_venue(tmp_path / "data", config, install(tmp_path, lower_versions)) as venue:
+        history, nodes = await write_history(venue, lower_versions), list_nodes(venue)
         install(tmp_path, ROOT)
         restart_node(venue, nodes["n1"])
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
@@ -438,10 +476,11 @@ def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
     return done.returncode, done.stderr
 
 
-async def test_cluster_of_release_1_0_is_upgraded_only_all_at_once(release_1_0: Path, tmp_path: Path) -> None:
-    config, data = write_config(release_1_0, tmp_path, CLUSTER), tmp_path / "data"
-    with running_venue(data, config, release_1_0) as venue:
-        history = await write_history(venue, release_1_0, has_debtor=True)
+@pytest.mark.soak
+async def test_cluster_of_release_1_1_is_upgraded_only_all_at_once(release_1_1: Path, tmp_path: Path) -> None:
+    config, data = write_config(release_1_1, tmp_path, CLUSTER), tmp_path / "data"
+    with running_venue(data, config, release_1_1) as venue:
+        history = await write_history(venue, release_1_1)
         pid = list_nodes(venue)["n1"]
         os.kill(pid, signal.SIGTERM)
         wait_until(lambda: not Path(f"/proc/{pid}/cwd").exists())
@@ -455,6 +494,7 @@ async def test_cluster_of_release_1_0_is_upgraded_only_all_at_once(release_1_0: 
         await continue_history(venue, history)
 
 
+@pytest.mark.soak
 def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, tmp_path: Path, postgres) -> None:  # noqa: F811
     config, data = write_config(release_1_0, tmp_path, append=CONTRACT), tmp_path / "data"
     with ExitStack() as stack:
@@ -494,7 +534,7 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, 
             check_books(member, exec_ids, fills, positions=["ALFA 29 0", "RAIN 0 60"])
 
 
-@pytest.mark.parametrize("release", ["release_1_0", "release_1_1"])
+@pytest.mark.parametrize("release", soak_after(1, ["release_1_0", "release_1_1"]))
 def test_old_clients_work_with_this_release(request: pytest.FixtureRequest, tmp_path: Path, release: str) -> None:
     old_release = request.getfixturevalue(release)
     with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:

@@ -18,6 +18,8 @@ class Rules(IntEnum):
     RELEASE_1_1 = 2
     RELEASE_1_2 = 3
     """docs/reference/formats.md lists what decoders do differently, and the settings that release 1.1 cannot read."""
+    RELEASE_1_3 = 4
+    """Checkpoints have a format that release 1.2 cannot read."""
 
     @property
     def release(self) -> str:
