@@ -15,7 +15,6 @@ from typing import NamedTuple
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Decoder, Part
-from ordinal.exchange.records.platform.checkpoints import Checkpoint
 from ordinal.exchange.records.positions import Destination, End, Outputs, Position, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.telemetry.reasons import kind_and_reason
@@ -39,12 +38,6 @@ class Cut(NamedTuple):
 
     end: End
     emitted: Mapping[Destination, int]
-
-
-def cut_of(checkpoint: Checkpoint) -> Cut:
-    """Return the cut of a checkpoint."""
-    emitted = {(output.partition, output.stream): output.stream_end for output in checkpoint.outputs}
-    return Cut(End(checkpoint.input_end), emitted)
 
 
 class CutSchedule:

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from msgspec import Struct
 
+from ordinal.exchange.decoding.checkpoints.compression import Compressed
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.matching.instrument import TradedInstrument
@@ -156,9 +156,9 @@ class _BookServer:
             return b""
         instrument = cast("Matcher", driver.decoder).instruments.get(symbol)
         encode = partial(_encode_present_book, epoch, instrument, symbol, End(driver.status().position))
-        (part,) = await encode_in_child([Part(_PART, False, encode)], ())
+        (part,) = await encode_in_child([Part(_PART, False, encode)])
         assert part.data is not None
-        return decompress_parts({_PART: part.data})[_PART]
+        return Compressed(part.data).decompress()
 
 
 def _encode_present_book(epoch: Epoch, instrument: TradedInstrument | None, symbol: str, position: End) -> bytes:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from ordinal.exchange.decoding.checkpoints.compression import compress_base, compress_changes
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import encode_part
 from tests.laws.programs import CASES, Case, apply_all, small_pages
 from tests.tidy.sources import modules, within
@@ -36,7 +37,8 @@ def test_snapshot_calls_only_code_that_is_safe_after_a_fork(case: Case) -> None:
         sys.setprofile(record)
         try:
             for part in decoder.snapshot():
-                encode_part(part, ())
+                encode_part(part)
+                compress_changes(compress_base(part.encode()), b"later")
         finally:
             sys.setprofile(None)
     named_tuples = {name for name in called if name.startswith("namedtuple_")}

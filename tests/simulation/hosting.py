@@ -6,7 +6,7 @@ logic is reimplemented.
 """
 
 import asyncio
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import cache, partial
@@ -28,7 +28,7 @@ from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Process, Venue
 from ordinal.exchange.decoding import driver
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, Reusable, encode_part
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.hosting import (
@@ -251,9 +251,9 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
     def client(*arguments: Any, **options: Any) -> StreamClient:
         return LocalClient(*arguments, **options, wall_clock=running().clock.time_ns)
 
-    def encode(parts: Iterable[Part], known: Container[str]) -> asyncio.Future[list[EncodedPart]]:
+    def encode(parts: Iterable[Part], reusable: Reusable) -> asyncio.Future[list[EncodedPart]]:
         """Simulate a forked child: deliver the current state after a delay, or fail as if killed."""
-        encoded = [encode_part(part, known) for part in parts]
+        encoded = [encode_part(part, reusable) for part in parts]
         future: asyncio.Future[list[EncodedPart]] = running().loop.create_future()
         takes_ns = world.rng.randrange(100_000, 30 * MILLISECOND)
         if world.rng.random() < CHILD_KILL_PROBABILITY:

@@ -4,61 +4,77 @@ A candidate cut is taken at an input boundary. A child process encodes the snaps
 partition. The checkpoint record goes to the command partition only when everything it references is settled
 (architecture, rule 6), so it never references data that a failure could lose. Only one checkpoint is in progress at a
 time; a cut that falls due meanwhile is skipped.
+
+A checkpoint only shortens the next start, so its failure degrades health and never stops the replica.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from hashlib import sha256
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
 from ordinal import exchange
-from ordinal.api.tasks import spawn, start_awaited
+from ordinal.api.tasks import log_failure, spawn, start_awaited
+from ordinal.exchange.decoding.checkpoints.compression import Compressed
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError
 from ordinal.exchange.decoding.checkpoints.restore import SnapshotReader, read_recent_checkpoints
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
+    Contents,
     EncodedPart,
+    Reusable,
     StoredPart,
+    build_outputs_part,
     contents_records,
     digest_of,
     encode_part,
+    read_cut,
     split_into_records,
 )
 from ordinal.exchange.decoding.decoder import Decoder, Part
-from ordinal.exchange.decoding.runner import Cut, cut_of
-from ordinal.exchange.records.codec import encode
+from ordinal.exchange.decoding.runner import Cut
+from ordinal.exchange.records.codec import MAX_INT, encode
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
+    LISTED_OUTPUTS,
     Checkpoint,
     OutputEnd,
     checkpoint_stream,
     snapshot_stream,
 )
-from ordinal.exchange.records.positions import Destination, End, StreamEnd
+from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
 from ordinal.exchange.telemetry.status import CheckpointStatus
+from ordinal.times import MonotonicSeconds
 
 _MAX_UNSETTLED_BYTES = 512 * 1024
 """Publishing waits when more snapshot bytes than this are unsettled, because orders share the disk."""
 _POLL_INTERVAL_S = 0.02
 _MAX_REUSE = 64
-"""The most checkpoints that share an immutable part. Until it is written again, it pins all later history."""
-_MIN_SHARED_BYTES = 2_048
-"""Any other part is shared in the same way while it is unchanged, unless it is too small to be worth that."""
+"""The most checkpoints that share a part or its base. Until it is written again, it pins all later history."""
+_STREAMS_PER_REQUEST = 256
+"""Asking for the ends of all members' streams at once would hold up the sequencer."""
+_MAX_OUTPUTS_BYTES = StreamLimits().record_bytes - 512
+"""What the other fields of a checkpoint record leave for its outputs."""
+_OVERDUE_S = 300
+"""A checkpoint that takes longer degrades health, because no other can start meanwhile."""
 _REPORTED_FAILURES = 3
 """This many failed checkpoints in a row degrade health. The next checkpoint makes up for a single one."""
 _DIGESTS_KEPT = 16
 
-Encode = Callable[[Iterable[Part], Container[str]], Awaitable[Sequence[EncodedPart]]]
+Encode = Callable[[Iterable[Part], Reusable], Awaitable[Sequence[EncodedPart]]]
 
 
-def encode_in_process(parts: Iterable[Part], known: Container[str]) -> "asyncio.Future[list[EncodedPart]]":
+def encode_in_process(parts: Iterable[Part], reusable: Reusable) -> "asyncio.Future[list[EncodedPart]]":
     """Encode like `encode_in_child`, but in this process, for a state so small that a fork would be slower."""
     encoded: asyncio.Future[list[EncodedPart]] = asyncio.get_running_loop().create_future()
-    encoded.set_result([encode_part(part, known) for part in parts])
+    encoded.set_result([encode_part(part, reusable) for part in parts])
     return encoded
 
 
@@ -83,10 +99,16 @@ class ResumePoint(NamedTuple):
     """A cut and the compressed snapshot parts at that cut. No parts means the initial state."""
 
     cut: Cut
-    parts: Mapping[str, bytes]
+    parts: Mapping[str, Compressed]
 
 
 FROM_START = ResumePoint(Cut(End(0), {}), {})
+
+
+def _fits_in_record(cut: Cut) -> bool:
+    """Return whether a checkpoint record can list all outputs of a cut."""
+    outputs = [OutputEnd(*destination, end, MAX_INT) for destination, end in cut.emitted.items()]
+    return len(encode(outputs)) <= _MAX_OUTPUTS_BYTES
 
 
 class Checkpointer:
@@ -103,9 +125,7 @@ class Checkpointer:
         clients: Mapping[str, StreamClient],
         max_reuse: int,
         encode: Encode,
-        on_failure: Callable[[Exception], None],
     ) -> None:
-        self._on_failure = on_failure
         self._replica = (kind, partition, tag)
         self._clients = clients
         self._encode = encode
@@ -114,7 +134,9 @@ class Checkpointer:
         )
         self._snapshots = clients[STATE].publication(STATE, snapshot_stream(*self._replica), None, from_end=True)
         self._stored: dict[str, StoredPart] = {}
-        self._resumed_outputs: Sequence[OutputEnd] = ()
+        self._partition_ends: dict[str, int] = {}
+        """A settled end of each output partition, which covers the output of `latest`."""
+        self._started_at: MonotonicSeconds = 0.0
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
         self._child_failures = 0
@@ -124,6 +146,8 @@ class Checkpointer:
         self._digests: dict[int, str] = {}
         self._log = logger(decoder=kind, partition=partition, tag=tag)
         self.latest = FROM_START
+        self.is_compact = False
+        """Whether to write the compact format. A replica that resumes from such a checkpoint keeps to it."""
 
     # --- loading
 
@@ -150,15 +174,15 @@ class Checkpointer:
         own = await self._read_recent(self._checkpoints.name, self._checkpoints.next)
         for record in own:
             if record.version == version:
-                self._record_digest(cut_of(record).end, record.digest)
+                self._record_digest(record.input_end, record.digest)
         found = own + await self._read_recent_of_other_replicas()
-        found.sort(key=lambda record: (min(cut_of(record).end, since), self._is_own(record), cut_of(record).end))
+        found.sort(key=lambda record: (min(record.input_end, since), self._is_own(record), record.input_end))
         for record in found[: -1 - CHECKPOINTS_KEPT : -1]:
             try:
                 resume(await self._load(record, version))
                 return
             except ValueError as error:
-                self._log.warning("checkpoint rejected", position=cut_of(record).end, reason=reason_of(error))
+                self._log.warning("checkpoint rejected", position=record.input_end, reason=reason_of(error))
         self.latest, self._stored = FROM_START, {}
         resume(FROM_START)
 
@@ -181,11 +205,15 @@ class Checkpointer:
     async def _load(self, record: Checkpoint, version: str) -> ResumePoint:
         stream = snapshot_stream(record.decoder, record.partition, record.tag)
         contents, parts = await SnapshotReader(self._clients[STATE], stream).read_parts(record)
-        self.latest = ResumePoint(cut_of(record), parts)
-        self._resumed_outputs = record.outputs
+        self.latest = ResumePoint(read_cut(record, parts), parts)
+        self.is_compact |= contents.is_compact
+        for output in record.outputs:
+            self._partition_ends[output.partition] = max(
+                output.partition_end, self._partition_ends.get(output.partition, 0)
+            )
         # Reuse only our own parts: another version may encode differently, and another replica has its own stream.
         is_reusable = self._is_own(record) and record.version == version
-        self._stored = {part.name: part for part in contents} if is_reusable else {}
+        self._stored = {part.name: part for part in contents.parts} if is_reusable else {}
         return self.latest
 
     # --- writing
@@ -195,9 +223,14 @@ class Checkpointer:
         if self._task is not None:
             return
         is_full = self._checkpoints.next % self._full_snapshot_every == 0
-        encoding = start_awaited(self._encode(decoder.snapshot(), {} if is_full else self._stored))
-        # An unexpected error fails the replica: without new checkpoints, restarts would keep getting slower.
-        self._task = spawn(self._publish(cut, decoder.version, encoding, is_full), self._on_failure)
+        reusable = Reusable({} if is_full else self._stored, self.latest.parts, self.is_compact)
+        try:
+            encoding = start_awaited(self._encode(decoder.snapshot(), reusable))
+        except Exception as error:
+            self._note_failure(cut, error)
+            return
+        self._started_at = time.monotonic()
+        self._task = spawn(self._complete(cut, decoder.version, encoding, reusable), log_failure)
         self._task.add_done_callback(lambda _: encoding.cancel())  # the task may be cancelled before it starts
 
     async def finish(self, cut: Cut, decoder: Decoder) -> None:
@@ -226,87 +259,104 @@ class Checkpointer:
             self._task.cancel()
             self._task = None
 
-    async def _publish(self, cut: Cut, version: str, encoding: Awaitable[Sequence[EncodedPart]], is_full: bool) -> None:
+    async def _complete(
+        self, cut: Cut, version: str, encoding: Awaitable[Sequence[EncodedPart]], reusable: Reusable
+    ) -> None:
         try:
-            parts = await encoding
-            stored = [await self._store(part, is_full) for part in parts]
-            contents = contents_records(stored)
-            contents_position = self._snapshots.next
-            self._snapshots.stage(contents)
-            await self._snapshots.wait_settled()
-            outputs = await self._settled_outputs(cut)
-        except (ChildFailedError, ConnectionError) as error:
-            if isinstance(error, ChildFailedError):
-                self._child_failures += 1
+            await self._publish(cut, version, await encoding, reusable)
+        except Exception as error:
+            self._note_failure(cut, error)
+        else:
+            self._failures_in_a_row = 0
+        self._task = None
+
+    def _note_failure(self, cut: Cut, error: Exception) -> None:
+        if isinstance(error, ChildFailedError):
+            self._child_failures += 1
+        if isinstance(error, ChildFailedError | ConnectionError):
             self._failures_in_a_row += 1
             self._last_failure = reason_of(error)
             self._log.warning("checkpoint failed", position=cut.end, reason=self._last_failure)
-        else:
-            self._failures_in_a_row = 0
-            digest = digest_of(stored)
-            first_part_position = min(part.at for part in stored)
-            record = Checkpoint(
-                *self._replica,
-                version,
-                SOURCE_DIGEST,
-                cut.end,
-                outputs,
-                first_part_position,
-                contents_position,
-                len(contents),
-                digest,
-            )
-            self._checkpoints.stage([encode(record)])
-            previous = self.latest.parts
-            data = {part.name: previous[part.name] if part.data is None else part.data for part in parts}
-            self.latest = ResumePoint(cut, data)
-            self._stored = {part.name: part for part in stored}
-            self._record_digest(cut.end, digest)
-        self._task = None
+        else:  # the next checkpoint will probably meet the same fault, so health shows it at once
+            self._failures_in_a_row = _REPORTED_FAILURES
+            self._last_failure = kind_and_reason(error)
+            self._log.error("checkpoint failed", position=cut.end, reason=self._last_failure, exc_info=error)
 
-    async def _store(self, part: EncodedPart, is_full: bool) -> StoredPart:
-        """Publish a part unless it is already in the stream. Wait if too many bytes are unsettled."""
+    async def _publish(self, cut: Cut, version: str, parts: Sequence[EncodedPart], reusable: Reusable) -> None:
+        # Release 1.2 cannot run with more outputs than fit in a record, so those need not wait for the new rules.
+        is_compact = reusable.is_compact or not _fits_in_record(cut)
+        listed = LISTED_OUTPUTS if is_compact else len(cut.emitted)
+        if unlisted := dict(islice(cut.emitted.items(), listed, None)):
+            parts = [*parts, encode_part(build_outputs_part(unlisted), reusable)]
+        stored: dict[str, StoredPart] = {}
+        data: dict[str, Compressed] = {}
+        for part in parts:
+            stored[part.name], data[part.name] = await self._store(part, reusable)
+        contents = contents_records(Contents(list(stored.values()), is_compact))
+        contents_position = self._snapshots.next
+        self._snapshots.stage(contents)
+        await self._snapshots.wait_settled()
+        await self._wait_until_settled(cut)
+        outputs = [
+            OutputEnd(partition, stream, end, self._partition_ends[partition])
+            for (partition, stream), end in islice(cut.emitted.items(), listed)
+        ]
+        digest = digest_of(stored.values())
+        first_part_position = min(part.at for part in stored.values())
+        record = Checkpoint(
+            *self._replica,
+            version,
+            SOURCE_DIGEST,
+            cut.end,
+            outputs,
+            first_part_position,
+            contents_position,
+            len(contents),
+            digest,
+        )
+        self._checkpoints.stage([encode(record)])
+        self.latest, self._stored = ResumePoint(cut, data), stored
+        self.is_compact |= is_compact
+        self._record_digest(cut.end, digest)
+
+    async def _store(self, part: EncodedPart, reusable: Reusable) -> tuple[StoredPart, Compressed]:
+        """Publish what the stream lacks of a part. Wait if too many bytes are unsettled."""
         if part.data is None:
-            return self._stored[part.name]
-        earlier = None if is_full else self._stored.get(part.name)
-        if earlier is not None and earlier.digest == part.digest and len(part.data) >= _MIN_SHARED_BYTES:
-            return earlier
+            return reusable.stored[part.name], reusable.data[part.name]
         at, records = self._snapshots.next, split_into_records(part.name, part.data)
         self._snapshots.stage(records)
         if self._snapshots.retained_bytes > _MAX_UNSETTLED_BYTES:
             await self._snapshots.wait_settled()
-        return StoredPart(part.name, part.digest, at, len(records))
+        if not part.is_changes:
+            return StoredPart(part.name, part.digest, at, len(records)), Compressed(part.data)
+        base = reusable.stored[part.name]
+        changes_bytes = base.changes_bytes + len(part.data)
+        stored = StoredPart(part.name, part.digest, base.at, base.pieces, at, len(records), changes_bytes)
+        return stored, Compressed(reusable.data[part.name].base, part.data)
 
-    async def _settled_outputs(self, cut: Cut) -> list[OutputEnd]:
-        """Wait until the cut's input and outputs are settled. Return the ends of each output."""
-        # An output that has not grown since the start is settled, and a config change may have revoked access to it.
-        known = {(entry.partition, entry.stream, entry.stream_end): entry for entry in self._resumed_outputs}
-        streams: dict[str, list[str]] = {self._replica[1]: []}
+    async def _wait_until_settled(self, cut: Cut) -> None:
+        """Wait until the cut's input and outputs are settled, and note the ends of the output partitions."""
+        await self._settled_end(self._replica[1], cut.end, {})
+        # An output that has not grown since `latest` is settled, and a config change may have revoked access to it.
+        grown: dict[str, list[tuple[str, int]]] = {}
         for (partition, stream), end in cut.emitted.items():
-            if (partition, stream, end) not in known:
-                streams.setdefault(partition, []).append(stream)
-        settled_ends = {}
-        for partition, names in streams.items():
-            minimum = cut.end if partition == self._replica[1] else End(0)
-            ends = {(partition, name): StreamEnd(cut.emitted[partition, name]) for name in names}
-            settled = await self._settled_end(partition, minimum, ends)
-            settled_ends[partition] = settled
-        return [
-            known.get((*destination, end)) or OutputEnd(*destination, end, settled_ends[destination[0]])
-            for destination, end in cut.emitted.items()
-        ]
+            if end != self.latest.cut.emitted.get((partition, stream)):
+                grown.setdefault(partition, []).append((stream, end))
+        for partition, ends in grown.items():
+            for first in range(0, len(ends), _STREAMS_PER_REQUEST):
+                some = dict(ends[first : first + _STREAMS_PER_REQUEST])
+                self._partition_ends[partition] = await self._settled_end(partition, End(0), some)
 
-    async def _settled_end(self, partition: str, minimum: End, ends: Mapping[Destination, StreamEnd]) -> End:
+    async def _settled_end(self, partition: str, minimum: End, ends: Mapping[str, int]) -> End:
         """Wait for a settled partition end that is at least `minimum` and covers all the stream `ends`. Return it."""
-        names = tuple(stream for _, stream in ends)
         while True:
-            state = await self._clients[partition].state(partition, names)
+            state = await self._clients[partition].state(partition, tuple(ends))
             reached = state.settled_stream_ends
-            if state.settled >= minimum and all(reached.get(name, 0) >= end for (_, name), end in ends.items()):
+            if state.settled >= minimum and all(reached.get(name, 0) >= end for name, end in ends.items()):
                 return state.settled
             await asyncio.sleep(_POLL_INTERVAL_S)
 
-    def _record_digest(self, end: End, digest: bytes) -> None:
+    def _record_digest(self, end: int, digest: bytes) -> None:
         self._digests[end] = digest.hex()
         if len(self._digests) > _DIGESTS_KEPT:
             del self._digests[next(iter(self._digests))]
@@ -314,6 +364,8 @@ class Checkpointer:
     def status(self, longest_pause_ns: int) -> CheckpointStatus:
         """Return the checkpoint status, with the longest pause that the driver has measured."""
         failure = self._last_failure if self._failures_in_a_row >= _REPORTED_FAILURES else ""
+        if self._task is not None and time.monotonic() - self._started_at > _OVERDUE_S:
+            failure = f"the latest has not been stored after {_OVERDUE_S} s"
         return CheckpointStatus(
             self.latest.cut.end, dict(self._digests), longest_pause_ns, self._child_failures, failure
         )

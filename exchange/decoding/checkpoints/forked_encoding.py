@@ -11,14 +11,14 @@ import gc
 import os
 import signal
 import warnings
-from collections.abc import Container, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import NoReturn
 
 import msgpack
 
 from ordinal.exchange.child_watch import CHECK_INTERVAL_S, ChildWatch
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import NO_REUSE, EncodedPart, Reusable, encode_part
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.operating_system import close_descriptors, die_with_parent
 from ordinal.exchange.telemetry.log import logger
@@ -40,20 +40,20 @@ class ChildFailedError(Exception):
     """The child process could not be started, exited before writing the whole snapshot, or was stuck."""
 
 
-def encode_in_child(parts: Iterable[Part], known: Container[str]) -> "asyncio.Future[list[EncodedPart]]":
-    """Fork now and return a future for the parts, in order. Immutable parts in `known` are not encoded.
+def encode_in_child(parts: Iterable[Part], reusable: Reusable = NO_REUSE) -> "asyncio.Future[list[EncodedPart]]":
+    """Fork now and return a future for the parts, in order.
 
     The future raises ChildFailedError if the child does not finish. Cancelling it kills the child.
     """
     try:
-        return _Child(*_fork(parts, known)).complete
+        return _Child(*_fork(parts, reusable)).complete
     except OSError as error:
         failed: asyncio.Future[list[EncodedPart]] = asyncio.get_running_loop().create_future()
         failed.set_exception(ChildFailedError(f"the snapshot process could not start: {system_reason_of(error)}"))
         return failed
 
 
-def _fork(parts: Iterable[Part], known: Container[str]) -> tuple[int, int]:
+def _fork(parts: Iterable[Part], reusable: Reusable) -> tuple[int, int]:
     """Start the child. Return its process ID and the read end of its pipe."""
     parent, was_collecting = os.getpid(), gc.isenabled()
     read_fd, write_fd = os.pipe()
@@ -66,7 +66,7 @@ def _fork(parts: Iterable[Part], known: Container[str]) -> tuple[int, int]:
             warnings.filterwarnings("ignore", r".* is multi-threaded, use of fork\(\)", DeprecationWarning)
             child = os.fork()
             if child == 0:
-                _encode_and_exit(parts, known, write_fd, parent)
+                _encode_and_exit(parts, reusable, write_fd, parent)
     except OSError:
         os.close(read_fd)
         raise
@@ -78,7 +78,7 @@ def _fork(parts: Iterable[Part], known: Container[str]) -> tuple[int, int]:
     return child, read_fd
 
 
-def _encode_and_exit(parts: Iterable[Part], known: Container[str], write_fd: int, parent: int) -> NoReturn:
+def _encode_and_exit(parts: Iterable[Part], reusable: Reusable, write_fd: int, parent: int) -> NoReturn:
     """Run the child process. It must never return to the parent's event loop."""
     code = 1
     try:
@@ -92,7 +92,7 @@ def _encode_and_exit(parts: Iterable[Part], known: Container[str], write_fd: int
         packer = msgpack.Packer()
         with os.fdopen(write_fd, "wb", _READ_BYTES) as pipe:
             for part in parts:
-                pipe.write(packer.pack(encode_part(part, known)))
+                pipe.write(packer.pack(encode_part(part, reusable)))
             pipe.write(packer.pack(None))
         code = 0
     finally:

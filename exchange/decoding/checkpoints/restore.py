@@ -6,14 +6,17 @@ from heapq import merge
 from itertools import islice
 from typing import NamedTuple, Protocol, TypeVar
 
+from ordinal.exchange.decoding.checkpoints.compression import Compressed
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
-    StoredPart,
+    OUTPUTS,
+    Contents,
     UnusableSnapshotError,
     decompress_parts,
     read_contents,
+    read_cut,
     read_part,
 )
-from ordinal.exchange.decoding.runner import Cut, cut_of
+from ordinal.exchange.decoding.runner import Cut
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
@@ -53,7 +56,7 @@ class LoggedCheckpoint(NamedTuple):
     @property
     def end(self) -> End:
         """The input end that the checkpoint covers."""
-        return cut_of(self.checkpoint_record).end
+        return End(self.checkpoint_record.input_end)
 
 
 def restore_nearest(log: History, make: Callable[[], DecoderT], partition: str, end: End) -> tuple[DecoderT, Cut]:
@@ -67,10 +70,11 @@ def restore_nearest(log: History, make: Callable[[], DecoderT], partition: str, 
     for checkpoint in islice(nearest, len(replicas) * CHECKPOINTS_KEPT):
         decoder = make()
         try:
-            decoder.restore(_read_parts(log, checkpoint.checkpoint_record))
+            parts = _read_parts(log, checkpoint.checkpoint_record)
+            decoder.restore(decompress_parts(parts))
+            return decoder, read_cut(checkpoint.checkpoint_record, parts)
         except (ValueError, LogError):
             continue
-        return decoder, cut_of(checkpoint.checkpoint_record)
     return make(), Cut(End(0), {})
 
 
@@ -117,16 +121,21 @@ def _end(checkpoint: LoggedCheckpoint) -> End:
     return checkpoint.end
 
 
-def _read_parts(log: History, checkpoint_record: Checkpoint) -> Mapping[str, bytes]:
+def _read_parts(log: History, checkpoint_record: Checkpoint) -> Mapping[str, Compressed]:
     stream = snapshot_stream(checkpoint_record.decoder, checkpoint_record.partition, checkpoint_record.tag)
 
     def payloads(first: int, count: int) -> list[bytes]:
+        if not count:
+            return []
         return [record.payload for record in islice(log.stream_records(STATE, stream, StreamPosition(first)), count)]
 
     contents = read_contents(
         checkpoint_record, payloads(checkpoint_record.contents_position, checkpoint_record.contents_pieces)
     )
-    return decompress_parts({part.name: read_part(part, payloads(part.at, part.pieces)) for part in contents})
+    return {
+        part.name: read_part(part, payloads(part.at, part.pieces), payloads(part.changes_at, part.changes_pieces))
+        for part in contents.parts
+    }
 
 
 async def restore_latest_parts(
@@ -150,7 +159,7 @@ async def restore_latest_parts(
         reader = SnapshotReader(clients[STATE], snapshot_stream(kind, partition, checkpoint.tag))
         try:
             _, parts = await reader.read_parts(checkpoint, only=names)
-            return restore(decompress_parts(parts)), cut_of(checkpoint)
+            return restore(decompress_parts(parts)), read_cut(checkpoint, parts)
         except ValueError as error:
             log.warning("checkpoint rejected", position=checkpoint.input_end, reason=reason_of(error))
     return None, Cut(End(0), {})
@@ -188,7 +197,7 @@ class SnapshotReader:
 
     async def read_parts(
         self, checkpoint: Checkpoint, only: Container[str] | None = None
-    ) -> tuple[list[StoredPart], Mapping[str, bytes]]:
+    ) -> tuple[Contents, Mapping[str, Compressed]]:
         """Return a checkpoint's table of contents and its verified, compressed parts: all, or `only` those named.
 
         Raises UnusableSnapshotError and the errors of `read_stream`.
@@ -198,12 +207,18 @@ class SnapshotReader:
             await self._read_records(StreamPosition(checkpoint.contents_position), checkpoint.contents_pieces),
         )
         return contents, {
-            part.name: read_part(part, await self._read_records(part.at, part.pieces))
-            for part in contents
-            if only is None or part.name in only
+            part.name: read_part(
+                part,
+                await self._read_records(part.at, part.pieces),
+                await self._read_records(part.changes_at, part.changes_pieces),
+            )
+            for part in contents.parts
+            if only is None or part.name in only or part.name == OUTPUTS
         }
 
     async def _read_records(self, at: StreamPosition, count: int) -> list[bytes]:
+        if not count:
+            return []
         if not self._first <= at < self._first + len(self._payloads):
             self._first, self._payloads = at, []
         while self._first + len(self._payloads) < at + count:

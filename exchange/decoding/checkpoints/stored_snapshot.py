@@ -2,58 +2,119 @@
 
 The table of contents lists each part and its position, so an unchanged part is written once and shared by many
 snapshots. Everything read back is verified against its digest before a decoder sees it.
+
+Release 1.3 has added the **compact** format (decision 240). In it, a part may be stored as its changes, and the part
+OUTPUTS has the ends of the output streams that the checkpoint record does not list.
 """
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from typing import NamedTuple
 
 import msgspec
 import zstandard
 
+from ordinal.exchange.decoding.checkpoints.compression import (
+    Compressed,
+    compress_base,
+    compress_changes,
+    compress_whole,
+)
 from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.decoding.runner import Cut
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPart, decode_snapshot_part
-from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.records.positions import Destination, End, StreamPosition
 from ordinal.exchange.telemetry.reasons import reason_of
 
 PIECE_BYTES = 128 * 1024
 """Parts are split into pieces of this size to stay within the record size limit."""
+OUTPUTS = "_outputs"
+"""The name of a part that belongs to the cut, and not to the decoder's state."""
 _CONTENTS = "contents"
-_COMPRESSOR = zstandard.ZstdCompressor(level=1)
-"""A fast level: snapshots must be cheap, and their data is repetitive enough to compress well."""
+_MIN_SHARED_BYTES = 2_048
+"""A smaller part is always written whole, unless it is immutable. Sharing it would pin history to save little."""
 
 
 class EncodedPart(NamedTuple):
     """A part ready to publish: its compressed data and the SHA-256 of the uncompressed bytes.
 
-    `data` is None for an immutable part that is already in the stream.
+    `data` is None for a part that is already in the stream. With `is_changes`, only its base is.
     """
 
     name: str
     digest: bytes
     data: bytes | None
+    is_changes: bool = False
 
 
 class StoredPart(NamedTuple):
-    """The location of a part's pieces in the replica's snapshot stream."""
+    """The location of a part's base in the replica's snapshot stream, and that of any changes.
+
+    `changes_bytes` is the size of all the changes that have been written for this base.
+    """
 
     name: str
     digest: bytes
     at: StreamPosition
     pieces: int
+    changes_at: StreamPosition = StreamPosition(0)
+    changes_pieces: int = 0
+    changes_bytes: int = 0
+
+
+class Contents(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A table of contents. Unless it `is_compact`, it is stored as a bare list: all that release 1.2 accepts."""
+
+    parts: list[StoredPart]
+    is_compact: bool = False
+
+
+class Reusable(NamedTuple):
+    """The earlier parts to which a snapshot may refer, by name, and whether it has the compact format."""
+
+    stored: Mapping[str, StoredPart]
+    data: Mapping[str, Compressed]
+    is_compact: bool
+
+
+NO_REUSE = Reusable({}, {}, is_compact=False)
+_decode_contents = msgspec.msgpack.Decoder(Contents | list[StoredPart]).decode
 
 
 class UnusableSnapshotError(ValueError):
     """A checkpoint's snapshot is missing or corrupt. The caller should try the previous checkpoint."""
 
 
-def encode_part(part: Part, known: Container[str]) -> EncodedPart:
-    """Encode a part for publishing. `known` names the parts that are already in the stream."""
-    if part.immutable and part.name in known:
-        return EncodedPart(part.name, b"", None)
+def encode_part(part: Part, reusable: Reusable = NO_REUSE) -> EncodedPart:
+    """Encode a part for publishing, without what the stream already has."""
+    earlier = reusable.stored.get(part.name)
+    if part.immutable and earlier is not None:
+        return EncodedPart(part.name, earlier.digest, None)
     raw = part.encode()
-    return EncodedPart(part.name, sha256(raw).digest(), _COMPRESSOR.compress(raw))
+    digest = sha256(raw).digest()
+    allows_changes = reusable.is_compact and not part.immutable and len(raw) >= _MIN_SHARED_BYTES
+    if earlier is not None and len(base := reusable.data[part.name].base) >= _MIN_SHARED_BYTES:
+        if earlier.digest == digest:
+            return EncodedPart(part.name, digest, None)
+        changes = compress_changes(base, raw) if allows_changes else None
+        # Changes grow as their base ages. Once they have cost as much as a new base, it is time to write one.
+        if changes is not None and earlier.changes_bytes + len(changes) < len(base):
+            return EncodedPart(part.name, digest, changes, is_changes=True)
+    return EncodedPart(part.name, digest, compress_base(raw) if allows_changes else compress_whole(raw))
+
+
+def build_outputs_part(ends: Mapping[Destination, int]) -> Part:
+    """Return the part that holds these ends of output streams."""
+    return Part(OUTPUTS, False, lambda: msgspec.msgpack.encode(ends))
+
+
+def read_cut(checkpoint: Checkpoint, parts: Mapping[str, Compressed]) -> Cut:
+    """Return the cut of a checkpoint. `parts` must include OUTPUTS if its snapshot does. Raises ValueError."""
+    emitted = {(output.partition, output.stream): output.stream_end for output in checkpoint.outputs}
+    if OUTPUTS in parts:
+        emitted |= msgspec.msgpack.decode(decompress(parts[OUTPUTS]), type=dict[Destination, int])
+    return Cut(End(checkpoint.input_end), emitted)
 
 
 def split_into_records(name: str, data: bytes) -> list[bytes]:
@@ -65,14 +126,15 @@ def split_into_records(name: str, data: bytes) -> list[bytes]:
     ]
 
 
-def contents_records(parts: Iterable[StoredPart]) -> list[bytes]:
+def contents_records(contents: Contents) -> list[bytes]:
     """Return the records of a snapshot's table of contents."""
-    return split_into_records(_CONTENTS, encode(tuple(parts)))
+    table = contents if contents.is_compact else [(it.name, it.digest, it.at, it.pieces) for it in contents.parts]
+    return split_into_records(_CONTENTS, msgspec.msgpack.encode(table))
 
 
 def digest_of(parts: Iterable[StoredPart]) -> bytes:
     """Return the state digest. It covers the parts' names and digests but not their positions."""
-    return sha256(encode([(part.name, part.digest) for part in parts])).digest()
+    return sha256(encode([(part.name, part.digest) for part in parts if part.name != OUTPUTS])).digest()
 
 
 def digest_of_state(parts: Iterable[Part], cache: dict[str, bytes]) -> bytes:
@@ -86,37 +148,38 @@ def digest_of_state(parts: Iterable[Part], cache: dict[str, bytes]) -> bytes:
     return digest_of(stored)
 
 
-def read_contents(checkpoint: Checkpoint, payloads: Sequence[bytes]) -> list[StoredPart]:
+def read_contents(checkpoint: Checkpoint, payloads: Sequence[bytes]) -> Contents:
     """Decode and verify a checkpoint's table of contents. Raises UnusableSnapshotError."""
     data = _join_pieces(_CONTENTS, checkpoint.contents_pieces, payloads)
     try:
-        parts = msgspec.msgpack.decode(data, type=list[StoredPart])
+        table = _decode_contents(data)
     except DECODE_ERRORS as error:
         raise UnusableSnapshotError("the snapshot's table of contents is malformed") from error
-    if digest_of(parts) != checkpoint.digest:
+    contents = table if isinstance(table, Contents) else Contents(table)
+    if digest_of(contents.parts) != checkpoint.digest:
         raise UnusableSnapshotError("digest mismatch in the snapshot's table of contents")
-    return parts
+    return contents
 
 
-def read_part(part: StoredPart, payloads: Sequence[bytes]) -> bytes:
-    """Verify a part and return its compressed bytes. Raises UnusableSnapshotError."""
-    data = _join_pieces(part.name, part.pieces, payloads)
+def read_part(part: StoredPart, base: Sequence[bytes], changes: Sequence[bytes]) -> Compressed:
+    """Join and verify the records of a part. Raises UnusableSnapshotError."""
+    data = Compressed(_join_pieces(part.name, part.pieces, base), _join_pieces(part.name, part.changes_pieces, changes))
     if sha256(decompress(data)).digest() != part.digest:
         raise UnusableSnapshotError(f"digest mismatch in snapshot part {part.name!r}")
     return data
 
 
-def decompress(data: bytes) -> bytes:
+def decompress(data: Compressed) -> bytes:
     """Decompress a part. Raises UnusableSnapshotError."""
     try:
-        return zstandard.decompress(data)
+        return data.decompress()
     except zstandard.ZstdError as error:
         raise UnusableSnapshotError(f"cannot decompress a snapshot part: {reason_of(error)}") from error
 
 
-def decompress_parts(parts: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Decompress all parts for `Decoder.restore`."""
-    return {name: decompress(data) for name, data in parts.items()}
+def decompress_parts(parts: Mapping[str, Compressed]) -> dict[str, bytes]:
+    """Decompress the parts of the state for `Decoder.restore`."""
+    return {name: decompress(data) for name, data in parts.items() if name != OUTPUTS}
 
 
 def _join_pieces(name: str, pieces: int, payloads: Sequence[bytes]) -> bytes:

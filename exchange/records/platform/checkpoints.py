@@ -17,6 +17,9 @@ STREAMS = "checkpoints/"
 CHECKPOINTS_KEPT = 3
 """The number of checkpoints that stay usable per replica. Start-up tries them newest first."""
 
+LISTED_OUTPUTS = 16
+"""The most output streams in the record of a compact checkpoint. Retention never removes that record."""
+
 
 class OutputEnd(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The end of one output stream at a cut. Its records below `stream_end` are all below `partition_end`."""
@@ -32,7 +35,8 @@ class Checkpoint(Payload, frozen=True, tag=Kind.CHECKPOINT.value):
 
     The snapshot's table of contents occupies `contents_pieces` records of the state stream, from `contents_position`.
     Its parts precede it, from `first_part_position`. `digest` is the SHA-256 of the parts' names and digests, so equal
-    states have equal digests.
+    states have equal digests. From release 1.3 on, the ends of output streams after the first 16 may be in the
+    snapshot instead of in `outputs`.
     """
 
     decoder: str

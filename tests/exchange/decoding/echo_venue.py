@@ -4,6 +4,7 @@ import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
 from ordinal.exchange.decoding.decoder import Decoder
@@ -84,9 +85,13 @@ async def echo_venue(data: Path, disk: Disk = DISK) -> AsyncIterator[EchoVenue]:
 
 @asynccontextmanager
 async def echo_replica(
-    venue: EchoVenue, make_decoder: Callable[[], Decoder] = Echo, tag: str = "a", decisions: Decisions = NO_DECISIONS
+    venue: EchoVenue,
+    make_decoder: Callable[[], Decoder] = Echo,
+    tag: str = "a",
+    decisions: Decisions = NO_DECISIONS,
+    **options: Any,
 ) -> AsyncIterator[DecoderDriver]:
-    """Run a decoder replica, by default of Echo."""
+    """Run a decoder replica, by default of Echo. `options` are those of its driver."""
     client = venue.client()
     client.start()
     driver = DecoderDriver(
@@ -96,6 +101,7 @@ async def echo_replica(
         SEQUENCED,
         dict.fromkeys(PARTITIONS, client),
         CheckpointLimits(checkpoint_records=10),
+        **options,
     )
     try:
         await driver.start(decisions)

@@ -19,8 +19,8 @@ import zstandard
 from structlog.testing import capture_logs
 
 from ordinal.exchange.decoding.checkpoints import forked_encoding
+from ordinal.exchange.decoding.checkpoints.compression import Compressed
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress
 from ordinal.exchange.decoding.decoder import Part
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
@@ -37,7 +37,7 @@ def kill_parent():
     signal.pause()
 
 async def main():
-    await encode_in_child([Part("state", False, kill_parent)], ())
+    await encode_in_child([Part("state", False, kill_parent)])
 
 asyncio.run(main())
 """
@@ -49,9 +49,9 @@ def restore_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def encode(work: Callable[[], bytes]) -> bytes:
-    (part,) = await asyncio.wait_for(encode_in_child([Part("state", False, work)], ()), DEADLINE_S)
+    (part,) = await asyncio.wait_for(encode_in_child([Part("state", False, work)]), DEADLINE_S)
     assert part.data is not None
-    return decompress(part.data)
+    return Compressed(part.data).decompress()
 
 
 def count_open_files() -> bytes:
@@ -147,7 +147,7 @@ async def test_slow_child_gets_more_time_until_it_finishes(monkeypatch: pytest.M
 
 async def test_cancelling_kills_the_child(tmp_path: Path) -> None:
     pid = tmp_path / "pid"
-    encoding = encode_in_child([Part("state", False, lambda: pid.write_text(str(os.getpid())) and stop())], ())
+    encoding = encode_in_child([Part("state", False, lambda: pid.write_text(str(os.getpid())) and stop())])
     await until(lambda: pid.exists() and pid.read_text())
     encoding.cancel()
     await until(lambda: not psutil.pid_exists(int(pid.read_text())))

@@ -2,14 +2,14 @@
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Container, Iterable
+from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, Reusable, encode_part
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.decoding.runner import CheckpointLimits
@@ -50,9 +50,9 @@ def transfers(*amounts: int) -> list[Submission]:
     return [Submission(Transfer("alice", "bob", "USD", amount), str(amount)) for amount in amounts]
 
 
-def _encode_now(parts: Iterable[Part], known: Container[str]) -> asyncio.Future[list[EncodedPart]]:
+def _encode_now(parts: Iterable[Part], reusable: Reusable) -> asyncio.Future[list[EncodedPart]]:
     encoded = asyncio.get_running_loop().create_future()
-    encoded.set_result([encode_part(part, known) for part in parts])
+    encoded.set_result([encode_part(part, reusable) for part in parts])
     return encoded
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from ordinal.errors import UnreachableError, UsageError
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
+    Contents,
     StoredPart,
     contents_records,
     digest_of,
@@ -258,9 +259,9 @@ async def write_checkpoint(directory: Path, end: int, state_end: int | None = No
     """Write a log's only checkpoint, at input position `end` but with the state at `state_end`."""
     matcher = Matcher("sym-1")
     list(rederive(lambda: matcher, open_local_history(directory).records("sym-1", end=End(state_end or end))))
-    encoded = [encode_part(part, ()) for part in matcher.snapshot()]
-    parts = [StoredPart(name, digest, StreamPosition(at), 1) for at, (name, digest, _) in enumerate(encoded)]
-    pieces = [piece for name, _, data in encoded for piece in split_into_records(name, data or b"")]
+    encoded = [encode_part(part) for part in matcher.snapshot()]
+    parts = [StoredPart(name, digest, StreamPosition(at), 1) for at, (name, digest, *_) in enumerate(encoded)]
+    pieces = [piece for name, _, data, _ in encoded for piece in split_into_records(name, data or b"")]
     outputs = [OutputEnd("sym-1", "tape", tape_end, 0)]
     checkpoint = Checkpoint(
         "matcher", "sym-1", "a", Matcher.version, "", end, outputs, 0, len(parts), 1, digest_of(parts)
@@ -268,7 +269,7 @@ async def write_checkpoint(directory: Path, end: int, state_end: int | None = No
     await write_log(
         directory,
         [
-            ("state", "matcher/sym-1/a", "a", [*pieces, *contents_records(parts)]),
+            ("state", "matcher/sym-1/a", "a", [*pieces, *contents_records(Contents(parts))]),
             ("command", "checkpoints/matcher/sym-1/a", "a", [encode(checkpoint)]),
         ],
     )

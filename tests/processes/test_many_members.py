@@ -1,0 +1,83 @@
+"""A venue whose members have more streams than one record can list."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.kit.configs import write_cluster, write_demo
+from tests.kit.releases import RELEASE_1_2_0, extract_release
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.soak]
+
+SETTINGS = """
+[limits]
+tick_interval_ms = 1000
+checkpoint_s = 10
+
+[[instrument]]
+symbol = "RAIN"
+partition = "sym-1"
+tick = "0.01"
+lot = "1"
+largest_order = 100
+cash_settled = true
+"""
+
+
+def write_config(directory: Path, engine: str, members: int) -> Path:
+    """Write a config with that many more members, which have the longest names."""
+    text = SETTINGS + "".join(f'[[participant]]\nname = "M{number:031}"\n' for number in range(members))
+    if engine == "jetstream":
+        return write_cluster(directory, append=text)
+    return write_demo(directory, append=text, clearing=True, market_data=True, layout="standard")
+
+
+def run(venue: RunningVenue, *arguments: str, sources: Path | None = None) -> str:
+    return venue.output(*arguments, "--port-base", str(venue.port_base), sources=sources)
+
+
+def write_to_all_members(venue: RunningVenue, sources: Path | None = None) -> None:
+    run(venue, "admin", "instrument", "settle", "RAIN", "--price", "1", "--confirm", sources=sources)
+    run(venue, "admin", "news", "Hello", sources=sources)
+
+
+async def trade(venue: RunningVenue, cl_ord_id: str) -> None:
+    seller, buyer = await venue.logged_on("BOLT-1"), await venue.logged_on("ACME-1")
+    await seller.order(cl_ord_id, "sell 1 ALFA 10.00")
+    await buyer.order(cl_ord_id, "buy 1 ALFA 10.00")
+    await buyer.until("|39=2|")
+
+
+def check_restart(data: Path, config: Path, members: int) -> None:
+    """Check that the venue opens and trades, and that the last member's news continues where it was."""
+    with running_venue(data, config) as venue:
+        venue.wait_until_healthy()
+        run(venue, "admin", "news", "Again", "--to", f"M{members - 1:031}")
+        asyncio.run(trade(venue, "AFTER"))
+        assert f"sym-1/M{members - 1:031}/news: 2 records match" in run(venue, "audit")
+        assert venue.events("checkpoint rejected") == []
+
+
+@pytest.mark.parametrize("engine", ["local", "jetstream"])
+def test_venue_with_the_most_members_trades_and_restarts(tmp_path: Path, engine: str) -> None:
+    config, data = write_config(tmp_path, engine, 10_000), tmp_path / "data"
+    with running_venue(data, config) as venue:
+        write_to_all_members(venue)
+        venue.wait_until_healthy()
+        asyncio.run(trade(venue, "BEFORE"))
+    check_restart(data, config, 10_000)
+    assert venue.list_role_failures() == []
+
+
+@pytest.mark.parametrize("engine", ["local", "jetstream"])
+def test_venue_that_release_1_2_cannot_checkpoint_opens(tmp_path: Path, engine: str) -> None:
+    (old_release := tmp_path / "release").mkdir()
+    extract_release(RELEASE_1_2_0, old_release)
+    config, data = write_config(tmp_path, engine, 3_000), tmp_path / "data"
+    with running_venue(data, config, old_release) as venue:
+        write_to_all_members(venue, old_release)
+        wait_until(lambda: "exceeds record_bytes" in venue.log.read_text())
+    check_restart(data, config, 3_000)
