@@ -205,7 +205,7 @@ mutate: $(INSTALLED_MUTATION)
 
 # Measure every figure of docs/performance.md, or some: make bench ONLY=codec,book
 # Compare with another commit in alternating rounds: make bench ONLY=latency BASELINE=HEAD~1
-bench: $(INSTALLED_BENCH) postgresql bytecode
+bench: $(INSTALLED_BENCH) postgresql libfaketime bytecode
 	$(BIN)/python -m bench measure $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE)) $(OPTIONS)
 
 # Publish the results of a complete `make bench` in docs/figures.json, docs/performance.md and README.md.
@@ -287,11 +287,14 @@ disable_service = { systemctl disable --now $(1); update-rc.d $(1) disable; invo
 # The tests validate docker-compose.yml, which needs no container engine, and start their own PostgreSQL, Prometheus,
 # nginx and Caddy. libfaketime gives a venue a wrong clock.
 .PHONY: system-packages
-system-packages: postgresql
+system-packages: postgresql libfaketime
 	$(call system_package,command -v docker-compose,docker-compose)
 	$(call system_package,command -v prometheus,prometheus,$(call disable_service,prometheus))
 	$(call system_package,ls /usr/sbin/nginx,nginx,$(call disable_service,nginx))
 	$(call system_package,command -v caddy,caddy,$(call disable_service,caddy))
+
+.PHONY: libfaketime
+libfaketime:
 	$(call system_package,ls /usr/lib/*/faketime/libfaketimeMT.so.1,libfaketime)
 
 .PHONY: postgresql

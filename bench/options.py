@@ -10,13 +10,14 @@ TARGETS = *LAYOUTS, QUICKFIX
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The defaults give the published figures. Without `targets` or `rates`, a part uses its own."""
+    """The defaults give the published figures. Without `targets`, `rates` or `dimensions`, a part uses its own."""
 
     baseline: str = ""
     targets: tuple[str, ...] = ()
     rates: tuple[int, ...] = ()
     rounds: int = 5
     scale: float = 1.0
+    dimensions: tuple[str, ...] = ()
 
     def resize(self, count: int, least: int = 1) -> int:
         """Return a part's number of orders, members or seconds at this run's scale."""

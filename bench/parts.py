@@ -33,6 +33,7 @@ PARTS = {
     "ledger": "bench.ledger.throughput:measure",
     "payouts": "bench.ledger.payouts:measure",
     "contracts": "bench.contracts:measure",
+    "age": "bench.age.comparison:measure",
     "ingestion": "bench.ingestion:measure",
     "sandbox": "bench.sandbox:measure",
     "codec": "bench.codec:measure",
@@ -40,7 +41,7 @@ PARTS = {
 }
 """Each function takes the options and a scratch directory, and returns tables. It raises if a result is wrong."""
 BASELINE_PARTS = ("latency", "sessions", "instructions", "quiet_market", "member_api", "ledger", "ingestion")
-DEADLINE_S = 900
+DEADLINE_S = 2_400
 """For a part with the default number and size of rounds."""
 _PRODUCT = ("exchange", "gateway", "ordinal", "config", "constraints.txt")
 

@@ -84,6 +84,8 @@ class LogStatus(Struct):
     failed: str | None
     """The disk error, if there is one."""
     sync_times: Histogram | None = None
+    indexes_loaded: int = 0
+    """How often the sequencer has read the index of a sealed segment since it opened the log."""
 
 
 class RetentionStatus(Struct):

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-_LIBRARY = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
-needs_libfaketime = pytest.mark.skipif(_LIBRARY is None, reason="needs the Debian package libfaketime")
+from tests.kit.program import FAKETIME_VARIABLES, LIBFAKETIME
+
+needs_libfaketime = pytest.mark.skipif(LIBFAKETIME is None, reason="needs the Debian package libfaketime")
 
 
 class FakeClock:
@@ -34,11 +35,8 @@ class FakeClock:
     def installed(self) -> Iterator[None]:
         """Give this clock to the processes that start meanwhile, and to their children."""
         with pytest.MonkeyPatch.context() as patch:
-            patch.setenv("LD_PRELOAD", str(_LIBRARY))
+            for name, value in FAKETIME_VARIABLES.items():
+                patch.setenv(name, value)
             patch.setenv("FAKETIME_TIMESTAMP_FILE", str(self._file))
             patch.setenv("FAKETIME_NO_CACHE", "1")
-            patch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
-            # By default, libfaketime ends timed waits at once. Threads then spin for the GIL, and stall the sequencer.
-            patch.setenv("FAKETIME_FORCE_MONOTONIC_FIX", "0")
-            patch.setenv("NO_FAKE_STAT", "1")
             yield

@@ -14,6 +14,15 @@ from tests.kit.waiting import DEADLINE_S
 from tests.tidy.sources import PACKAGES, ROOT
 
 ORDINAL = str(Path(sys.executable).with_name("ordinal"))
+LIBFAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+FAKETIME_VARIABLES = {
+    "LD_PRELOAD": str(LIBFAKETIME),
+    "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+    # By default, libfaketime ends timed waits at once. Threads then spin for the GIL, and stall the sequencer.
+    "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+    "NO_FAKE_STAT": "1",
+}
+"""The environment of a program with a shifted system clock, apart from the shift itself."""
 _servers: dict[Path | None, CommandServer] = {}
 """The command server of each checkout that has one."""
 

@@ -513,6 +513,7 @@ class Sequencer:
                 sync_us_p50=int(statistics.median(syncs)) // MICROSECOND_NS if syncs else 0,
                 failed=self.failed or disk_error,
                 sync_times=self._sync_times,
+                indexes_loaded=self.log.reader.indexes_loaded,
             ),
             damage=[str(damage) for damage in self.log.reader.damage.values()],
             committers={committer.name: committer.status(self.log.end) for committer in self._committers},

@@ -144,13 +144,14 @@ class Log:
         if self._index.block_count >= self._limits.segment_blocks or (
             self.end - self.reader.segments[-1].base >= self._limits.segment_bytes
         ):
-            self._seal()
+            self.seal_segment()
         self.reader.table.apply(header, block[HEADER_SIZE:] if not runs else b"", runs)
         self._index.add(self.end, header, runs)
         self.end += len(block)
         self._unwritten.append(block)
 
-    def _seal(self) -> None:
+    def seal_segment(self) -> None:
+        """End the active segment. The next commit writes its index, and creates the following segment."""
         sealed = self._active
         following = Segment(segment_path(sealed.path.parent, sealed.number + 1), sealed.number + 1, self.end)
         index = encode_index(self._index, self.reader.table)

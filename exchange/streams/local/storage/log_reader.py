@@ -146,6 +146,7 @@ class LogReader:
         self.active_index = loaded.active_index
         self.end = loaded.end
         self._indexes: OrderedDict[int, tuple[SegmentIndex, LogTable | None]] = OrderedDict()
+        self.indexes_loaded = 0
         self.damage: dict[Segment, Damage] = {}
         """The first unaccepted damage found in each segment. The scrubber clears it."""
 
@@ -399,6 +400,7 @@ class LogReader:
 
     def _load(self, segment_idx: int) -> tuple[SegmentIndex, LogTable]:
         """Load a sealed segment's index. A missing index is rebuilt, starting from the nearest earlier one."""
+        self.indexes_loaded += 1
         loaded = load_index(self.disk, self.segments[segment_idx])
         if loaded is not None:
             return loaded

@@ -1,0 +1,1 @@
+"""An old venue beside a young one: the generator, and the benchmark."""
