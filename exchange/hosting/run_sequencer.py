@@ -31,6 +31,7 @@ from ordinal.exchange.streams.local.replication.repair import (
 )
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import HELLO_S, Peer
+from ordinal.exchange.streams.local.storage.catalog_keeper import CatalogKeeper
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log_reader import log_directory
 from ordinal.exchange.streams.local.storage.retainer import Retainer
@@ -62,7 +63,7 @@ async def run_sequencer(
         starting.cancel()
         return 0
     try:
-        sequencer = starting.result()
+        sequencer, keeper = starting.result()
     except (LogError, OSError) as error:
         log.error("log cannot be used", reason=reason_of(error))
         if isinstance(error, OSError) and error.errno == ENOSPC:
@@ -80,6 +81,7 @@ async def run_sequencer(
         memory.listen(lambda: Peer(sequencer))
     retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, sequencer.now)
     retaining = spawn(retainer.run())
+    cataloging = spawn(keeper.run())
     scrubber = Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s)
     scrubbing = spawn(scrubber.run())
     service.report(lambda: replace(sequencer.status(), retention=retainer.status(), scrub_failure=scrubber.failure))
@@ -90,6 +92,7 @@ async def run_sequencer(
         server.close()
     feed.close()
     retaining.cancel()
+    cataloging.cancel()
     scrubbing.cancel()
     sequencer.close()
     for committer in committers:
@@ -105,7 +108,7 @@ async def _start(
     committers: list[CommitterLink],
     disk: Disk,
     wall_clock: Callable[[], UtcNs],
-) -> Sequencer:
+) -> tuple[Sequencer, CatalogKeeper]:
     """Start a sequencer and wait for its epochs to begin. Raises LogError for a log loss that is not accepted."""
     data_dir, limits = _find_directory(config), config.limits.select(StreamLimits)
     loss = load_accepted_loss(data_dir, disk)
@@ -129,6 +132,8 @@ async def _start(
     if moved or dropped:
         repaired.close()
         raise LogError("; ".join(moved + dropped))
+    keeper = CatalogKeeper(repaired, build_retention(config).permanent)
+    await keeper.update()
     partitions, secret = _local_partitions(config), config.sequencers[config.name].secret
     sequencer = Sequencer(
         repaired,
@@ -153,7 +158,7 @@ async def _start(
     mark_as_run(data_dir, disk)
     if loss is not None:
         delete_accepted_loss(data_dir, disk)
-    return sequencer
+    return sequencer, keeper
 
 
 def _find_directory(config: ProcessConfig) -> Path:

@@ -1,8 +1,10 @@
 """The retention policy, and the records that it must keep on every engine."""
 
+import fnmatch
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
+from functools import cache
 from typing import NamedTuple
 
 from ordinal.exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
@@ -28,7 +30,18 @@ class Retention:
 
     def is_permanent(self, stream: str) -> bool:
         """Return whether a stream matches a pattern in `permanent`."""
-        return any(fnmatchcase(stream, pattern) for pattern in self.permanent)
+        return matches_any(stream, self.permanent)
+
+
+def matches_any(stream: str, patterns: tuple[str, ...]) -> bool:
+    """Return whether a stream's name matches a shell pattern, such as `emergency/*`."""
+    return bool(patterns) and _compile(patterns).match(stream) is not None
+
+
+@cache
+def _compile(patterns: tuple[str, ...]) -> re.Pattern[str]:
+    """Join the patterns, because every stream of the venue is tested for each segment."""
+    return re.compile("|".join(map(fnmatch.translate, patterns)))
 
 
 class Pin(NamedTuple):

@@ -38,6 +38,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     typed_fields,
 )
 from ordinal.exchange.streams.local.sequencer import ClientConnection, Sequencer
+from ordinal.exchange.streams.local.storage.log_reader import TURN_COST
 from ordinal.exchange.streams.local.subscription import ServedSubscription
 from ordinal.exchange.telemetry.log import logger
 
@@ -348,6 +349,9 @@ class PeerReader:
             sent_position=position,
             interval_ms=interval_ms,
             replica_group=replica_group,
+            # The reply has named the streams, and the log has a binding record for every Logon since the first day.
+            # A reader that continues from a later position may have seen some of them, and would report a gap.
+            bindings_from=appender.recent.first if position == 0 else Position(0),
         )
 
     def read(self, body: bytes) -> None:
@@ -385,10 +389,9 @@ class PeerReader:
         wanted = frozenset((stream.number,))
         found: list[bytes] = []
         size, scanned, end = 0, 0, int(first)
+        reader = self._sequencer.log.reader
+        last_cost = reader.read_cost + TURN_COST
         for block in self._blocks_for(appender, stream, first):
-            # Bound the scan: the index gets close to the first block, but a sparse stream's others may be far apart.
-            if found and (scanned >= _READ_SCAN_BYTES or len(found) >= _READ_SCAN_BLOCKS):
-                break
             scanned += len(block)
             filtered = filter_block(block, wanted)
             if filtered is None:
@@ -400,6 +403,9 @@ class PeerReader:
             size += len(filtered)
             end = last
             if size >= _READ_BYTES or end >= min(stream.end, first + max_records):
+                break
+            # Bound the scan: the index gets close to the first block, but a sparse stream's others may be far apart.
+            if scanned >= _READ_SCAN_BYTES or len(found) >= _READ_SCAN_BLOCKS or reader.read_cost >= last_cost:
                 break
         return found, end
 

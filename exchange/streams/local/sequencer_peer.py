@@ -7,6 +7,7 @@ import asyncio
 import secrets
 import socket
 import struct
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from hmac import compare_digest
@@ -33,12 +34,15 @@ from ordinal.exchange.streams.local.protocol.wire import (
     typed_fields,
 )
 from ordinal.exchange.streams.local.sequencer import Sequencer
+from ordinal.exchange.streams.local.storage.log_reader import TURN_COST
 from ordinal.exchange.streams.local.subscription import ServedSubscription, take_level_updates
 from ordinal.exchange.telemetry.reasons import reason_of
 
 HELLO_S = 5.0
 _DELIVERY_BUDGET_BYTES = 512 * 1024
 """Bytes that one subscription may scan per event loop iteration. This delays other peers by 2 to 3 ms."""
+MAX_WAITING_READS = 100_000
+"""READs of one peer that may wait for their turn. A peer that sends more is disconnected."""
 
 
 class Peer(asyncio.Protocol):
@@ -57,6 +61,9 @@ class Peer(asyncio.Protocol):
         self._delivery_budget = min(_DELIVERY_BUDGET_BYTES, sequencer.limits.reader_buffer_bytes)
         self._paused = False
         self._subscriptions: dict[int, ServedSubscription] = {}
+        self._waiting_reads: deque[bytes] = deque()
+        self._turn_cost = 0
+        """What this peer's READs have cost since they last let the event loop run."""
         self._hello_timer: asyncio.TimerHandle | None = None
 
     @property
@@ -84,6 +91,7 @@ class Peer(asyncio.Protocol):
         self._writer, self._handlers = None, {}  # they refer to this peer, and garbage collection is disabled
 
     def _unsubscribe(self) -> None:
+        self._waiting_reads.clear()
         ended, self._subscriptions = self._subscriptions.values(), {}
         for subscription in ended:
             if subscription.interval_ms:
@@ -157,7 +165,7 @@ class Peer(asyncio.Protocol):
             FrameType.SUBSCRIBE: partial(self._subscribe, reader),
             FrameType.IGNORE: self._on_ignore,
             FrameType.LEAVE_GROUP: self._on_leave_group,
-            FrameType.READ: reader.read,
+            FrameType.READ: partial(self._read, reader),
             FrameType.STATE: reader.report_state,
         }
         assert self._hello_timer is not None
@@ -178,6 +186,26 @@ class Peer(asyncio.Protocol):
         if secret is None or not isinstance(proof, bytes):
             return False
         return compare_digest(proof, proof_of_secret(secret, self._nonce, process))
+
+    def _read(self, reader: PeerReader, body: bytes) -> None:
+        """Answer a READ, or leave it for a later turn. After a failover, a gateway sends one for each session."""
+        if self._turn_cost >= TURN_COST:
+            if len(self._waiting_reads) >= MAX_WAITING_READS:
+                raise ProtocolError(f"more than {MAX_WAITING_READS} READs are waiting")
+            self._waiting_reads.append(body)
+            return
+        cost_before = self._sequencer.log.reader.read_cost
+        try:
+            reader.read(body)
+        finally:
+            self._turn_cost += self._sequencer.log.reader.read_cost - cost_before
+            if self._turn_cost >= TURN_COST:
+                asyncio.get_running_loop().call_soon(self._resume_reads)
+
+    def _resume_reads(self) -> None:
+        self._turn_cost = 0
+        while self._waiting_reads and self._turn_cost < TURN_COST:
+            self.frames_received([(FrameType.READ, self._waiting_reads.popleft())])
 
     def _subscribe(self, reader: PeerReader, body: bytes) -> None:
         subscription = reader.subscribe(body, self._subscriptions)
@@ -312,5 +340,6 @@ class Peer(asyncio.Protocol):
 
     def close(self) -> None:
         """Send buffered data and close the connection."""
+        self._waiting_reads.clear()
         if self._transport is not None:
             self._transport.close()

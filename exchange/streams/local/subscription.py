@@ -11,9 +11,9 @@ from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import SEQUENCED, LogError
 from ordinal.exchange.streams.local.appender import Appender, DeliveryBlock, SealedBlock, Stream
 from ordinal.exchange.streams.local.protocol import replies
-from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
+from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, filter_block
 from ordinal.exchange.streams.local.protocol.wire import Frame, FrameType, PassedBlock, block_frame, reply_frame
-from ordinal.exchange.streams.local.storage.log_reader import LogReader
+from ordinal.exchange.streams.local.storage.log_reader import TURN_COST, LogReader
 
 _NOT_PARSED = frozenset({BINDING_NUMBER})
 """Stands for the streams of a block from the log. No reader ignores this stream, so the block is sent whole."""
@@ -55,6 +55,8 @@ class ServedSubscription:
     interval_ms: int
     """The delivery interval, or 0 to deliver each block as soon as it reaches the level."""
     replica_group: str = ""
+    bindings_from: Position = Position(0)
+    """A reader of named streams is not sent the binding stream below this position, unless it has named that too."""
     sent_level_end: End = End(0)
     deferred: bool = False
     """Whether the scan budget is used up and delivery continues in the next event loop iteration."""
@@ -74,7 +76,10 @@ class ServedSubscription:
         return stream.name in self.streams or stream.number == BINDING_NUMBER
 
     def next_frames(self, log: LogReader, budget: int) -> list[Frame]:
-        """Return the next frames up to the level, pausing after scanning `budget` bytes. The caller must send them."""
+        """Return the next frames up to the level, which the caller must send.
+
+        Pauses after `budget` bytes of the partition's blocks, or once reading the log has cost TURN_COST.
+        """
         frames: list[Frame] = []
         appender = self.appender
         end = appender.levels[self.level]
@@ -84,13 +89,16 @@ class ServedSubscription:
         # A reader either lists the streams that it wants, or takes all but those that it has asked to ignore.
         wanted = None if self.streams is None else self._find_numbers(self.streams)
         is_unwanted = self._ignored.issuperset if wanted is None else wanted.isdisjoint
+        last_cost = log.read_cost + TURN_COST
         while self.next < end and budget > 0:
             if self.next >= appender.recent.first:
                 blocks, self._log_blocks = appender.recent.blocks_from(self.next), None
             elif (following := log.table.skip_lost(appender.number, self.next)) > self.next:
                 blocks, self.next = [], following
-            else:
+            elif log.read_cost < last_cost:
                 blocks = [self._next_log_block(log)]
+            else:
+                break
             for block in blocks:  # levels fall on block boundaries, so the first block always fits
                 if block.end > end or budget <= 0:
                     break
@@ -124,15 +132,28 @@ class ServedSubscription:
     def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[DeliveryBlock]:
         """Yield the named streams' blocks from the log, then an empty block that skips to the cache or the level."""
         stop = min(self.appender.recent.first, self.appender.levels[self.level])
-        for header, data in log.blocks_of_streams(self.appender.number, self._find_numbers(names), self.next):
+        wanted = self._find_numbers(names)
+        if self.next < self.bindings_from and BINDING_STREAM not in names:
+            stop, wanted = min(stop, self.bindings_from), wanted - {BINDING_NUMBER}
+        for step in log.blocks_of_streams(self.appender.number, wanted, self.next):
+            if step is None:
+                yield _skip_to(self.next)
+                continue
+            header, data = step
             if header.first >= stop:
                 break
-            yield DeliveryBlock(data, header.end, frozenset(run.stream for run in parse_runs(data, HEADER_SIZE)))
-        yield DeliveryBlock(b"", End(stop), frozenset())
+            filtered = filter_block(data, wanted)
+            assert filtered is not None, "the block has a wanted stream"
+            yield DeliveryBlock(filtered, header.end, _NOT_PARSED)
+        yield _skip_to(stop)
 
     def _from_log(self, log: LogReader) -> Iterator[DeliveryBlock]:
         position: int = self.next
-        for header, data in log.blocks(self.appender.number, self.next):
+        for step in log.blocks(self.appender.number, self.next):
+            if step is None:
+                yield _skip_to(self.next)
+                continue
+            header, data = step
             # Without this check, the reader would see a gap as a skipped range.
             if header.first > position and header.first > log.table.skip_lost(self.appender.number, position):
                 raise LogError(f"{self.appender.name}: next block in the log is at {header.first}, expected {position}")
@@ -146,6 +167,11 @@ class ServedSubscription:
             wanted = {stream.number for stream in streams if stream.name in names}
             self._numbers = frozenset(wanted | {BINDING_NUMBER})
         return self._numbers
+
+
+def _skip_to(position: int) -> DeliveryBlock:
+    """Return an empty block, which is not sent. At the current position, it only lets the delivery pause."""
+    return DeliveryBlock(b"", End(position), frozenset())
 
 
 def take_level_updates(subscriptions: Iterable[ServedSubscription]) -> list[bytes]:

@@ -116,7 +116,7 @@ class Disk:
 
     def files(self, directory: Path, pattern: str) -> list[Path]:
         """List the files that match `pattern`, sorted by name."""
-        return sorted(directory.glob(pattern))
+        return sorted(directory.glob(pattern), key=str)  # comparing paths is many times slower
 
     def size(self, path: Path) -> int:
         """Return a file's size in bytes."""

@@ -5,7 +5,7 @@
 
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, groupby, pairwise
@@ -14,11 +14,20 @@ from pathlib import Path
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
+from ordinal.exchange.streams.local.storage.catalog import Catalog
 from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.damage import Damage, LoggedBlock, salvage_blocks
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN, LoggedPartition, LogTable, SegmentIndex
+from ordinal.exchange.streams.local.storage.log_table import (
+    INDEX_GRAIN,
+    LoggedPartition,
+    LogTable,
+    SegmentEnds,
+    SegmentIndex,
+    StreamKey,
+)
 from ordinal.exchange.streams.local.storage.segment import (
+    IndexFile,
     Range,
     Segment,
     check_index_is_rebuildable,
@@ -27,13 +36,24 @@ from ordinal.exchange.streams.local.storage.segment import (
     is_block_start,
     is_preallocated,
     list_segments,
-    load_index,
+    list_segments_after,
     merge_ranges,
+    parse_index_file,
     read_blocks,
+    read_index_file,
 )
 from ordinal.exchange.telemetry.reasons import reason_of
 
+TURN_COST = 512 * 1024
+"""The `read_cost` after which the sequencer interrupts one reader, and serves the others."""
+_OPEN_COST = 16 * 1024
+"""What opening a file adds to `read_cost`, so that many small, scattered blocks also end a turn."""
 _INDEXES_CACHED = 8
+_ENDS_CACHED = 64
+"""Enough for the steps of several binary searches."""
+
+Step = tuple[BlockHeader, bytes] | None
+"""A block, or None after a search or a read that may have found none. The caller can pause at either."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,11 +103,12 @@ def load_log(directory: Path, disk: Disk = DISK, rebuild_indexes: bool = False) 
 def load_more(directory: Path, loaded: LoadedLog) -> None:
     """Load the blocks that another process has appended since the last load. Raises LogError."""
     known = loaded.segments
-    loaded.segments = list_segments(loaded.disk, directory)
+    added = list_segments_after(loaded.disk, known[-1]) if known else list_segments(loaded.disk, directory)
+    loaded.segments = known + added
     loaded.torn = None  # a write in progress looks like a torn tail
     if known:
         _scan(known[-1], loaded, loaded.end)
-    _scan_new([segment for segment in loaded.segments if not known or segment.number > known[-1].number], loaded)
+    _scan_new(added, loaded)
 
 
 def _scan_new(segments: list[Segment], loaded: LoadedLog, rebuild_indexes: bool = False) -> None:
@@ -108,9 +129,9 @@ def _scan_new(segments: list[Segment], loaded: LoadedLog, rebuild_indexes: bool 
 def _last_indexed(disk: Disk, segments: list[Segment]) -> tuple[int, LogTable] | None:
     """Return the list index and table of the last sealed segment that has a valid index file, or None."""
     for segment_idx in range(len(segments) - 2, -1, -1):
-        index = load_index(disk, segments[segment_idx])
-        if index is not None:
-            return segment_idx, index[1]
+        file = read_index_file(disk, segments[segment_idx])
+        if file is not None:
+            return segment_idx, file.decode_table()
     return None
 
 
@@ -145,8 +166,13 @@ class LogReader:
         self.segments = loaded.segments
         self.active_index = loaded.active_index
         self.end = loaded.end
-        self._indexes: OrderedDict[int, tuple[SegmentIndex, LogTable | None]] = OrderedDict()
+        self._indexes: OrderedDict[int, SegmentIndex] = OrderedDict()
+        self._cached_ends: OrderedDict[int, SegmentEnds] = OrderedDict()
+        self.catalog = Catalog()
+        """Empty, unless a CatalogKeeper provides one."""
         self.indexes_loaded = 0
+        self.read_cost = 0
+        """The work of all reads so far: the bytes of blocks and indexes, and a fixed amount for each file opened."""
         self.damage: dict[Segment, Damage] = {}
         """The first unaccepted damage found in each segment. The scrubber clears it."""
 
@@ -160,7 +186,7 @@ class LogReader:
         """The partitions by name."""
         return {table.name: table for table in self.table.partitions.values()}
 
-    def blocks(self, partition: int, first: Position) -> Iterator[tuple[BlockHeader, bytes]]:
+    def blocks(self, partition: int, first: Position) -> Iterator[Step]:
         """Yield a partition's blocks, from the one that contains `first` to the end of the log.
 
         Damage to other partitions is skipped: positions are dense, so the next block proves that this partition lost
@@ -191,11 +217,11 @@ class LogReader:
                 if end > first and header.record_count:
                     first = Position(end)
                     yield header, block
-        yield from self._blocks_from(resume, partition, first, needed)
+        yield from filter(None, self._blocks_from(resume, partition, first, needed))
 
     def _blocks_from(
         self, offset: int, partition: int, first: Position, needed: Iterable[int] | None
-    ) -> Iterator[tuple[BlockHeader, bytes]]:
+    ) -> Iterator[Step]:
         skipped: list[Damage] = []
         position = first
         try:
@@ -206,6 +232,8 @@ class LogReader:
                     skipped.clear()
                     position = Position(header.end)
                     yield header, block
+                else:
+                    yield None
         except HistoryRemovedError:  # the indexes know whether the removed blocks were needed
             streams = frozenset(self.table.partitions[partition].streams if needed is None else needed)
             yield from self.blocks_of_streams(partition, streams, position)
@@ -221,10 +249,10 @@ class LogReader:
         """
         segment_idx, next_ = 0, int(first)
         while self.segments:
-            last = self._last_written
-            segment_idx = self._find_segment(lambda table: table.stream_end(partition, stream), next_, segment_idx)
+            last = self.last_written
+            segment_idx = self._find_stream_position((partition, stream), next_, segment_idx)
             skipped: list[Damage] = []
-            for offset, end in self._index(segment_idx).stream_offsets(partition, stream, next_):
+            for offset, end in self._list_ranges(segment_idx, (partition, stream), next_):
                 for header, block in self._read_range(segment_idx, offset, end, skipped):
                     runs = [run for run in parse_runs(block, HEADER_SIZE) if run.stream == stream]
                     if header.partition != partition or not runs:
@@ -236,7 +264,7 @@ class LogReader:
                         next_ = runs[-1].end
                         yield header, block
             if skipped:
-                table = self._table(segment_idx) if segment_idx < last else self.table
+                table = self.ends_after(segment_idx) if segment_idx < last else self.table
                 if table.stream_end(partition, stream) > next_:
                     raise self._build_loss_error(skipped, table.stream_end(partition, stream))
             if segment_idx >= last:
@@ -249,22 +277,21 @@ class LogReader:
                 return LogError(str(damage))
         return RecordsLostError(str(skipped[0]), end)
 
-    def blocks_of_streams(
-        self, partition: int, streams: frozenset[int], first: Position
-    ) -> Iterator[tuple[BlockHeader, bytes]]:
+    def blocks_of_streams(self, partition: int, streams: frozenset[int], first: Position) -> Iterator[Step]:
         """Yield the blocks with records of any of `streams`, starting at partition position `first`.
 
-        The indexes are used to skip other data.
+        The catalog and the indexes are used to skip other data, including whole segments.
         """
+        keys = [(partition, stream) for stream in streams]
         first = self.table.skip_lost(partition, first)
-        segment_idx = self._find_segment(lambda table: table.partition_end(partition), first)
-        while self.segments:
-            last = self._last_written
-            index = self._index(segment_idx)
-            ranges = (found for stream in streams for found in index.stream_offsets(partition, stream, 0))
+        segment_idx = self._find_segment(lambda ends: ends.partition_end(partition) > first)
+        start = self._index(segment_idx).position_offset(partition, first) or 0
+        while True:
+            last = self.last_written
+            segment_idx = self._find_records(keys, segment_idx)
+            ranges = (found for key in keys for found in self._list_ranges(segment_idx, key, 0))
             skipped: list[Damage] = []
             is_verified = False
-            start = index.position_offset(partition, first) or 0
             for offset, end in _join_by_grain(ranges, start):
                 blocks = list(self._read_range(segment_idx, offset, end, skipped))
                 if skipped and not is_verified:
@@ -274,14 +301,15 @@ class LogReader:
                     if header.partition == partition and header.end > first and contains_streams(block, streams):
                         first = Position(header.end)  # a removed stream's single entry overlaps the later ranges
                         yield header, block
+                yield None
             if segment_idx >= last:
                 return
             segment_idx += 1
 
     def _verify_streams(self, segment_idx: int, partition: int, streams: frozenset[int]) -> None:
         """Raise LogError if damage in a segment has hit any of these streams."""
-        before = self._table(segment_idx - 1) if segment_idx else LogTable()
-        after = self._table(segment_idx) if segment_idx < self._last_written else self.table
+        before = self.ends_after(segment_idx - 1) if segment_idx else LogTable()
+        after = self.ends_after(segment_idx) if segment_idx < self.last_written else self.table
         for stream in sorted(streams):
             for header, _ in self.stream_blocks(
                 partition, stream, StreamPosition(before.stream_end(partition, stream))
@@ -333,31 +361,90 @@ class LogReader:
                     yield record
 
     @property
-    def _last_written(self) -> int:
+    def last_written(self) -> int:
         """The list index of the last segment with data on disk. All earlier segments have had their index written."""
         return max(0, bisect_left(self.segments, self.end, key=lambda segment: segment.base) - 1)
 
-    def _find_segment(self, end: Callable[[LogTable], int], wanted: int, start: int = 0) -> int:
-        """Return the list index of the first segment from `start` that ends above `wanted`, or of the last written."""
-        last = self._last_written
-        if start < last and end(self._table(start)) > wanted:
+    def _find_segment(self, is_reached: Callable[[SegmentEnds], bool], start: int = 0) -> int:
+        """Return the list index of the first segment from `start` whose ends meet a condition, or of the last written.
+
+        The ends of all later segments must meet it too.
+        """
+        last = self.last_written
+        if start >= last or not is_reached(self.ends_after(last - 1)):
+            return last
+        if is_reached(self.ends_after(start)):
             return start
-        return bisect_right(
-            range(last), wanted, lo=min(start, last), key=lambda segment_idx: end(self._table(segment_idx))
+        # Every search halves the same range, so that its first steps are cached.
+        return bisect_left(range(last), True, key=lambda each: each > start and is_reached(self.ends_after(each)))
+
+    def _find_offset(self, offset: int) -> int:
+        """Return the list index of the segment that contains a log offset."""
+        return max(0, bisect_right(self.segments, offset, key=lambda segment: segment.base) - 1)
+
+    def _find_stream_position(self, stream: StreamKey, position: int, start: int = 0) -> int:
+        """Like `_find_segment`, for the segment in which a stream passes a position."""
+        if self._is_in_catalog(stream, start):
+            if position < self.ends_after(self.catalog.segments - 1).stream_end(*stream):
+                return max(start, self._find_offset(self.catalog.find_position(stream, position)))
+            start = self.catalog.segments
+        return self._find_segment(lambda ends: ends.stream_end(*stream) > position, start)
+
+    def _find_records(self, streams: Sequence[StreamKey], start: int) -> int:
+        """Like `_find_segment`, for a segment with records of any of `streams`."""
+        if all(self._is_in_catalog(stream, start) for stream in streams):
+            if (offset := self.catalog.find_next(streams, self.segments[start].base)) is not None:
+                return self._find_offset(offset)
+            start = self.catalog.segments
+        before = self.ends_after(start - 1) if start else LogTable()
+        return self._find_segment(
+            lambda ends: any(ends.stream_end(*stream) > before.stream_end(*stream) for stream in streams), start
         )
+
+    def _list_ranges(self, segment_idx: int, stream: StreamKey, first: int) -> Iterable[Range]:
+        """Return log offset ranges that cover a segment's blocks of a stream, from stream position `first`."""
+        if not self._is_in_catalog(stream, segment_idx):
+            return self._index(segment_idx).stream_offsets(*stream, first)
+        start = max(self.segments[segment_idx].base, self.catalog.find_position(stream, first))
+        return self.catalog.list_ranges(stream, start, self.segments[segment_idx + 1].base)
+
+    def _is_in_catalog(self, stream: StreamKey, segment_idx: int) -> bool:
+        if segment_idx >= self.catalog.segments:
+            return False
+        partition, number = stream
+        logged = self.table.partitions[partition].streams.get(number)
+        return logged is None or self.catalog.lists(logged.name)  # a stream that is only being bound has no records
+
+    def extend_catalog(self) -> Iterator[None]:
+        """Add the sealed segments that the catalog lacks. Yield after each one with entries, for the caller to pause.
+
+        Raises LogError or OSError.
+        """
+        catalog, last = self.catalog, self.last_written
+        streams = [
+            (partition.number, stream.number)
+            for partition in self.table.partitions.values()
+            for stream in partition.streams.values()
+            if catalog.lists(stream.name)
+        ]
+        while (segment_idx := self._find_records(streams, catalog.segments)) < last:
+            catalog.add(self._index(segment_idx), streams)
+            catalog.segments = segment_idx + 1
+            yield
+        catalog.segments = last
 
     def position_offset(self, partition: int, first: Position) -> int:
         """Return a log offset at or before the block containing a position, or the log's end if it is not written."""
         if not self.segments:
             return self.end
         first = self.table.skip_lost(partition, first)
-        segment_idx = self._find_segment(lambda table: table.partition_end(partition), first)
+        segment_idx = self._find_segment(lambda ends: ends.partition_end(partition) > first)
         offset = self._index(segment_idx).position_offset(partition, first)
         return self.end if offset is None else offset
 
     def stream_offset(self, partition: int, stream: int, position: StreamPosition) -> int:
         """Return a log offset at or before the block containing a stream position, or the log's end if none does."""
-        segment_idx = self._find_segment(lambda table: table.stream_end(partition, stream), position)
+        segment_idx = self._find_stream_position((partition, stream), position)
         return next(
             (offset for offset, _ in self._index(segment_idx).stream_offsets(partition, stream, position)), self.end
         )
@@ -367,7 +454,7 @@ class LogReader:
 
         The sealed segment's index stays cached, because the committer has not written its file yet.
         """
-        self._indexes[len(self.segments) - 1] = (self.active_index, None)
+        self._indexes[len(self.segments) - 1] = self.active_index
         self.segments.append(following)
         self._drop_indexes()
         self.active_index = SegmentIndex()
@@ -377,40 +464,39 @@ class LogReader:
         if segment_idx == len(self.segments) - 1:
             return self.active_index
         if segment_idx not in self._indexes:
-            self._indexes[segment_idx] = self._load(segment_idx)
+            self._indexes[segment_idx] = self._load(segment_idx).decode_index()
         self._indexes.move_to_end(segment_idx)
         self._drop_indexes()
-        return self._indexes[segment_idx][0]
+        return self._indexes[segment_idx]
 
-    def _table(self, segment_idx: int) -> LogTable:
-        """Return the table as of the end of a sealed, fully synced segment."""
-        table = self._indexes[segment_idx][1] if segment_idx in self._indexes else None
-        if table is None:
-            self._indexes[segment_idx] = self._load(segment_idx)
-            table = self._indexes[segment_idx][1]
-        self._indexes.move_to_end(segment_idx)
-        self._drop_indexes()
-        assert table is not None
-        return table
+    def ends_after(self, segment_idx: int) -> SegmentEnds:
+        """Return the ends after a segment below `last_written`. Raises LogError or OSError."""
+        if segment_idx not in self._cached_ends:
+            self._cached_ends[segment_idx] = self._load(segment_idx).decode_ends()
+            if len(self._cached_ends) > _ENDS_CACHED:
+                self._cached_ends.popitem(last=False)
+        self._cached_ends.move_to_end(segment_idx)
+        return self._cached_ends[segment_idx]
 
-    def rebuild_index(self, segment_idx: int) -> None:
-        """Write a sealed segment's missing index, unless the committer is about to. Raises LogError or OSError."""
-        if segment_idx < self._last_written:
-            write_file(self.disk, self.segments[segment_idx].index_path, encode_index(*self._load(segment_idx)))
+    def restore_index(self, segment_idx: int) -> None:
+        """Write the index of a segment below `last_written`, unless it has a valid one. Raises LogError or OSError."""
+        segment = self.segments[segment_idx]
+        if read_index_file(self.disk, segment) is None:
+            write_file(self.disk, segment.index_path, self._rebuild_index(segment_idx))
 
-    def _load(self, segment_idx: int) -> tuple[SegmentIndex, LogTable]:
-        """Load a sealed segment's index. A missing index is rebuilt, starting from the nearest earlier one."""
+    def _load(self, segment_idx: int) -> IndexFile:
+        file = read_index_file(self.disk, self.segments[segment_idx])
+        if file is None:
+            file = parse_index_file(self._rebuild_index(segment_idx))
         self.indexes_loaded += 1
-        loaded = load_index(self.disk, self.segments[segment_idx])
-        if loaded is not None:
-            return loaded
-        start, table = segment_idx, LogTable()
-        while start > 0:
-            start -= 1
-            before = load_index(self.disk, self.segments[start])
-            if before is not None:
-                start, table = start + 1, before[1]
-                break
+        self.read_cost += _OPEN_COST + len(file.index) + len(file.table)
+        return file
+
+    def _rebuild_index(self, segment_idx: int) -> bytes:
+        """Return the bytes of a sealed segment's index file, by scanning from the nearest earlier index."""
+        start, table = 0, LogTable()
+        if known := _last_indexed(self.disk, self.segments[: segment_idx + 1]):
+            start, table = known[0] + 1, known[1]
         index = SegmentIndex()
         for segment, following in pairwise(self.segments[start : segment_idx + 2]):
             check_index_is_rebuildable(self.disk, segment)
@@ -419,7 +505,7 @@ class LogReader:
                 runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
                 table.apply(header, block[HEADER_SIZE:], runs)
                 index.add(offset, header, runs)
-        return index, table
+        return encode_index(index, table)
 
     def _drop_indexes(self) -> None:
         while len(self._indexes) > _INDEXES_CACHED:
@@ -438,8 +524,7 @@ class LogReader:
         """Yield each segment from a log offset on, with the range of log offsets to read from it."""
         # Capture the current extent. Otherwise a sync or seal during iteration could extend a segment past the point
         # where reading it stopped, leaving a gap before the next one.
-        first = max(0, bisect_right(self.segments, offset, key=lambda segment: segment.base) - 1)
-        segments, end = self.segments[first:], self.end
+        segments, end = self.segments[self._find_offset(offset) :], self.end
         for segment_idx, segment in enumerate(segments):
             stop = min(segments[segment_idx + 1].base, end) if segment_idx + 1 < len(segments) else end
             yield segment, max(offset, segment.base), stop
@@ -448,8 +533,10 @@ class LogReader:
         self, segment: Segment, offset: int, stop: int, skipped: list[Damage] | None = None
     ) -> Iterator[LoggedBlock]:
         """Yield intact blocks. Report damage and append it to `skipped`; raise LogError if `skipped` is None."""
+        self.read_cost += _OPEN_COST
         for found in salvage_blocks(self.disk, segment, offset, stop):
             if not isinstance(found, Damage):
+                self.read_cost += len(found[2])
                 yield found
                 continue
             self.report_damage(found)

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import msgpack
+import msgspec
 
 from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
 from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition, skip_lost
@@ -24,6 +25,8 @@ from ordinal.times import LogTimeNs
 
 INDEX_GRAIN = 64 * 1024
 """An index has at most one entry per partition or stream in this many bytes of log."""
+StreamKey = tuple[int, int]
+"""The number of a partition, and that of one of its streams."""
 
 
 class SequencerStart(NamedTuple):
@@ -225,6 +228,48 @@ class LogTable:
         return table
 
 
+class _StoredStream(msgspec.Struct, array_like=True, gc=False):
+    name: msgspec.Raw
+    number: int
+    end: int
+
+
+class _StoredPartition(msgspec.Struct, array_like=True, gc=False):
+    name: str
+    number: int
+    end: int
+    epochs: msgspec.Raw
+    streams: list[_StoredStream]
+    sequencing_time: LogTimeNs
+
+
+_decode_stored_table = msgspec.msgpack.Decoder(tuple[msgspec.Raw, list[_StoredPartition]]).decode
+
+
+class SegmentEnds:
+    """The ends of all partitions and streams after a sealed segment, from the encoded fields of its table.
+
+    A search among segments needs nothing else. This is far quicker to load than a LogTable, and takes 8 bytes a stream.
+    """
+
+    def __init__(self, encoded_table: msgspec.Raw) -> None:
+        _, partitions = _decode_stored_table(encoded_table)
+        self._partitions = {each.number: each.end for each in partitions}
+        # Streams are numbered from 0, in the order in which they were bound.
+        self._streams = {each.number: array("Q", [stream.end for stream in each.streams]) for each in partitions}
+        self.last_time: LogTimeNs = max(each.sequencing_time for each in partitions)
+        """The sequencing time of the newest record."""
+
+    def partition_end(self, partition: int) -> int:
+        """Return a partition's end, or 0 if it does not exist yet."""
+        return self._partitions.get(partition, 0)
+
+    def stream_end(self, partition: int, stream: int) -> int:
+        """Return a stream's end, or 0 if it does not exist yet."""
+        ends = self._streams.get(partition, ())
+        return ends[stream] if stream < len(ends) else 0
+
+
 class _SparseIndex:
     """Ascending positions, each with the range of log offsets that its blocks occupy within one INDEX_GRAIN."""
 
@@ -289,6 +334,11 @@ class SegmentIndex:
         """
         positions = self._streams.get((partition, stream))
         return () if positions is None else positions.offsets_from(first)
+
+    def stream_entries(self, stream: StreamKey) -> Iterable[tuple[int, int, int]]:
+        """Return a stream's entries: the first stream position of each, and its range of log offsets."""
+        index = self._streams.get(stream)
+        return () if index is None else zip(index.positions, index.offsets, index.ends, strict=True)
 
     def collapse_stream(self, partition: int, stream: int) -> None:
         """Replace a removed stream's entries with one. Without any, a reader would skip the stream unnoticed."""

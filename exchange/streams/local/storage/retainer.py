@@ -19,7 +19,7 @@ from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import Disk, Worker
 from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
-from ordinal.exchange.streams.local.storage.log_table import LoggedStream, LogTable
+from ordinal.exchange.streams.local.storage.log_table import LoggedStream, LogTable, SegmentIndex
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
@@ -70,12 +70,6 @@ def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
     yield reader.stream_offset(state.number, stream.number, pin.snapshot)
 
 
-def last_time(disk: Disk, segment: Segment) -> UtcNs | None:
-    """Return the sequencing time of a sealed segment's newest record, or None if its index is missing."""
-    loaded = load_index(disk, segment)
-    return None if loaded is None else max(table.sequencing_time for table in loaded[1].partitions.values())
-
-
 def journal_tails(reader: LogReader) -> dict[int, int]:
     """Return, by stream number, the first position of each session journal that a failover needs."""
     journals = reader.partitions.get(SESSION)
@@ -96,8 +90,8 @@ def retain(disk: Disk, segment: Segment, retention: Retention, journals: Mapping
     assert loaded is not None, "retention requires the segment's index"
     index, table = loaded
     kept = [(0, SEGMENT_HEADER_SIZE if removes else file.size)]
+    in_file = SEGMENT_HEADER_SIZE - segment.base
     if removes:
-        in_file = SEGMENT_HEADER_SIZE - segment.base
         kept += [(in_file + offset, in_file + end) for offset, end in _find_epoch_blocks(disk, segment, table)]
         for partition in table.partitions.values():
             for stream in partition.streams.values():
@@ -107,12 +101,21 @@ def retain(disk: Disk, segment: Segment, retention: Retention, journals: Mapping
                     kept += [(in_file + offset, in_file + end) for offset, end in ranges]
                 else:
                     index.collapse_stream(partition.number, stream.number)
-    write_archive(disk, file, segment.archive_path, kept)
+    read_at_start = [(in_file + offset, in_file + end) for offset, end in _find_permanent(index, table, retention)]
+    write_archive(disk, file, segment.archive_path, kept, [(0, SEGMENT_HEADER_SIZE), *read_at_start])
     disk.remove(segment.path)
     disk.sync_directory(segment.path.parent)
     if removes:
         write_file(disk, segment.index_path, encode_index(index, table))
     return True
+
+
+def _find_permanent(index: SegmentIndex, table: LogTable, retention: Retention) -> Iterator[tuple[int, int]]:
+    """Yield the log offset ranges of a segment's reference data and operator commands."""
+    for partition in table.partitions.values():
+        for stream in partition.streams.values():
+            if retention.is_permanent(stream.name):
+                yield from index.stream_offsets(partition.number, stream.number, 0)
 
 
 def _find_epoch_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterator[tuple[int, int]]:
@@ -171,6 +174,7 @@ class Retainer:
                 )
 
     async def _archive_expired(self, worker: Worker) -> None:
+        await self._skip_archived()
         if not self._is_next_expired():
             return
         reader = self._log.reader
@@ -182,21 +186,28 @@ class Retainer:
             await asyncio.sleep(POLL_S)
         while self._is_next_expired() and reader.segments[self._processed + 1].base <= self._free_point:
             segment = reader.segments[self._processed]
+            reader.restore_index(self._processed)
             done: asyncio.Future[bool] = self._loop.create_future()
             worker.submit(partial(self._retain, segment, journals, done))
             if await done:
                 log.info("segment archived", segment=str(segment.archive_path), history=self.retention.history)
             self._processed += 1
 
+    async def _skip_archived(self) -> None:
+        """Pass the segments that were archived before this start, without loading their indexes."""
+        reader, removes = self._log.reader, self.retention.history == REMOVE
+        while self._processed < reader.last_written:
+            if SegmentBytes(reader.disk, reader.segments[self._processed].path).needs_archiving(removes):
+                return
+            self._processed += 1
+            await asyncio.sleep(0)
+
     def _is_next_expired(self) -> bool:
         reader, now = self._log.reader, self._now()
-        for index in range(self._processed, len(reader.segments) - 1):
-            newest = last_time(reader.disk, reader.segments[index])
-            if newest is None:
-                reader.rebuild_index(index)  # for the next poll
+        for index in range(self._processed, reader.last_written):
             # A segment that ends in the future was written before venue time was set back. It expires with the next.
-            if newest is None or newest <= now:
-                return newest is not None and newest <= now - self.retention.age_s * SECOND_NS
+            if (newest := reader.ends_after(index).last_time) <= now:
+                return newest <= now - self.retention.age_s * SECOND_NS
         return False
 
     def _retain(self, segment: Segment, journals: Mapping[int, int], done: asyncio.Future[bool]) -> None:

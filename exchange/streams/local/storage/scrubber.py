@@ -1,15 +1,20 @@
 """Background verification of a log's sealed segments.
 
 It runs on the sequencer's loop in small steps. A thread would compete with orders for the interpreter lock.
+
+A pass goes from the newest segment to the oldest, because sessions and decoders are most likely to need the newest.
+It can take weeks, so a restart continues it.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Callable
-from itertools import pairwise
+
+import msgspec
 
 from ordinal.api.tasks import wait_for_first
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
+from ordinal.exchange.streams.local.storage.hints import load_hint, save_hint
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.segment import Segment
 from ordinal.exchange.telemetry.log import logger
@@ -19,6 +24,13 @@ _STEP_BYTES = 8 * 1024
 """Bytes verified between pauses. The scrub shares its loop with the order path."""
 _INTERVAL_S = 1.0
 log = logger()
+
+
+class _Progress(msgspec.Struct):
+    """The number of the segment that is next, or 0 between passes, and the numbers of those with known damage."""
+
+    next_number: int = 0
+    damaged: list[int] = []
 
 
 class Scrubber:
@@ -39,14 +51,26 @@ class Scrubber:
             log.error("log scrub stopped; restart the process to resume it", exc_info=error)
 
     async def _scrub(self) -> None:
+        disk, path = self._reader().disk, self._reader().segments[0].path.with_name("scrub")
+        saved = load_hint(disk, path, _Progress) or _Progress()
+        for number in saved.damaged:  # first, or a restart would hide the damage for a whole pass
+            await self._scrub_if_sealed(number)
+        first = saved.next_number or self._reader().last_written
         while True:
-            reader = self._reader()
-            # Newest first: sessions and decoders are most likely to need those.
-            for segment, following in reversed(list(pairwise(reader.segments))):
-                if following.base <= reader.end:
-                    with contextlib.suppress(OSError):  # out of descriptors: left to the next pass
-                        await self._scrub_segment(reader, segment, following.base)
+            for number in range(min(first, self._reader().last_written), 0, -1):
+                await self._scrub_if_sealed(number)
+                progress = _Progress(number - 1, [segment.number for segment in self._reader().damage])
+                with contextlib.suppress(OSError):  # health reports a full or failing disk, and the scrub can go on
+                    save_hint(disk, path, progress)
             await asyncio.sleep(_INTERVAL_S)
+            first = self._reader().last_written
+
+    async def _scrub_if_sealed(self, number: int) -> None:
+        reader = self._reader()
+        if number <= reader.last_written:  # a committer's log may have been truncated
+            segment, following = reader.segments[number - 1 : number + 1]
+            with contextlib.suppress(OSError):  # out of descriptors: left to the next pass
+                await self._scrub_segment(reader, segment, following.base)
 
     async def _scrub_segment(self, reader: LogReader, segment: Segment, stop: int) -> None:
         verified, offset = 0, segment.base

@@ -10,13 +10,15 @@ import contextlib
 import re
 import struct
 import zlib
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
 import msgpack
+import msgspec
 import zstandard
 
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
@@ -31,7 +33,7 @@ from ordinal.exchange.streams.local.protocol.block import (
 )
 from ordinal.exchange.streams.local.storage.committer import write_all
 from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentIndex
+from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentEnds, SegmentIndex
 
 SEGMENT_VERSION = 5
 _INDEX_VERSION = 5
@@ -146,7 +148,8 @@ def list_segments(disk: Disk, directory: Path) -> list[Segment]:
     """List a log's segments in order. Raises LogError for an invalid, unsupported or missing segment."""
     segments: list[Segment] = []
     files = disk.files(directory, "segment-*.log") + disk.files(directory, "segment-*.archive")
-    for path in sorted({path.with_suffix(".log") for path in files}):
+    for stem in sorted({path.stem for path in files}):
+        path = directory / f"{stem}.log"
         segment = _open_segment(disk, path)
         if segment is None:
             continue
@@ -155,6 +158,15 @@ def list_segments(disk: Disk, directory: Path) -> list[Segment]:
             raise LogError(f"{path}: segment {following} is missing before it")
         segments.append(segment)
     return segments
+
+
+def list_segments_after(disk: Disk, last: Segment) -> list[Segment]:
+    """List the segments that follow a known one, without looking at the earlier files. Raises LogError."""
+    segments = [last]
+    with contextlib.suppress(FileNotFoundError):
+        while following := _open_segment(disk, segment_path(last.path.parent, segments[-1].number + 1)):
+            segments.append(following)
+    return segments[1:]
 
 
 def _open_segment(disk: Disk, path: Path) -> Segment | None:
@@ -250,19 +262,50 @@ def encode_index(index: SegmentIndex, table: LogTable) -> bytes:
     return _INDEX_CRC.pack(zlib.crc32(body)) + body
 
 
-def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | None:
-    """Load a segment's index and final table. Return None if the file is missing or invalid."""
+class IndexFile(msgspec.Struct, array_like=True, frozen=True):
+    """The parts of an index file. Each has an entry for every stream, so a reader decodes only what it needs."""
+
+    version: int
+    index: msgspec.Raw
+    table: msgspec.Raw
+
+    def decode_index(self) -> SegmentIndex:
+        """Return the segment's index."""
+        return SegmentIndex.from_fields(msgspec.msgpack.decode(self.index))
+
+    def decode_table(self) -> LogTable:
+        """Return the table as of the segment's end."""
+        return LogTable.from_fields(msgspec.msgpack.decode(self.table))
+
+    def decode_ends(self) -> SegmentEnds:
+        """Return only the ends in that table."""
+        return SegmentEnds(self.table)
+
+
+def parse_index_file(data: bytes) -> IndexFile:
+    """Split the result of `encode_index` into its parts."""
+    return msgspec.msgpack.decode(memoryview(data)[_INDEX_CRC.size :], type=IndexFile)
+
+
+def read_index_file(disk: Disk, segment: Segment) -> IndexFile | None:
+    """Read a segment's index file. Return None if it is missing or invalid. Raises LogError for another format."""
     try:
         data = disk.read(segment.index_path)
     except FileNotFoundError:
         return None
-    body = data[_INDEX_CRC.size :]
-    if len(data) < _INDEX_CRC.size or _INDEX_CRC.unpack_from(data)[0] != zlib.crc32(body):
+    body = memoryview(data)[_INDEX_CRC.size :]
+    if not body or _INDEX_CRC.unpack_from(data)[0] != zlib.crc32(body):
         return None
-    version, index, table = msgpack.unpackb(body, strict_map_key=False)
-    if version != _INDEX_VERSION:
-        raise LogError(f"{segment.index_path}: index format version {version} is not {_INDEX_VERSION}")
-    return SegmentIndex.from_fields(index), LogTable.from_fields(table)
+    file = parse_index_file(data)
+    if file.version != _INDEX_VERSION:
+        raise LogError(f"{segment.index_path}: index format version {file.version} is not {_INDEX_VERSION}")
+    return file
+
+
+def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | None:
+    """Load a segment's index and final table. Return None if the file is missing or invalid."""
+    file = read_index_file(disk, segment)
+    return None if file is None else (file.decode_index(), file.decode_table())
 
 
 def check_index_is_rebuildable(disk: Disk, segment: Segment) -> None:
@@ -288,9 +331,12 @@ class _Chunk(NamedTuple):
         return self.start + self.size
 
 
-def write_archive(disk: Disk, source: SegmentBytes, target: Path, keep: Iterable[Range]) -> None:
+def write_archive(
+    disk: Disk, source: SegmentBytes, target: Path, keep: Iterable[Range], apart: Iterable[Range] = ()
+) -> None:
     """Archive the ranges `keep` of `source`. The archive is verified and durable on return.
 
+    The ranges in `apart` get chunks of their own, so that reading them does not decompress their surroundings.
     Raises LogError, without writing `target`, if verification fails.
     """
     temporary = target.with_suffix(".archiving")
@@ -298,7 +344,7 @@ def write_archive(disk: Disk, source: SegmentBytes, target: Path, keep: Iterable
     chunks = []
     offset = 0
     try:
-        for first, end in merge_ranges(keep):
+        for first, end in _split_ranges(merge_ranges(keep), apart):
             for start in range(first, min(end, source.size), CHUNK_BYTES):
                 raw = source.read(start, min(CHUNK_BYTES, end - start))
                 if len(raw) < min(CHUNK_BYTES, end - start):
@@ -319,6 +365,13 @@ def write_archive(disk: Disk, source: SegmentBytes, target: Path, keep: Iterable
             raise LogError(f"{temporary}: differs from its source at byte {chunk.start}")
     disk.rename(temporary, target)
     disk.sync_directory(target.parent)
+
+
+def _split_ranges(ranges: Iterable[Range], apart: Iterable[Range]) -> Iterator[Range]:
+    """Split each of `ranges` wherever a range of `apart` starts or ends."""
+    cuts = sorted({offset for each in apart for offset in each})
+    for first, end in ranges:
+        yield from pairwise([first, *cuts[bisect_right(cuts, first) : bisect_left(cuts, end)], end])
 
 
 class Archive:

@@ -211,7 +211,7 @@ async def test_continuous_audit_survives_truncation_by_a_new_epoch(tmp_path: Pat
         await publish(venue, "last", [bytes(1000)], "user-1")
         assert advance(audit, venue) == (22, 26, [])
     log = open_log(tmp_path)
-    (*_, (last, _)) = log.blocks(log.partitions["user-1"].number, Position(0))
+    (*_, (last, _)) = filter(None, log.blocks(log.partitions["user-1"].number, Position(0)))
     os.truncate(log.segments[-1].path, log.segments[-1].path.stat().st_size - last.size)
     async with echo_venue(tmp_path) as venue:
         await publish(venue, "elsewhere", [b"x"])  # preceded by the record that binds the stream name

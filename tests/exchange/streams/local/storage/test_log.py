@@ -91,7 +91,7 @@ def test_read_concurrent_with_a_sync_has_no_gaps(tmp_path: Path) -> None:
     for payload in (b"B", b"C", b"D"):
         writer.write(1, payload)
     assert len(writer.log.reader.segments) == 2
-    blocks = writer.log.reader.blocks(1, Position(0))
+    blocks = filter(None, writer.log.reader.blocks(1, Position(0)))
     read = [next(blocks)[0].first]
     writer.close()
     read += [header.first for header, _ in blocks]

@@ -58,7 +58,7 @@ async def test_removal_keeps_permanent_streams_and_reports_the_rest_as_removed(t
     with pytest.raises(HistoryRemovedError, match=r"segment-00000001.archive: removed from byte \d+ on"):
         read_all(tmp_path)
     wanted = [(record.position, record.stream, record.stream_position, record.payload) for record in written
-              if record.stream in ("tape", "streams")]  # fmt: skip
+              if record.stream == "tape"]  # fmt: skip
     async with sequencer(tmp_path, LIMITS), client(tmp_path, "observer") as observer:
         reader = Recorder(COMMITTED_1, Position(0), ("tape",))
         reader.subscribe(observer)
@@ -111,7 +111,7 @@ async def test_a_segment_that_is_restored_after_removal_yields_each_block_once(t
     streams = frozenset(partition.stream(name).number for name in ("orders/A/1", "tape"))
     positions = []
     with pytest.raises(HistoryRemovedError, match="segment-00000003"):
-        for header, _ in log.blocks_of_streams(partition.number, streams, Position(600)):
+        for header, _ in filter(None, log.blocks_of_streams(partition.number, streams, Position(600))):
             positions.append(header.first)
     assert positions and positions == sorted(set(positions))
 
@@ -197,7 +197,7 @@ async def test_a_read_of_named_streams_does_not_touch_earlier_blocks_of_the_segm
     write_archive(log.disk, SegmentBytes(log.disk, segment.path), segment.archive_path, kept)
     segment.path.unlink()
     streams = frozenset([partition.stream("tape").number])
-    assert len(list(log.blocks_of_streams(partition.number, streams, partition.end - 5))) == 5
+    assert len(list(filter(None, log.blocks_of_streams(partition.number, streams, partition.end - 5)))) == 5
 
 
 async def test_segments_of_a_false_future_expire_with_the_next_one(tmp_path: Path) -> None:

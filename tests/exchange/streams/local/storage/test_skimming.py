@@ -30,7 +30,7 @@ async def test_skimming_equals_verified_reading_whichever_byte_is_damaged(tmp_pa
     for offset in range(SEGMENT_HEADER_SIZE, SEGMENT_HEADER_SIZE + log.end):
         flip_bit(path, offset)
         skimmed = read(log.skim_blocks(number, Position(0)))
-        assert skimmed == read(log.blocks(number, Position(0))), offset
+        assert skimmed == read(filter(None, log.blocks(number, Position(0)))), offset
         outcomes.add(tuple(skimmed[:-1] if "error" in skimmed else skimmed))
         flip_bit(path, offset)
     assert outcomes == {(1, 2, 3, 4), *((*ends, "error") for ends in ((), (1,), (1, 2), (1, 2, 3), (1, 2, 3, 4)))}
