@@ -23,7 +23,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test-long]
+        target: [check, test, test-long]
     container:
       image: debian:12
       options: --init --privileged --shm-size 1g  # the cluster tests create network namespaces
