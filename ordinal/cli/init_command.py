@@ -180,7 +180,7 @@ _TEMPLATES = {
 _INSTALLED, _CHECKED_OUT = Path(__file__).parents[1] / "demo", Path(__file__).parents[2] / "config"
 """The directory of the demo's files in an installed wheel, and in a checkout."""
 _DEMO_CONFIG = Path("demo.toml")
-_PATTERNS = ("demo.toml", "demo.credentials.toml", "dropcopy.toml", "functions/*")
+_PATTERNS = ("demo.toml", "demo.credentials.toml", "dropcopy.toml", "functions/*.wat")
 _INGESTION_CONFIG = Path("dropcopy.toml")
 _LOOPBACK_PORT = re.compile(r"(?<=127\.0\.0\.1:)[0-9]+")
 _VENUE_NAME = "demo"

@@ -4,17 +4,17 @@ Tests add instruments and sessions, and give operator commands, through this mod
 """
 
 import os
-import pwd
 import re
 from hashlib import sha256
 from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Any
 
+from ordinal.exchange.operating_system import name_unix_user
 from tests.kit.configs import replace_once
 from tests.kit.running_venue import RunningVenue
 
-USER = f"user:{pwd.getpwuid(os.geteuid()).pw_name}"
+USER = name_unix_user(os.geteuid())
 """The author of the commands that tests give."""
 DEMO_TOKEN = f'[tokens.demo]\nsha256 = "{sha256(b"demo").hexdigest()}"\nrole = "viewer"\n'
 """The credentials table that opens the private views on loopback. The demo has it only in its clearing section."""

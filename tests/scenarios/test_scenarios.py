@@ -11,5 +11,5 @@ async def test_every_session_transcript_passes() -> None:
     async with venue() as running:
         played = Certification("127.0.0.1", running.port, NAMES)
         outcomes = [outcome async for outcome in play_all(played, SCENARIOS / "session")]
-    assert len(outcomes) == len(list((SCENARIOS / "session").iterdir())) > 0
+    assert len(outcomes) == len(list((SCENARIOS / "session").glob("*.fix"))) > 0
     assert {outcome.name: outcome.failure for outcome in outcomes if outcome.failure} == {}

@@ -13,7 +13,7 @@ from playwright.async_api import Page, async_playwright, expect
 
 from docs.generators.site import SiteError, adapt_markdown, build_site
 from tests.kit.browser import FLAGS, find_chromium, watch_page
-from tests.tidy.sources import ROOT
+from tests.tidy.sources import ROOT, list_files
 
 pytestmark = pytest.mark.long
 
@@ -164,6 +164,6 @@ def test_every_page_reads_the_same_as_on_github() -> None:
         "pymdownx.highlight": {"use_pygments": False},
     }
     site = Markdown(extensions=list(extensions), extension_configs=extensions)
-    for page in (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")):
+    for page in list_files("*.md"):
         text = page.read_text()
         assert read_as_text(site.reset().convert(adapt_markdown(text))) == read_as_text(github.render(text)), page

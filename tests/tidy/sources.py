@@ -1,9 +1,10 @@
 """The repository's own files, for the tests that read them."""
 
 import ast
-import os
+import shutil
 import subprocess
 import sys
+from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
 
@@ -12,6 +13,37 @@ PACKAGES = ("exchange", "gateway", "ordinal")
 """The product's directories. The first two are imported through their symbolic links in the third."""
 CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
 
+_DIRECTORIES = (*PACKAGES, "bench", "config", "docs", "examples", "tests")
+_FRONT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md")
+
+
+def list_files(pattern: str = "*", root: Path = ROOT) -> list[Path]:
+    """Return the repository's files that match a pattern, such as `docs/*.md`. A star also matches slashes.
+
+    A user's notes, venues and editor files must not fail a test, so a new file counts only after `git add`.
+    """
+    return [root / name for name in _list_names(root) if fnmatchcase(name, pattern)]
+
+
+@cache
+def _list_names(root: Path) -> list[str]:
+    names = _list_tracked_names(root) or _list_unpacked_names(root)
+    return sorted(name for name in names if (root / name).is_file())
+
+
+def _list_tracked_names(root: Path) -> list[str]:
+    """Return what git tracks, or nothing if git is missing or cannot read the repository."""
+    if shutil.which("git") is None:
+        return []
+    listed = subprocess.run(["git", "ls-files", "-z"], cwd=root, capture_output=True, text=True, check=False)
+    return [name for name in listed.stdout.split("\0") if name]
+
+
+def _list_unpacked_names(root: Path) -> list[str]:
+    """Return the visible files of the project's own directories, for a source archive without a repository."""
+    names = (path.relative_to(root).as_posix() for name in _DIRECTORIES for path in (root / name).rglob("*"))
+    return [*_FRONT_PAGES, *(name for name in names if "/." not in name and "/__pycache__/" not in name)]
+
 
 @cache
 def modules() -> dict[str, Path]:
@@ -19,7 +51,7 @@ def modules() -> dict[str, Path]:
     return {
         "ordinal." + ".".join(path.relative_to(ROOT).with_suffix("").parts).removeprefix("ordinal."): path
         for package in PACKAGES
-        for path in sorted((ROOT / package).rglob("*.py"))
+        for path in list_files(f"{package}/*.py")
         if path.name != "__init__.py"
     }
 
@@ -52,13 +84,9 @@ def within(module: str, *packages: str) -> bool:
 
 def text_files() -> list[Path]:
     """Return the repository's hand-written text files."""
-    suffixes = {".py", ".md", ".toml", ".yml", ".cfg", ".json", ".fix", ""}
-    skipped = {".git", ".venv", "data", "build", "out", "__pycache__", ".hypothesis"}
-    found = []
-    for directory, directories, files in os.walk(ROOT):
-        directories[:] = [it for it in directories if it not in skipped and not it.endswith(("_cache", ".egg-info"))]
-        found += [Path(directory, it) for it in files if it not in skipped and not it.startswith(".coverage")]
-    return sorted(path for path in found if path.suffix in suffixes and path.is_file())
+    return [
+        path for path in list_files() if path.suffix in {".py", ".md", ".toml", ".yml", ".cfg", ".json", ".fix", ""}
+    ]
 
 
 def packages_loaded_by(entry: str) -> set[str]:

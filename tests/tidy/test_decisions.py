@@ -3,7 +3,7 @@
 import re
 
 from docs.generators.decisions_page import AREAS, read_records
-from tests.tidy.sources import ROOT, text_files
+from tests.tidy.sources import list_files, text_files
 
 _CITATION = re.compile(r"\b[Dd]ecisions?[\s#]+(\d+\b(?:(?:,|\s+and)\s+\d+\b)*)")
 _PATH = re.compile(r"decisions/(\d{4})")
@@ -28,7 +28,7 @@ def test_every_record_has_a_known_area_and_every_area_a_record() -> None:
 def test_every_citation_names_a_record_that_exists() -> None:
     numbers = {record.number for record in read_records()}
     wrong = []
-    for path in (*text_files(), *(ROOT / "ordinal").rglob("*.js")):
+    for path in (*text_files(), *list_files("ordinal/*.js")):
         text = path.read_text()
         citations = " ".join(_CITATION.findall(text) + _PATH.findall(text))
         cited = {int(number) for number in re.findall(r"\d+", citations)}

@@ -33,9 +33,9 @@ from ordinal.dropcopy import config as drop_copy_tables
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.records.tables import Table, list_keys
 from ordinal.exchange.records.trading import entities
-from tests.tidy.sources import PACKAGES, ROOT
+from tests.tidy.sources import PACKAGES, ROOT, list_files
 
-DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
+DOCUMENTS = list_files("*.md")
 _COMMAND = re.compile(r"(?<!from )\bordinal ([a-z][a-z-]*)")
 _CODE = re.compile(r"```.*?```|`[^`\n]+`", re.DOTALL)
 
@@ -79,7 +79,7 @@ def test_a_document_links_only_to_headings_that_exist(document: Path) -> None:
 
 
 def test_the_code_cites_only_documents_that_exist() -> None:
-    sources = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+    sources = (path for package in PACKAGES for path in list_files(f"{package}/*.py"))
     cited = {name for path in sources for name in re.findall(r"docs/[\w/-]+\.md", path.read_text())}
     assert {name for name in cited if not (ROOT / name).exists()} == set()
 
@@ -115,7 +115,7 @@ def test_fixed_limits_are_documented_with_their_values() -> None:
     groups = (*KEYS, LedgerApiLimits)
     fixed = {name: value for group in groups for name, value in asdict(group()).items() if name not in DEFAULTS}
     directories = "exchange", "gateway", "ordinal/api"
-    source = "".join(file.read_text() for name in directories for file in (ROOT / name).rglob("*.py"))
+    source = "".join(file.read_text() for name in directories for file in list_files(f"{name}/*.py"))
     for name, product in re.findall(r"^([A-Z_]+) = ([0-9_ *]+)$", source, re.MULTILINE):
         if name.lower() in documented.keys() - fixed.keys():
             fixed[name.lower()] = math.prod(map(int, product.split("*")))
@@ -178,7 +178,7 @@ def test_the_architecture_has_the_chapters_that_the_code_cites() -> None:
     }
     rules = re.findall(r"\n(\d+)\. .*\n +\*\*", (ROOT / "docs" / "internals" / "architecture.md").read_text())
     cited: set[str] = set()
-    for path in sorted(ROOT.glob("exchange/**/*.py")) + sorted(ROOT.glob("gateway/**/*.py")):
+    for path in list_files("exchange/*.py") + list_files("gateway/*.py"):
         cited.update(re.findall(r"\(architecture, ([^):]+)", path.read_text()))
     cited_rules = {name.removeprefix("rule ") for name in cited if name.startswith("rule ")}
     chapters = {name.replace("\n", " ") for name in cited if not name.startswith("rule")}
@@ -202,5 +202,5 @@ def test_architecture_lists_every_package() -> None:
         for name in ("", *re.findall(r"`([a-z_]+\.py)`", entry_points))
     ]
     assert [str(path) for path in files if not path.exists()] == []
-    packages = {path.parent for path in ROOT.glob("*/**/__init__.py") if path.relative_to(ROOT).parts[0] in PACKAGES}
+    packages = {path.parent for path in list_files("*/__init__.py") if path.relative_to(ROOT).parts[0] in PACKAGES}
     assert packages - set(files) == set()

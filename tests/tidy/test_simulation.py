@@ -2,7 +2,7 @@
 
 import ast
 
-from tests.tidy.sources import ROOT, imports, modules, tree, within
+from tests.tidy.sources import ROOT, imports, list_files, modules, tree, within
 
 SIMULATION = ROOT / "tests" / "simulation"
 WORLD = ("world", "network", "disk", "machines")
@@ -51,7 +51,7 @@ def test_simulated_environment_imports_no_data_format() -> None:
 
 def test_simulator_and_product_share_no_class_name() -> None:
     product = {name for path in modules().values() for name in classes(tree(path))}
-    own = {name for path in sorted(SIMULATION.rglob("*.py")) for name in classes(tree(path))}
+    own = {name for path in list_files("tests/simulation/*.py") for name in classes(tree(path))}
     assert own & product == set()
 
 

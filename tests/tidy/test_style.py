@@ -3,13 +3,13 @@
 import ast
 import builtins
 import re
-import sys
 from pathlib import Path
 
-from tests.tidy.sources import ROOT, modules, text_files, tree
+from tests.tidy.sources import modules, text_files, tree
 
 MAX_FUNCTION_LINES = 70
 UNFINISHED_MARKERS = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
+HOME_PATH = re.compile(r"(?<![\w.])/(?:home|Users|root)/\S+")
 VAGUE_NAMES = ("utils", "util", "common", "helpers", "manager", "misc")
 
 
@@ -136,10 +136,8 @@ def test_no_module_has_a_vague_name() -> None:
     assert [name for name in modules() if name.rpartition(".")[2] in VAGUE_NAMES] == []
 
 
-def test_no_file_has_a_local_path() -> None:
-    local_paths = [str(ROOT), str(Path.home()), sys.prefix]
-    texts = {file: file.read_text() for file in text_files()}
-    assert [(file, path) for file, text in texts.items() for path in local_paths if path in text] == []
+def test_no_file_has_a_path_in_a_home_directory() -> None:
+    assert [(file, path) for file in text_files() for path in HOME_PATH.findall(file.read_text())] == []
 
 
 def test_no_file_has_an_unfinished_marker() -> None:

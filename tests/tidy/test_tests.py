@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from tests.tidy.sources import ROOT, imports, within
+from tests.tidy.sources import ROOT, imports, list_files, within
 
 
 def list_imports() -> list[tuple[Path, str]]:
-    files = sorted([*(ROOT / "tests").rglob("*.py"), *(ROOT / "bench").rglob("*.py")])
+    files = list_files("tests/*.py") + list_files("bench/*.py")
     return [(path.relative_to(ROOT), module) for path in files for module in sorted(imports(path))]
 
 

@@ -478,7 +478,7 @@ def test_conformance_scripts_pass_and_are_recorded(venue: RunningVenue, tmp_path
             "certify", f"127.0.0.1:{venue.port_base + port}", "--session", session, "--password", "demo",
             "--symbol", "GAMA", "--script", str(directory), "--record", str(record),
         )  # fmt: skip
-        expected = [f"{file.name}: PASS" for file in sorted(directory.iterdir())]
+        expected = [f"{file.name}: PASS" for file in sorted(directory.glob("*.fix"))]
         assert (played.returncode, played.stdout.splitlines(), played.stderr) == (0, expected, "")
         assert json.loads(record.read_text())["passed"]
 

@@ -31,7 +31,9 @@ from tests.ordinal.monitor.prometheus_server import RULES, Prometheus, running_p
 from tests.tidy.sources import ROOT
 
 ALERTS = re.findall(r"- alert: (\w+)", RULES)
-DASHBOARDS = {file.stem: json.loads(file.read_text()) for file in (MONITORING / "grafana" / "dashboards").iterdir()}
+DASHBOARDS = {
+    file.stem: json.loads(file.read_text()) for file in (MONITORING / "grafana" / "dashboards").glob("*.json")
+}
 PAGE = ROOT / "docs" / "venue" / "monitoring.md"
 PROMETHEUS_OFFSET = 90
 QUIET_WAIT_S = 8
