@@ -6,7 +6,6 @@ import sys
 from ordinal.exchange.matching.cl_ord_ids import PAGE
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from ordinal.exchange.records.trading.rules import Rules
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.laws.clearing_programs import clearing_program, freeze_program
@@ -63,7 +62,7 @@ def generate_inputs() -> Inputs:
         "rulebook": rulebook_program(RULEBOOK_SEED, 56),
         "safe-mode": rulebook_program(RULEBOOK_SEED, 180),
         "close-outs": close_out_program(SEED, 0),
-        "moves": listing_program(MOVE_SEED, 31, Rules.RELEASE_1_2),
+        "moves": listing_program(MOVE_SEED, 31),
         "news": news_program(SEED, 24),
         "script": script_program(SEED, 80),
         "messages": script_program(SEED, 80),

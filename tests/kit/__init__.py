@@ -11,6 +11,9 @@ Use the first harness that can show the behaviour. Each is slower than the one b
     running_venue                          `ordinal run` or `run-cluster`: commands, HTTP, kills and restarts.
     cluster                                Three nodes in network namespaces, for node faults. Needs root.
 
+Each has the newest rules, unless a test asks for others. A decoder that a test makes itself has those of release 1.0,
+until it gets `records.rules_set` or `decoders.with_rules`.
+
 FIX clients:
 
     fix_client                             Raw bytes. The test controls every field, sequence number and read.

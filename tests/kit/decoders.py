@@ -1,7 +1,7 @@
 """Replays a decoder to compute the output that tests expect, and encodes its snapshots for comparison."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
@@ -9,6 +9,16 @@ from ordinal.exchange.decoding.decoder import Decoder, Part
 from ordinal.exchange.decoding.runner import DecoderCrashedError
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Destination, Position, Record, StreamPosition
+from ordinal.exchange.records.trading.rules import LATEST_RULES
+from tests.kit.records import rules_set
+
+AnyDecoder = TypeVar("AnyDecoder", bound=Decoder)
+
+
+def with_rules(decoder: AnyDecoder, rules: int = LATEST_RULES) -> AnyDecoder:
+    """Give a new decoder of a symbol partition its rules, without using a position. A log needs `rules_set` instead."""
+    decoder.apply(0, "refdata", 0, 0, 0, encode(rules_set(rules)))
+    return decoder
 
 
 class Derived(NamedTuple):

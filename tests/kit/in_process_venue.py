@@ -59,7 +59,7 @@ from tests.kit.configs import PASSWORD_HASH
 from tests.kit.disks import HeldDisk
 from tests.kit.fix_client import LOGON, FixClient
 from tests.kit.local_streams import append
-from tests.kit.records import instrument_set, participant_set, session_set
+from tests.kit.records import instrument_set, participant_set, rules_set, session_set
 from tests.kit.waiting import until
 
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")
@@ -212,7 +212,7 @@ class Venue:
     async def publish_reference_data(self) -> None:
         self.start_client("operator")
         for name in SYMBOL_PARTITIONS:
-            records = [encode(instrument_set(SYMBOLS[name]))]
+            records = [encode(rules_set()), encode(instrument_set(SYMBOLS[name]))]
             records += [encode(participant_set(*entry)) for entry in USER_PARTITIONS.items()]
             await self.command(name, reference_data.STREAM, records)
         self.sessions = {f"{participant}-{number}": {} for participant in USER_PARTITIONS for number in (1, 2)}

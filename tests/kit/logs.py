@@ -11,7 +11,7 @@ from ordinal.exchange.streams.access import Access
 from tests.kit.configs import demo_venue
 from tests.kit.decoders import rederive
 from tests.kit.local_streams import client, open_log, sequencer
-from tests.kit.records import instrument_set, participant_set
+from tests.kit.records import instrument_set, participant_set, rules_set
 from tests.kit.waiting import until
 
 Writes = Sequence[tuple[str, str, str | None, list[bytes]]]
@@ -22,8 +22,8 @@ REFDATA: Writes = [
         "refdata",
         None,
         [
+            encode(rules_set()),
             encode(instrument_set("ALFA")),
-            encode(instrument_set("BETA")),
             encode(participant_set("ACME")),
             encode(participant_set("BOLT", "user-2")),
         ],

@@ -27,6 +27,7 @@ from ordinal.exchange.records.trading.reference_data import (
     RefdataRecord,
     SessionSet,
 )
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeHalf
 
 UNITS: Units = (1, 2, 1, 0)
@@ -46,6 +47,11 @@ def amend(record: Any, **changes: Any) -> Any:
     if nested:
         changes["attributes"] = replace(record.attributes, **nested)
     return replace(record, **changes)
+
+
+def rules_set(rules: int = LATEST_RULES) -> LimitSet:
+    """Return the first reference data of a new venue. Without it, a decoder follows the rules of release 1.0."""
+    return LimitSet(RULES, rules)
 
 
 def instrument_set(

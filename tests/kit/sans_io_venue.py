@@ -35,7 +35,8 @@ from ordinal.gateway.order_entry.converter import (
 )
 from ordinal.gateway.sessions.delivery.dispatcher import recipients
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from tests.kit.records import day_end_at, instrument_set, participant_set
+from tests.kit.decoders import with_rules
+from tests.kit.records import day_end_at, instrument_set, participant_set, rules_set
 from tests.kit.wire import NINE_O_CLOCK, at, framed, frames, stamp
 
 CENT: Units = (1, 2, 1, 0)
@@ -71,10 +72,10 @@ class SansIoVenue:
         self.mass_requests = {name: MassRequests(name) for name in PARTICIPANTS}
         self._waiting: list[tuple[str, str, bytes]] = []
         self._ends = dict.fromkeys(listed, 0)
-        self._plain_matchers = {name: Matcher(name) for name in listed}
+        self._plain_matchers = {name: with_rules(Matcher(name)) for name in listed}
         self._matchers = {name: under_quarantine(it, quarantined) for name, it in self._plain_matchers.items()}
-        self._partitioners = {name: UserPartitioner(name) for name in listed}
-        self._references = {name: Instruments(VenueState()) for name in listed}
+        self._partitioners = {name: with_rules(UserPartitioner(name)) for name in listed}
+        self._references = {name: Instruments(VenueState([rules_set()])) for name in listed}
         self._unread: list[tuple[str, bytes]] = []
         self._entry = RequestConverter(self._references)
         self._sessions = {name: _logged_on(name, begin_string) for name in PARTICIPANTS}

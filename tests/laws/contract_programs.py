@@ -72,7 +72,7 @@ def _close_out(venue: ContractVenue, member: str, side: Side, price: int) -> Non
 
 def rewording_program() -> list[Record]:
     """Return the inputs of a contract whose description changes above a bid, before and after the rules of 1.2."""
-    partition = SequencedPartition()
+    partition = SequencedPartition(Rules.RELEASE_1_0)
     partition.put("refdata", encode(participant_set("ACME")))
     for number, rules in enumerate((Rules.RELEASE_1_1, Rules.RELEASE_1_2), 1):
         bid = NewOrder(1, number, b"", f"C{number}", OrderAttributes(None, "RAIN", BUY, LIMIT, DAY, 1, 40), UNITS)
@@ -86,7 +86,6 @@ def rewording_program() -> list[Record]:
 def result_program() -> list[Record]:
     """Return the partition of a contract whose result is held, postponed and withdrawn, and after more trading paid."""
     partition, due = SequencedPartition(), 1_750_001_000 * 10**9
-    partition.put("refdata", encode(LimitSet(RULES, Rules.RELEASE_1_2)))
     partition.put("refdata", encode(participant_set("ACME")))
     partition.put("refdata", encode(instrument_set("RAIN", cash_settled=True)))
     postponed = ResultAnnounced("RAIN", "1", due + 3_600 * 10**9)

@@ -3,7 +3,7 @@
 import random
 
 from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.positions import Position, Record, StreamPosition
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
@@ -13,8 +13,10 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
 from ordinal.times import LogTimeNs
+from tests.kit.records import rules_set
 
 FIVE_MINUTES = 300_000_000_000
 """The interval between records, long enough for trading days to end within a program."""
@@ -23,13 +25,15 @@ FIVE_MINUTES = 300_000_000_000
 class SequencedPartition:
     """An in-memory symbol partition. Like a runner, it appends the matcher's output after each input."""
 
-    def __init__(self) -> None:
+    def __init__(self, rules: Rules = LATEST_RULES) -> None:
         self.records: list[Record] = []
         self.accepted: list[OrderAccepted] = []
         """Orders that later requests can refer to."""
         self.trades: list[Trade] = []
         self._stream_ends: dict[str, int] = {}
         self._matcher = Matcher("sym-1")
+        if rules > Rules.RELEASE_1_0:  # which has no such record
+            self.put("refdata", encode(rules_set(rules)))
 
     def put(self, stream: str, payload: bytes) -> None:
         """Sequence one payload and its outputs."""

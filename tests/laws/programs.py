@@ -54,7 +54,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, SafeModeSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import RULES, Rules
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set, session_set
 from tests.laws.clearing_programs import clearing_program
@@ -93,10 +93,10 @@ def small_pages() -> Iterator[None]:
         yield
 
 
-def program(seed: int, length: int) -> list[Record]:
+def program(seed: int, length: int, rules: Rules = LATEST_RULES) -> list[Record]:
     """Generate a seeded partition with late reference data, requests, rejects, commands, expiry and corrupt bytes."""
     choice = random.Random(seed)
-    sequence = SequencedPartition()
+    sequence = SequencedPartition(rules)
     sequence.put("refdata", encode(instrument_set("ALFA", (1, 2, 1, 0), 50, price_band_bps=500)))
     sequence.put("refdata", encode(participant_set("ACME")))
     sequence.put("refdata", encode(LimitSet("remembered_orders", choice.choice((3, 10, 1000)))))
@@ -146,14 +146,12 @@ def program(seed: int, length: int) -> list[Record]:
     return sequence.records
 
 
-def listing_program(seed: int, length: int, rules: Rules | None = None) -> list[Record]:
+def listing_program(seed: int, length: int, rules: Rules = LATEST_RULES) -> list[Record]:
     """Generate a seeded partition in which ALFA is changed, delisted and listed again, and a gateway sometimes lags."""
     choice = random.Random(seed)
-    sequence = SequencedPartition()
+    sequence = SequencedPartition(rules)
     all_units = ((1, 2, 1, 0), (5, 2, 1, 0), (2, 3, 25, 2))
     units = all_units[0]
-    if rules is not None:
-        sequence.put("refdata", encode(LimitSet(RULES, rules)))
     sequence.put("refdata", encode(instrument_set("ALFA", units, 50)))
     sequence.put("refdata", encode(participant_set("ACME")))
     sequence.put("refdata", encode(LimitSet("remembered_orders", 10)))
@@ -183,10 +181,10 @@ def listing_program(seed: int, length: int, rules: Rules | None = None) -> list[
     return sequence.records
 
 
-def rulebook_program(seed: int, length: int) -> list[Record]:
+def rulebook_program(seed: int, length: int, rules: Rules = LATEST_RULES) -> list[Record]:
     """Generate a seeded partition with every order type, prevention, limits, phases, busts and corrections."""
     choice = random.Random(seed)
-    sequence = SequencedPartition()
+    sequence = SequencedPartition(rules)
     options = {"price_band_bps": 310, "protection_ticks": 2, "reference_ticks": 100, "volatility_auction_s": 600}
     sequence.put("refdata", encode(instrument_set("ALFA", (1, 2, 1, 0), 50, **options)))
     for participant in ("ACME", "BOLT"):
@@ -255,9 +253,14 @@ def _special_attributes(choice: random.Random, now: int, is_opening: bool) -> Or
 
 
 def news_program(seed: int, length: int) -> list[Record]:
-    """Generate news and halts with reasons, some of them corrupt, before and after the rules of release 1.1."""
-    choice, sequence = random.Random(seed), SequencedPartition()
-    late = [instrument_set("ALFA"), participant_set("ACME"), LimitSet("rules", 2), participant_set("BOLT", "user-2")]
+    """Generate news and halts with reasons, some of them corrupt, before and after an upgrade from release 1.0."""
+    choice, sequence = random.Random(seed), SequencedPartition(Rules.RELEASE_1_0)
+    late = [
+        instrument_set("ALFA"),
+        participant_set("ACME"),
+        LimitSet(RULES, LATEST_RULES),
+        participant_set("BOLT", "user-2"),
+    ]
     for number in range(min(length, 80)):
         if number % 5 == 0 and late:
             sequence.put("refdata", encode(late.pop(0)))
@@ -401,12 +404,15 @@ CASES = (
     Case(
         "projection.moves",
         lambda: Projection("moves", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA")),
-        partial(listing_program, rules=Rules.RELEASE_1_2),
+        listing_program,
     ),
     Case(
         "projection.acme",
         lambda: Projection("acme", ProjectionEntry("user-1", "user-1", "fills_of", "ACME")),
         user_program,
     ),
+    # The log of an upgraded venue starts under the first rules.
+    Case("matcher", lambda: Matcher("sym-1"), partial(rulebook_program, rules=Rules.RELEASE_1_0)),
+    Case("marketdata", lambda: MarketDataDecoder("sym-1"), partial(rulebook_program, rules=Rules.RELEASE_1_0)),
 )
 """Every decoder must be listed here."""

@@ -15,7 +15,6 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import RULES, Rules
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
 from tests.laws.partitions import SequencedPartition, corrupt, request_on
 
@@ -32,7 +31,6 @@ def script_program(seed: int, length: int) -> list[Record]:
         participant_set(scripts.COUNTERPARTY),
         LimitSet("remembered_orders", choice.choice((4, 1000))),
         day_end_at(60_000),
-        LimitSet(RULES, Rules.RELEASE_1_1),
     ):
         sequence.put("refdata", encode(record))
     phases = {20: TradingPhase.OPENING_AUCTION, 28: TradingPhase.CONTINUOUS}

@@ -11,6 +11,8 @@ from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.trading.market_data import MarketDataRecord, decode_market_data
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
+from ordinal.exchange.records.trading.rules import LATEST_RULES
+from tests.kit.decoders import with_rules
 from tests.kit.records import UNITS
 from tests.kit.symbol_partition import DAY, LIMIT, EmptyPartition
 
@@ -20,9 +22,10 @@ STREAM = "orders/ACME/ACME-1"
 class Market(EmptyPartition):
     """A matcher, the decoder behind it, and a reader's state. `unread` has the records since the last `publish`."""
 
-    def __init__(self) -> None:
+    def __init__(self, rules: int = LATEST_RULES) -> None:
         super().__init__()
-        self.decoder = MarketDataDecoder("sym-1")
+        self.set_rules(rules)
+        self.decoder = with_rules(MarketDataDecoder("sym-1"), rules)
         self.state = MarketState("sym-1")
         self.unread: list[MarketDataRecord] = []
 

@@ -9,14 +9,15 @@ from ordinal.exchange.records.trading.operator_commands import InstrumentHalted,
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged
 from tests.exchange.market_data.market import Market
 from tests.kit.records import instrument_set, participant_set
 
 
-def open_market(rules: int = 2, **keys: object) -> Market:
-    market = Market()
-    for record in (LimitSet("rules", rules), instrument_set("ALFA", **keys), participant_set("ACME")):
+def open_market(rules: int = LATEST_RULES, **keys: object) -> Market:
+    market = Market(rules)
+    for record in (instrument_set("ALFA", **keys), participant_set("ACME")):
         market.put("refdata", record)
     return market
 

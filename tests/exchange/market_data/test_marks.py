@@ -12,7 +12,7 @@ from ordinal.exchange.records.trading.operator_commands import AmendTrade, Instr
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from ordinal.exchange.records.trading.trade_tape import Trade
 from ordinal.times import SECOND_NS
 from tests.exchange.market_data.market import Market
@@ -26,10 +26,8 @@ ABSURD = 500_000_000
 class Venue(Market):
     """BOLT buys ALFA from ACME, unless a test names another buyer."""
 
-    def __init__(self, has_new_rules: bool = True) -> None:
-        super().__init__()
-        if has_new_rules:
-            self.put("refdata", LimitSet(RULES, LATEST_RULES))
+    def __init__(self, rules: int = LATEST_RULES) -> None:
+        super().__init__(rules)
         self.put("refdata", instrument_set("ALFA", UNITS, MAX_INT))
         self.put("refdata", LimitSet("remembered_trades", 1_000))
         self.put("refdata", LimitSet("tick_interval_ms", 1_000))  # so that every tick has a heartbeat
@@ -151,7 +149,7 @@ def test_the_mark_outlasts_a_relisting_in_other_units(venue: Venue) -> None:
 
 
 def test_marks_begin_with_the_new_rules_from_the_public_trades() -> None:
-    venue = Venue(has_new_rules=False)
+    venue = Venue(Rules.RELEASE_1_0)
     venue.trade(20, 700)
     own = venue.trade(30, 900, "ACME")
     assert venue.read_mark() is None

@@ -12,6 +12,7 @@ from ordinal.exchange.records.trading.clock import MatcherHeartbeat
 from ordinal.exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity, decode_user_feed
+from tests.kit.decoders import with_rules
 from tests.kit.records import TRADE, UNITS, amend, participant_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SELL, SymbolPartition, time_of
 
@@ -21,7 +22,7 @@ class PartitionerHarness:
 
     def __init__(self) -> None:
         self.symbols = SymbolPartition()
-        self.partitioner = UserPartitioner("sym-1")
+        self.partitioner = with_rules(UserPartitioner("sym-1"))
         self.position = 0
         for participant, user_partition in (("ACME", "user-1"), ("BOLT", "user-2"), ("CRUX", "user-1")):
             self.put("refdata", encode(participant_set(participant, user_partition)))

@@ -20,7 +20,6 @@ from ordinal.exchange.records.trading.operator_commands import (
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import fields
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
@@ -163,7 +162,7 @@ class Tour:
         """Have the venue sell for the killed ACME: an order that it has not sent, a fill and a cancel."""
         await self._command(KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "ana", ""))
         await self._command(PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "ana", ""))
-        await self._command(LimitSet(RULES, LATEST_RULES), participant_set("ACME", credit_check=True), stream="refdata")
+        await self._command(participant_set("ACME", credit_check=True), stream="refdata")
         buyer = await self._log_on("BOLT-1")
         await _ask(buyer, "D", f"11=BID|55=ALFA|60={utc_now()}|54=1|38=4|40=2|44=9.50|", "|39=0|")
         buyer.close()

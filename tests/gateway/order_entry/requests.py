@@ -1,7 +1,7 @@
 """Sample requests, and the reference data to convert them with."""
 
 from ordinal.exchange.reference.venue_state import VenueState
-from tests.kit.records import instrument_set, new_order
+from tests.kit.records import instrument_set, new_order, rules_set
 
 Units = tuple[int, int, int, int]
 
@@ -11,6 +11,7 @@ class Reference:
 
     def __init__(self, **instruments: Units) -> None:
         self.state = VenueState(instrument_set(symbol, units, 1_000) for symbol, units in instruments.items())
+        self.state.apply(rules_set())
 
 
 ORDER = {"11": "A1", "55": "ALFA", "54": "1", "60": "20260105-09:00:00", "38": "10", "40": "2", "44": "9.90"}

@@ -19,6 +19,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
 from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
 from ordinal.gateway.sessions.handler import ConnectionEnd
+from tests.kit.decoders import with_rules
 from tests.kit.records import instrument_set, new_order, participant_set
 
 ENABLED = DisconnectSettings(cancels=True, grace_ticks=2)
@@ -92,7 +93,7 @@ class Network:
 
     def __init__(self, choice: random.Random) -> None:
         self.choice = choice
-        self.matchers = {name: Matcher(name) for name in PARTITIONS}
+        self.matchers = {name: with_rules(Matcher(name)) for name in PARTITIONS}
         self.positions = dict.fromkeys(PARTITIONS, 0)
         self.down: dict[str, list[tuple[str, bytes]]] = {}
         """The records that the gateway retains for partitions that are down."""

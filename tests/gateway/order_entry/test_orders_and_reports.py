@@ -22,23 +22,23 @@ async def test_orders_and_cancels_are_answered_on_the_session_that_sent_them(run
     acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
     await acme.order("A1", "buy 10 ALFA 9.90")
     assert await acme.frames(1) == [
-        report("ACME-1", 2, f"37=sym-1-19|17=sym-1-19-0|150=0|39=0|{A1}151=10|14=0|6=0|60=T|")
+        report("ACME-1", 2, f"37=sym-1-20|17=sym-1-20-0|150=0|39=0|{A1}151=10|14=0|6=0|60=T|")
     ]
     await bolt.order("B1", "sell 4 ALFA 9.85")
     b1 = "11=B1|55=ALFA|54=2|40=2|59=1|38=4|44=9.85|"
     assert await bolt.frames(2) == [
-        report("BOLT-1", 2, f"37=sym-1-22|17=sym-1-22-0|150=0|39=0|{b1}151=4|14=0|6=0|60=T|"),
+        report("BOLT-1", 2, f"37=sym-1-23|17=sym-1-23-0|150=0|39=0|{b1}151=4|14=0|6=0|60=T|"),
         report(
             "BOLT-1",
             3,
-            f"37=sym-1-22|17=sym-1-22-2|527=sym-1-22-T1|150=F|39=2|{b1}32=4|31=9.90|851=2|151=0|14=4|6=9.9|60=T|",
+            f"37=sym-1-23|17=sym-1-23-2|527=sym-1-23-T1|150=F|39=2|{b1}32=4|31=9.90|851=2|151=0|14=4|6=9.9|60=T|",
         ),
     ]
     assert await acme.frames(1) == [
         report(
             "ACME-1",
             3,
-            f"37=sym-1-19|17=sym-1-22-1|527=sym-1-22-T1|150=F|39=1|{A1}32=4|31=9.90|851=1|151=6|14=4|6=9.9|60=T|",
+            f"37=sym-1-20|17=sym-1-23-1|527=sym-1-23-T1|150=F|39=1|{A1}32=4|31=9.90|851=1|151=6|14=4|6=9.9|60=T|",
         )
     ]
     await acme.cancel("C1", "A1")
@@ -46,13 +46,13 @@ async def test_orders_and_cancels_are_answered_on_the_session_that_sent_them(run
         report(
             "ACME-1",
             4,
-            "37=sym-1-19|17=sym-1-25-0|150=4|39=4|11=C1|41=A1|55=ALFA|54=1|40=2|59=1|38=10|44=9.90|"
+            "37=sym-1-20|17=sym-1-26-0|150=4|39=4|11=C1|41=A1|55=ALFA|54=1|40=2|59=1|38=10|44=9.90|"
             "151=0|14=4|6=9.9|60=T|",
         )
     ]
     await acme.cancel("C2", "A1")
     assert await acme.frames(1) == [
-        "35=9|49=ORDINAL|56=ACME-1|34=5|52=T|37=sym-1-19|11=C2|41=A1|39=4|434=1|102=0|60=T|"
+        "35=9|49=ORDINAL|56=ACME-1|34=5|52=T|37=sym-1-20|11=C2|41=A1|39=4|434=1|102=0|60=T|"
         "58=ORDER_ENDED: the order is no longer open|"
     ]
     await acme.order("A2", "buy 1 NOPE 9.90")
@@ -60,7 +60,7 @@ async def test_orders_and_cancels_are_answered_on_the_session_that_sent_them(run
         report(
             "ACME-1",
             6,
-            "37=sym-1-29|17=sym-1-29-0|150=8|39=8|103=1|11=A2|55=NOPE|54=1|38=1|44=9.90|151=0|14=0|6=0|60=T|"
+            "37=sym-1-30|17=sym-1-30-0|150=8|39=8|103=1|11=A2|55=NOPE|54=1|38=1|44=9.90|151=0|14=0|6=0|60=T|"
             "58=UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NOPE)|",
         )
     ]
@@ -79,7 +79,7 @@ async def test_cancel_by_another_session_is_reported_to_both(running: Venue) -> 
     await first.frames(1)
     await second.cancel("C1", "A1")
     terms = "55=ALFA|54=1|40=2|59=1|38=10|44=9.90|151=0|14=0|6=0|60=T|"
-    ids = "37=sym-1-19|17=sym-1-22-0|150=4|39=4|"
+    ids = "37=sym-1-20|17=sym-1-23-0|150=4|39=4|"
     assert await second.frames(1) == [report("ACME-2", 2, f"{ids}11=C1|41=A1|{terms}")]
     assert await first.frames(1) == [
         report("ACME-1", 3, f"{ids}11=A1|{terms}378=99|58=REQUESTED: canceled by session ACME-2|")

@@ -28,7 +28,7 @@ async def test_reports_and_resends_carry_reply_routing_fields(running: Venue) ->
     await acme.send(acme.order_frame("A1", "buy 10 ALFA 9.90", HUB))
     first = await acme.frames(1)
     assert strip_header(first) == [
-        f"35=8|{REPLY_ROUTING}37=sym-1-19|17=sym-1-19-0|150=0|39=0|11=A1|55=ALFA|54=1|40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|"
+        f"35=8|{REPLY_ROUTING}37=sym-1-20|17=sym-1-20-0|150=0|39=0|11=A1|55=ALFA|54=1|40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|"
         "60=T|"
     ]
     await bolt.order("B1", "sell 4 ALFA 9.90")

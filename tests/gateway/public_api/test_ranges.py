@@ -28,7 +28,7 @@ from ordinal.gateway.http.schemas import decode_parameters
 from ordinal.gateway.public_api import ranges, run_tape_query
 from ordinal.gateway.public_api.presenter import MarketPresenter
 from ordinal.gateway.public_api.server import ROUTES
-from tests.kit.records import UNITS, instrument_set, new_order, participant_set
+from tests.kit.records import UNITS, instrument_set, new_order, participant_set, rules_set
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
 
 MIDNIGHT = datetime.fromisoformat("2030-01-01T00:00:00Z")
@@ -49,6 +49,7 @@ class Market:
         self._streams: dict[str, dict[str, list[Record]]] = {name: defaultdict(list) for name in self._decoders}
         self._ends: Counter[str] = Counter()
         for name in self._decoders:
+            self.put("refdata", rules_set(), name)
             for record in (participant_set("ACME"), participant_set("BOLT"), instrument_set(f"OTHER-{name}")):
                 self.put("refdata", record, name)
         self.put("refdata", instrument_set("ALFA"))

@@ -101,7 +101,7 @@ async def test_json_has_decimal_text_with_best_prices_first(tmp_path: Path) -> N
 
 async def test_table_shows_bids_and_asks_side_by_side(tmp_path: Path) -> None:
     await write_orders(tmp_path)
-    assert [render(view(tmp_path, as_of=FIRST + 4)), render(view(tmp_path)), render(view(tmp_path, "BETA"))] == [
+    assert [render(view(tmp_path, as_of=FIRST + 4)), render(view(tmp_path)), render(view(tmp_path, as_of=4))] == [
         [
             "ALFA at position 10",
             "orders  quantity    bid    ask  quantity  orders",
@@ -114,7 +114,7 @@ async def test_table_shows_bids_and_asks_side_by_side(tmp_path: Path) -> None:
             "     1         7  10.40  10.60       110       2",
         ],
         [
-            "BETA at position 13",
+            "ALFA at position 4",
             "orders  quantity      bid      ask  quantity  orders",
             "                  no bids  no asks",
         ],
@@ -146,7 +146,7 @@ async def test_unknown_symbol_position_or_venue_is_rejected(tmp_path: Path) -> N
     await write_orders(tmp_path)
     with pytest.raises(UsageError) as unknown:
         view(tmp_path, "NOPE")
-    assert unknown.value.lines == (f"{demo_venue().file}: no instrument NOPE; allowed: ALFA, BETA",)
+    assert unknown.value.lines == (f"{demo_venue().file}: no instrument NOPE; allowed: ALFA",)
     with pytest.raises(UsageError) as beyond:
         view(tmp_path, as_of=14)
     assert beyond.value.lines == ("--as-of: 14 is beyond the end of sym-1; allowed: 0 to 13",)

@@ -18,6 +18,7 @@ from ordinal.exchange.streams.api import Publication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from tests.kit.configs import DEMO
+from tests.kit.decoders import with_rules
 from tests.kit.local_streams import client, sequencer
 from tests.kit.records import day_end_at, instrument_set, new_order, participant_set
 
@@ -38,7 +39,7 @@ class Market:
         self.out = directory / "out"
         self.is_lagging = False
         """While set, the matchers' output is withheld until `catch_up`."""
-        self._matchers = {name: Matcher(name) for name in INSTRUMENTS}
+        self._matchers = {name: with_rules(Matcher(name)) for name in INSTRUMENTS}
         self._withheld: list[tuple[str, str, list[bytes]]] = []
         self._count = 0
         self.set_time("2030-01-01T10:00:00")
