@@ -46,7 +46,7 @@ KILLS = [
     for count in (1, total // 2, total)
 ]
 """A victim is the process of a role, or the whole venue."""
-CI_KILLS = [("standard", "monitor", "sym-1", "refdata", 1), ("single", "venue", "command", "venue", 601)]
+CI_KILLS = [("standard", "monitor", "sym-1", "refdata", 1)]
 
 
 async def apply(venue: RunningVenue) -> list[str] | None:

@@ -11,11 +11,13 @@ SMALL = Options(rounds=1, scale=0.02)
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_small_run_compares_the_engines(tmp_path: Path) -> None:
     assert [len(table.rows) for table in comparison.measure(SMALL, tmp_path)] == [11, 6]
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_trading_resumes_after_a_leader_is_killed(tmp_path: Path) -> None:
     (table,) = failover.measure(SMALL, tmp_path)
     ((_, led, _),) = table.rows

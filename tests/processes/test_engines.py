@@ -25,6 +25,7 @@ from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.cut_line import Proxy
 from tests.processes.logged_reports import expected_reports, reports_in
+from tests.soak import soak_after
 
 CUTS = 20
 REQUESTS_BETWEEN = 260
@@ -189,14 +190,16 @@ async def assert_in_sync(member: Member, expected: dict[str, tuple[str, ...]]) -
     assert (new >= 10_000, member.proxy.cuts) == (True, CUTS)
 
 
+ONE_OF_EACH = (QuickFix, Version.FIX_5_0_SP2), (FixCore, Version.FIX_4_2), (AsyncFix, Version.FIX_4_4)
+OTHER_VERSIONS = (QuickFix, Version.FIX_4_2), (QuickFix, Version.FIX_4_4), (FixCore, Version.FIX_5_0_SP2)
+
+
 @pytest.mark.long
-async def test_third_party_engines_stay_in_sync_across_disconnects(scratch: Path) -> None:
-    engines = [
-        *map(QuickFix, Version),
-        FixCore(Version.FIX_4_2),
-        FixCore(Version.FIX_5_0_SP2),
-        AsyncFix(Version.FIX_4_4),
-    ]
+@pytest.mark.parametrize("clients", soak_after(1, [ONE_OF_EACH, ONE_OF_EACH + OTHER_VERSIONS]), ids=len)
+async def test_third_party_engines_stay_in_sync_across_disconnects(
+    scratch: Path, clients: Sequence[tuple[type[Engine], Version]]
+) -> None:
+    engines = [engine(version) for engine, version in clients]
     layout = VenueLayout(participants=len(engines), sessions_each=1, gateways=1)
     config = layout.write(scratch)
     with running_venue(scratch / "data", config) as venue:

@@ -9,6 +9,7 @@ from bench.options import Options
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_a_hundred_players_join_and_trade(tmp_path: Path) -> None:
     (table,) = game.measure(Options(scale=0.05), tmp_path)
     assert table.rows[2] == ["Orders, of which none was lost", 300]

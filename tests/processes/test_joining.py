@@ -98,6 +98,7 @@ async def test_joins_that_a_kill_interrupts_are_complete_and_happen_once(tmp_pat
             assert ((await admin.get_joining()).code, (await join(venue, "Late"))[0]) == (CODE, 200)
 
 
+@pytest.mark.soak
 async def test_nodes_of_a_cluster_share_names_places_and_tokens(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", write_cluster(tmp_path)) as venue:
         ports, key = [venue.http_port + node for node in range(3)], "k" * 32

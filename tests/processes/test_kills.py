@@ -52,7 +52,7 @@ async def test_reports_arrive_once_despite_kills(role: str, scratch: Path) -> No
 @pytest.mark.parametrize(
     ("layout", "role", "seed"),
     soak_except(
-        [(SEPARATE, PARTITIONER_A, 2), ("standard", "monitor", 2), ("low-latency", MATCHER_B, 2)],
+        [(SEPARATE, PARTITIONER_A, 2)],
         (case for layout, roles in ROLES.items() for case in product([layout], roles, range(2, 7))),
     ),
 )
@@ -62,7 +62,7 @@ async def test_reports_arrive_once_despite_kills_of_each_process(
     await load_with_kills((role,), seed, write_config(scratch, layout))
 
 
-@pytest.mark.parametrize(("layout", "first", "second"), soak_except(PAIRS[:4], PAIRS))
+@pytest.mark.parametrize(("layout", "first", "second"), soak_except(PAIRS[:1], PAIRS))
 async def test_reports_arrive_once_despite_simultaneous_kills(
     layout: str, first: str, second: str, scratch: Path
 ) -> None:

@@ -73,7 +73,7 @@ async def trade_and_cancel(venue: RunningVenue, prefix: str) -> None:
     await client.close()
 
 
-@pytest.mark.parametrize("layout", soak_after(2, ("low-latency", "single", "standard")))
+@pytest.mark.parametrize("layout", soak_after(1, ("single", "low-latency", "standard")))
 async def test_no_process_grows_under_load(layout: str, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000, remembered_trades=100)
     text = config.read_text().replace("remembered_orders = 20000", "remembered_orders = 100")

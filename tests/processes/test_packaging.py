@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.processes.wheel import TIMEOUT_S
+from tests.soak import soak_after
 from tests.tidy.sources import PACKAGES, ROOT
 
 pytestmark = pytest.mark.long
@@ -91,7 +92,7 @@ def build_sdist(source: Path) -> Path:
     return next(source.parent.glob("*.tar.gz"))
 
 
-@pytest.mark.parametrize("way", ["checkout", "zip", "sdist", "image"])
+@pytest.mark.parametrize("way", soak_after(1, ["zip", "checkout", "sdist", "image"]))
 def test_wheel_has_every_file(
     sources: Path, archive: Path, expected: dict[str, bytes], tmp_path: Path, way: str
 ) -> None:

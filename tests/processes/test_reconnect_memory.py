@@ -21,6 +21,7 @@ from tests.kit.operations import DEMO_TOKEN, add_credentials
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.memory_samples import count_growth, install_probe, measure
+from tests.soak import soak_after
 
 pytestmark = pytest.mark.usefixtures("real_starts")
 
@@ -117,7 +118,7 @@ def wait_for_monitor(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("has_tls", soak_after(1, [True, False]), ids=["tls", "plain"])
 def test_no_process_grows_over_reconnects(tmp_path: Path, has_tls: bool) -> None:
     with running_venue(tmp_path / "data", write_venue(tmp_path, has_tls), tmp_path) as venue:
         tls = client_context(tmp_path / "authority.pem", tmp_path / "venue.pem") if has_tls else None

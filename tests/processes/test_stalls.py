@@ -7,6 +7,7 @@ import pytest
 
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.running_venue import RunningVenue, running_venue
+from tests.soak import soak_after
 
 pytestmark = pytest.mark.long
 
@@ -18,7 +19,7 @@ async def log_on_and_offer(venue: RunningVenue) -> FixClient:
     return client
 
 
-@pytest.mark.parametrize("role", ["matcher", "partitioner"])
+@pytest.mark.parametrize("role", soak_after(1, ["matcher", "partitioner"]))
 async def test_the_gate_closes_when_both_replicas_stop_and_reopens_by_itself(role: str, tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as venue:
         client = await log_on_and_offer(venue)

@@ -25,7 +25,7 @@ async def hang(venue: RunningVenue, process: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("process", soak_after(3, ["matcher-a", "sequencer", "gateway-1", "partitioner-b", "clock-a"]))
+@pytest.mark.parametrize("process", soak_after(1, ["sequencer", "matcher-a", "gateway-1", "partitioner-b", "clock-a"]))
 async def test_brief_hang_causes_no_loss_or_restart(process: str, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)

@@ -15,6 +15,7 @@ from tests.kit.load.layout import VenueLayout
 from tests.kit.members import Member
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import until
+from tests.soak import soak_after
 
 pytestmark = pytest.mark.long
 
@@ -62,7 +63,9 @@ def filled(member: Member) -> list[int]:
     return [int(dict(report)[b"14"]) for report in member.received]
 
 
-@pytest.mark.parametrize("gateways_die", [False, True], ids=["the gateways live", "the gateways die too"])
+@pytest.mark.parametrize(
+    "gateways_die", soak_after(1, [True, False]), ids=["the gateways die too", "the gateways live"]
+)
 async def test_unread_reports_are_redelivered_after_store_loss(gateways_die: bool, scratch: Path) -> None:
     async with buyer_that_does_not_read(scratch) as (venue, buyer, _):
         if gateways_die:

@@ -23,6 +23,7 @@ from tests.kit.running_venue import RunningVenue
 from tests.kit.stock_quickfix import StockClient
 from tests.kit.waiting import DEADLINE_S, POLL_S
 from tests.processes.wheel import TIMEOUT_S, build_wheel
+from tests.soak import soak_after
 
 pytestmark = pytest.mark.long
 
@@ -144,7 +145,7 @@ async def send_order(client: FixClient, cl_ord_id: str, terms: str, reports: int
     return summarize_reports(await client.frames(reports))
 
 
-@pytest.mark.parametrize("engine", ["local", "jetstream"])
+@pytest.mark.parametrize("engine", soak_after(1, ["local", "jetstream"]))
 async def test_venue_is_operated_over_http(site_packages: Path, tmp_path: Path, engine: str) -> None:
     write: Callable[..., Path] = write_cluster if engine == "jetstream" else partial(write_demo, clearing=True)
     config, ordinal = write(tmp_path, DISTANT_DAY_END, append=LIMITS), str(program(site_packages, "ordinal"))

@@ -213,6 +213,7 @@ async def test_reader_is_told_when_its_projection_is_down_changed_or_removed(tmp
             assert await read(admin, "sym-1", stream=ALFA, from_=notice["position"] + 1) == "projection_ended"
 
 
+@pytest.mark.soak
 async def test_consumer_fails_over_in_a_cluster(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", write_cluster(tmp_path, DISTANT_DAY_END)) as venue:
         urls = [url(venue, node) for node in (2, 1, 0)]

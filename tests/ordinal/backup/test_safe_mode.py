@@ -80,6 +80,7 @@ async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither
     venue.output("audit")
 
 
+@pytest.mark.soak
 async def test_cluster_that_is_started_in_safe_mode_trades_once_the_operator_has_left_it(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", write_cluster(tmp_path), None, "--safe-mode") as venue:
         assert "started with --safe-mode" in venue.printed

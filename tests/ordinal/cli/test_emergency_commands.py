@@ -20,6 +20,7 @@ from tests.kit.operations import USER, admin
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_for
+from tests.soak import soak_after
 
 HOLD_STREAMS = """
 import asyncio, pathlib, sys
@@ -46,7 +47,7 @@ asyncio.run(hold())
 """
 
 
-@pytest.fixture(scope="module", params=["local", "jetstream"])
+@pytest.fixture(scope="module", params=soak_after(1, ["local", "jetstream"]))
 def venue(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     """A venue in its config's default data directory, whose config is broken and whose credentials are deleted."""
     directory = tmp_path_factory.mktemp("emergency")

@@ -21,6 +21,7 @@ from tests.kit.macos import needs_linux
 from tests.kit.reverse_proxy import PUBLIC_NAME, ReverseProxy
 from tests.kit.running_game import RunningGame
 from tests.kit.waiting import DEADLINE_S
+from tests.soak import soak_after
 
 pytestmark = pytest.mark.long
 
@@ -341,7 +342,7 @@ async def send_forged(room: Classroom, forged: str, path: str, body: object = No
 
 
 @needs_linux
-@pytest.mark.parametrize("proxy", ["nginx", "caddy"], indirect=True)
+@pytest.mark.parametrize("proxy", soak_after(1, ["caddy", "nginx"]), indirect=True)
 async def test_forged_addresses_and_a_flood_gain_nothing_behind_a_proxy(room: Classroom) -> None:
     async def join_as_eve(number: int) -> int:
         body = {"code": room.game.join_code, "name": f"Eve {number}"}

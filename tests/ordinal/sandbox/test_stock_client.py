@@ -7,6 +7,7 @@ import pytest
 from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.stock_quickfix import StockClient
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, rule
+from tests.soak import soak_after
 
 pytestmark = pytest.mark.long
 
@@ -18,7 +19,7 @@ def trade(client: StockClient) -> list[dict[int, str]]:
     return reports
 
 
-@pytest.mark.parametrize("version", Version)
+@pytest.mark.parametrize("version", soak_after(1, Version))
 def test_ten_tests_run_on_one_connection(sandbox: RunningSandbox, tmp_path: Path, version: Version) -> None:
     reports = []
     with StockClient(tmp_path, sandbox.venue.order_entry_port, "OMS", reset="N", version=version) as client:

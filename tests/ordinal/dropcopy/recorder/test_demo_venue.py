@@ -58,7 +58,11 @@ def copy_database(source: Path, target: Path) -> None:
 
 @pytest.mark.parametrize(
     ("version", "dialect"),
-    [("FIX.4.2", "strict"), ("FIX.5.0SP2", "strict"), pytest.param("FIX.4.4", "extended", marks=pytest.mark.soak)],
+    [
+        ("FIX.4.2", "strict"),
+        pytest.param("FIX.5.0SP2", "strict", marks=pytest.mark.soak),
+        pytest.param("FIX.4.4", "extended", marks=pytest.mark.soak),
+    ],
 )
 async def test_recorder_heals_without_an_operator(
     scratch: Path, database: Database, version: str, dialect: str

@@ -10,6 +10,7 @@ from tests.kit.ports import free_port
 from tests.kit.quickfix_binding import needs_quickfix
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.ordinal.dropcopy.system.quickfix_feed import running_feed
+from tests.soak import soak_after
 
 pytestmark = [pytest.mark.long, needs_quickfix]
 
@@ -41,7 +42,7 @@ def position(*amounts: str) -> list[dict]:
     ]
 
 
-@pytest.mark.parametrize("version", ["FIX.4.2", "FIX.4.4", "FIX.5.0SP2"])
+@pytest.mark.parametrize("version", soak_after(1, ["FIX.4.4", "FIX.4.2", "FIX.5.0SP2"]))
 def test_reports_with_groups_and_user_defined_tags_are_booked(tmp_path, database_url, version):
     extra = {382: [{375: "B1", 437: 1}, {375: "B2", 437: 2}], 5001: "a=b", 20001: "x"}
     if version == "FIX.4.2":

@@ -12,6 +12,7 @@ from tests.kit.fix_client import utc_now, values
 from tests.kit.program import ORDINAL
 from tests.kit.stock_quickfix import StockClient
 from tests.ordinal.sandbox.sandboxes import VERSIONS, RunningSandbox, Trader, rows, rule, validate_reports
+from tests.soak import soak_after
 
 pytestmark = pytest.mark.long
 
@@ -33,7 +34,7 @@ def body(frame: str) -> str:
     return frame.partition("|")[0] + "|" + frame.partition("|52=T|")[2]
 
 
-@pytest.mark.parametrize("version", Version)
+@pytest.mark.parametrize("version", soak_after(1, reversed(Version)))
 def test_stock_quickfix_completes_a_multileg_order_an_allocation_and_a_dk(
     sandbox: RunningSandbox, tmp_path: Path, version: Version
 ) -> None:
