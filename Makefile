@@ -231,13 +231,14 @@ clean:
 	rm -rf $(VENV) build ./*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
 # Recreate the venv after an interrupted install: pip treats partly installed packages as complete.
-# Type checkers cannot follow the import hook of an editable install, but they read `ordinal-stubs` (decision 105).
+# Type checkers cannot follow the import hook of an editable install, so they get a path to a link (decision 105).
 define install
 	@test ! -e $(VENV)/.installing || $(PYTHON) -m venv --clear $(VENV)
 	@touch $(VENV)/.installing
 	@echo 'installing packages into $(VENV): this is repeated only when dependencies change'
 	$(BIN)/pip install --quiet --disable-pip-version-check --constraint constraints.txt --editable '$(1)' $(2)
-	@for site in $(VENV)/lib/*/site-packages; do ln -sfn '$(CURDIR)/ordinal' $$site/ordinal-stubs; done
+	@mkdir -p $(VENV)/checkout && ln -sfn "$$PWD/ordinal" $(VENV)/checkout/ordinal
+	@for site in $(VENV)/lib/*/site-packages; do (cd $(VENV)/checkout && pwd) > $$site/ordinal-checkout.pth; done
 	@rm $(VENV)/.installing
 	@touch $@ $(INSTALLED)
 endef
@@ -252,10 +253,10 @@ $(INSTALLED_TEST): $(INSTALL_INPUTS) | $(BIN)/pip links
 $(INSTALLED_CHECK): $(INSTALL_INPUTS) | $(BIN)/pip links
 	$(call install,.[check],--no-compile)
 
-$(INSTALLED_CLUSTER): $(INSTALL_INPUTS) | $(BIN)/pip
+$(INSTALLED_CLUSTER): $(INSTALL_INPUTS) | $(BIN)/pip links
 	$(call install,.[nats-server])
 
-$(INSTALLED_BENCH): $(INSTALL_INPUTS) | $(BIN)/pip
+$(INSTALLED_BENCH): $(INSTALL_INPUTS) | $(BIN)/pip links
 	$(call install,.[bench])
 
 $(INSTALLED_MUTATION): $(INSTALL_INPUTS) | $(BIN)/pip links

@@ -22,6 +22,13 @@ pytestmark = pytest.mark.long
 
 CLONE = "git clone URL ordinal\n"
 ACTIVATE = ". .venv/bin/activate\n"
+TYPED_BOT = """
+from ordinal import Client
+from ordinal.pulled import SYMBOL
+
+def quote(client: Client) -> None:
+    reveal_type(client.get_book(SYMBOL).asks[0].price)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -118,3 +125,12 @@ async def test_readme(clone: Path, page: Page) -> None:
         for follow_path in PATHS:
             follow_path(guide, terminal)
     assert guide.list_untested() == []
+
+
+def test_a_type_checker_finds_the_client_and_a_pulled_module_from_another_folder(clone: Path, tmp_path: Path) -> None:
+    terminal = open_terminal(tmp_path, clone)
+    (clone / "ordinal/pulled.py").write_text("SYMBOL = 'GAMA'\n")
+    terminal.save("bot.py", TYPED_BOT)
+    checked = terminal.run(f"'{sys.executable}' -m mypy --python-executable '{clone}/.venv/bin/python' bot.py")
+    assert 'Revealed type is "decimal.Decimal"' in checked
+    assert terminal.run("python -c 'import bot; print(bot.SYMBOL)'") == "GAMA\n"
