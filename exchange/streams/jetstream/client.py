@@ -30,7 +30,7 @@ from ordinal.exchange.streams.api import (
 from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
 from ordinal.exchange.streams.jetstream.fold import EPOCH, StreamFold
 from ordinal.exchange.streams.jetstream.messages import Claim, NatsLogEntry, Release, Share
-from ordinal.exchange.streams.jetstream.outbox import RESEND_S, Outbox
+from ordinal.exchange.streams.jetstream.outbox import RESEND_S, ROUND_STREAMS, Outbox
 from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, JetStreamSubscription, LogTailer
@@ -61,6 +61,8 @@ class _Partition:
         self.subscriptions: list[JetStreamSubscription] = []
         self._connection = connection
         self._deliveries: list[asyncio.Task[None]] = []
+        self._unshared: list[JetStreamPublication] = []
+        """The replicas' publications that are not open yet. One task opens them, and runs while there are any."""
 
     @property
     def reason(self) -> str:
@@ -75,6 +77,39 @@ class _Partition:
         self.subscriptions.clear()
         for task in self._deliveries:
             task.cancel()
+
+    def share(self, publication: JetStreamPublication) -> None:
+        """Open a replica's publication in the background."""
+        self._unshared.append(publication)
+        if len(self._unshared) == 1:
+            self._connection.spawn(self._share_all())
+
+    async def _share_all(self) -> None:
+        """Open the publications in rounds, because one news item opens a stream for every member."""
+        if not self.tailer.is_open:
+            await retry_until_connected(self.tailer.sync)
+        while publications := self._unshared[:ROUND_STREAMS]:
+            await self._share_round(publications)
+            self._unshared[: len(publications)] = [each for each in publications if not each.is_open]
+
+    async def _share_round(self, publications: Sequence[JetStreamPublication]) -> None:
+        """Share the streams and open their publications, up to the first whose message seems to be lost."""
+        for publication in publications:
+            if not self._is_shared(publication.name):
+                self.outbox.send(Share(self.name, publication.name))
+        for publication in publications:
+            await self.tailer.wait_until(partial(self._is_shared, publication.name), RESEND_S)
+            if not self._is_shared(publication.name):
+                return
+            publication.open(self.tailer.fold.streams[publication.name])
+            self.tailer.wake_waiters()
+
+    def _is_shared(self, stream: str) -> bool:
+        """Return whether replicas may write a stream. Raises StreamClientError if they never can."""
+        state = self.tailer.fold.streams.get(stream) or StreamFold()
+        if state.fencing_token:
+            raise StreamClientError(f"{self.name} {stream} has a single writer and cannot have replicas")
+        return state.is_shared
 
     def on_entry(self, entry: NatsLogEntry, runs: Sequence[ReadRun]) -> None:
         if entry.attempt is not None:
@@ -166,17 +201,17 @@ class JetStreamClient:
                 self._check_may_write(opened, stream)
             except StreamClientError as error:
                 self.fail(error)
-            else:
+                return publication
+            if tag is None:
                 self._connection.spawn(self._open(opened, publication))
+            else:
+                opened.share(publication)
         return publication
 
     async def _open(self, partition: _Partition, publication: JetStreamPublication) -> None:
-        if publication.tag is None:
-            state = await self._claim_when_free(partition, publication.name, publication.starts_at_end)
-            lost = StreamClientError(f"{partition.name} {publication.name} has been taken over by another writer")
-            publication.on_lost = partial(self.fail, lost)
-        else:
-            state = await self._share(partition, publication.name)
+        state = await self._claim_when_free(partition, publication.name, publication.starts_at_end)
+        lost = StreamClientError(f"{partition.name} {publication.name} has been taken over by another writer")
+        publication.on_lost = partial(self.fail, lost)
         publication.open(state)
         partition.tailer.wake_waiters()
 
@@ -193,17 +228,6 @@ class JetStreamClient:
                     report("stream not opened yet", partition=partition.name, stream=stream, reason=reason_of(error))
                     logged = reason_of(error)
             await asyncio.sleep(RETRY_S)
-
-    async def _share(self, partition: _Partition, stream: str) -> StreamFold:
-        tailer = partition.tailer
-        if not tailer.is_open:
-            await retry_until_connected(tailer.sync)
-        while (state := tailer.fold.streams.get(stream)) is None or not state.is_shared:
-            if state is not None and state.fencing_token:
-                raise StreamClientError(f"{partition.name} {stream} has a single writer and cannot have replicas")
-            partition.outbox.send(Share(partition.name, stream))
-            await tailer.wait_until(lambda: tailer.fold.streams.get(stream, StreamFold()).is_shared, RESEND_S)
-        return state
 
     async def claim(
         self,

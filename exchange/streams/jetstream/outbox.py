@@ -26,6 +26,8 @@ RESEND_S = 0.5
 """The time without progress after which a message counts as lost."""
 _WINDOW_ROUNDS, _ROUND_BYTES = 2, 1024 * 1024
 """The rounds in flight, and the size at which a round ends."""
+ROUND_STREAMS = 64
+"""The most streams in a round. A round with a message for every member would hold up all other writers."""
 _STANDBY_DELAY_S = 0.25
 """How long a standby replica waits for the lead to append a record before it sends its own copy.
 
@@ -40,9 +42,15 @@ class _Round(NamedTuple):
 
     ends: dict[JetStreamPublication, int]
 
-    @property
-    def is_settled(self) -> bool:
-        return all(publication.is_settled_below(end) for publication, end in self.ends.items())
+    def drop_settled(self) -> bool:
+        """Drop the publications whose messages have settled, and return whether there were any.
+
+        Each counts as progress, because resending the rest of a round to a slow server would make it slower still.
+        """
+        settled = [publication for publication, end in self.ends.items() if publication.is_settled_below(end)]
+        for publication in settled:
+            del self.ends[publication]
+        return bool(settled)
 
 
 class Outbox:
@@ -127,8 +135,9 @@ class Outbox:
         for publication in progressed:
             if publication.on_appended is not None and not publication.lost:
                 publication.on_appended()
-        while self._rounds and self._rounds[0].is_settled:
-            self._rounds.popleft()
+        while self._rounds and self._rounds[0].drop_settled():
+            if not self._rounds[0].ends:
+                self._rounds.popleft()
             self._progressed_at, self._resends = time.monotonic(), 0
         if self._unsent:
             self.flush()
@@ -156,7 +165,7 @@ class Outbox:
 
     def _send_round(self) -> _Round:
         ends, size = {}, 0
-        for publication in self._unsent:
+        for publication in list(self._unsent)[:ROUND_STREAMS]:
             subject = self._tailer.log.subject_of(publication.name)
             while size < _ROUND_BYTES and publication.unsent_since is not None:
                 message = publication.take_message()
@@ -164,6 +173,8 @@ class Outbox:
                 # A resend asks for a reply, which gives the reason if the server rejects it.
                 self._connection.publish(subject, data, self._reply_subject if self._resends else "")
                 ends[publication], size = message.first + message.count, size + len(data)
+            if publication.unsent_since is None:
+                del self._unsent[publication]  # its next records wait behind the streams that this round has left out
         return _Round(ends)
 
     def _set_standby_timer(self, delay_s: float) -> None:

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
+from typing import Any
 
 import pytest
 from nats.aio.msg import Msg
@@ -400,3 +401,23 @@ async def test_writer_does_not_resend_to_a_leader_without_a_quorum(
             for name in followers:
                 cluster.resume(name)
             await asyncio.wait_for(writer.wait_settled(), 60)
+
+
+async def test_news_for_all_members_is_sent_in_bounded_rounds(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    publish, sent, in_flight = Connection.publish, set(), []
+
+    def count_in_flight(self: Connection, subject: str, payload: bytes, *options: Any) -> None:
+        if ".log." in subject:
+            sent.add(payload)
+            in_flight.append(len(sent) - sum(each.is_open + each.settled for each in publications))
+        publish(self, subject, payload, *options)
+
+    async with venue.client("one") as one:
+        monkeypatch.setattr(Connection, "publish", count_in_flight)
+        publications = [one.publication("sym-1", f"news/{number}", "a") for number in range(250)]
+        for end in (1, 2):  # the first item also opens the streams
+            for publication in publications:
+                publication.stage([b"Hello"])
+            await until(lambda end=end: all(publication.settled == end for publication in publications), 0.05)
+    assert len(sent) == 750
+    assert max(in_flight) <= 192
