@@ -27,6 +27,7 @@ from ordinal.admin import clock, halts, operator_peer, result_routes, result_rul
 from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Process, Venue
 from ordinal.exchange.decoding import driver
+from ordinal.exchange.decoding.checkpoints import checkpointer, stored_snapshot
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, Reusable, encode_part
 from ordinal.exchange.decoding.decoder import Part
@@ -213,6 +214,12 @@ async def _record_crash(body: Body, config: ProcessConfig, service: Service) -> 
         raise
 
 
+def _record_checkpoint_error(error: Exception) -> str:
+    """Record the unexpected exception of a checkpoint, which the replica survives."""
+    _current_process().record_crash(error)
+    return repr(error)
+
+
 def read_sequencer_status(process: SimulatedProcess) -> SequencerStatus | None:
     """Return the status of a process's sequencer, or None unless it is serving."""
     status = process.host and process.host._services["sequencer"].status
@@ -316,6 +323,9 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         (run_decoders, "serve_books", serve_nothing),
         (run_decoders, "ClockDriver", StoppableClock),
         (run_decoders, "DecoderDriver", Driver),
+        (checkpointer, "kind_and_reason", _record_checkpoint_error),
+        (checkpointer, "LISTED_OUTPUTS", 3),  # these two let a small venue store its checkpoints as a large one does
+        (stored_snapshot, "_MIN_SHARED_BYTES", 256),
         (ordinal.gateway.run_gateway, "Gateway", SimulatedGateway),
         (ordinal.gateway.sessions.credentials, "verify_password", verify),
         (

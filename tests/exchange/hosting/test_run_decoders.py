@@ -19,14 +19,16 @@ from ordinal.exchange.telemetry.status_socket import read_progress_mark
 from tests.kit.configs import demo_venue
 
 
-@pytest.mark.parametrize("kind", ["matcher", "marketdata"])
-async def test_a_decoder_shows_its_progress_within_a_delivery(
-    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture(autouse=True)
+def without_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
     async def open_empty(_: Checkpointer, version: str, since: int, resume: Callable[[ResumePoint], None]) -> None:
         resume(FROM_START)
 
     monkeypatch.setattr(Checkpointer, "open", open_empty)
+
+
+@pytest.mark.parametrize("kind", ["matcher", "marketdata"])
+async def test_a_decoder_shows_its_progress_within_a_delivery(kind: str, tmp_path: Path) -> None:
     config = next(iter(plan_processes(demo_venue(), tmp_path).values()))
     config.status_path.parent.mkdir(parents=True, exist_ok=True)
     config.status_path.touch()
@@ -35,3 +37,15 @@ async def test_a_decoder_shows_its_progress_within_a_delivery(
     await driver.start()
     driver.on_records(ReadRun("refdata", 0, 0, 0, 0, [encode(LimitSet("remembered_trades", 10))]))
     assert read_progress_mark(config.status_path) > 0
+
+
+@pytest.mark.parametrize("role", ["matcher:sym-1:a", "partitioner:sym-1:a", "transactor:clearing:a"])
+async def test_checkpoints_are_compact_from_the_rules_of_release_1_3(role: str, tmp_path: Path) -> None:
+    config = next(iter(plan_processes(demo_venue(), tmp_path).values()))
+    driver = _build_driver(config, Role.parse(role), defaultdict(Mock))
+    await driver.start()
+    is_compact = []
+    for position, limit in enumerate([("rules", 3), ("remembered_trades", 4), ("rules", 4), ("remembered_trades", 3)]):
+        driver.on_records(ReadRun("refdata", position, position, 0, 0, [encode(LimitSet(*limit))]))
+        is_compact.append(driver._checkpointer.is_compact)
+    assert is_compact == [False, False, True, True]
