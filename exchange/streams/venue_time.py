@@ -45,6 +45,11 @@ class VenueClock(msgspec.Struct, array_like=True, gc=False):
         """Whether venue time is within TOLERANCE_NS of the system clock."""
         return abs(self.time - self.reading) <= TOLERANCE_NS
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether venue time has not followed a step forward, in which case the matchers reject new orders."""
+        return self.reading - self.time > MAX_CLOCK_STEP_NS
+
     def explain(self) -> str:
         """Return how the two times disagree and what the operator can do, or "" if they agree."""
         if self.agrees:

@@ -2,21 +2,31 @@
 
 import asyncio
 import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.config.venue import Venue
-from ordinal.errors import UnreachableError
+from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.authors import Origin
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS, ClockAccepted
 from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
+from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.venue_time import VenueClock
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import Check
 from ordinal.history.venue_log import explain_silence, fetch_partitions, partitions_changed_error
-from ordinal.monitor.health import read_clock
+from ordinal.monitor.health import CLOCK_CHECK, read_clock
+from ordinal.polling import INTERVAL_S
 from ordinal.times import UtcNs
 
+log = logger()
+
+_BY_CONFIG = Attribution(Origin.CONFIG.value, "venue.accept_clock is set")
 _NEXT_TICK_S = 1.5 * max(TICK_INTERVALS_MS) / 1000
 """Gateways learn venue time from clock ticks, and may reject orders until the next one has reached them."""
 
@@ -27,7 +37,7 @@ async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -
     Raises UnreachableError if the venue is not running, UsageError if it has other partitions than the config, and
     CheckFailedError if a record is not confirmed. The command can then be repeated.
     """
-    worst = max((await _fetch_clocks(venue, data_dir)).values(), key=lambda clock: abs(clock.time - clock.reading))
+    worst = await _fetch_worst_clock(venue, data_dir)
     if worst.agrees:
         return "venue time agrees with the system clock; nothing was published"
     lines = [f"venue time set from {time_text(worst.time)} to {time_text(worst.reading)}"]
@@ -43,6 +53,33 @@ async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -
     return "\n".join(lines)
 
 
+async def check_clock(venue: Venue, data_dir: Path) -> VenueClock | None:
+    """Return the clock of a partition that disagrees with the system clock, if that needs the operator.
+
+    With `venue.accept_clock`, accept the system clock instead. A failure is only logged, because the monitors keep
+    checking.
+    """
+    try:
+        clock = await _fetch_worst_clock(venue, data_dir)
+        if clock.agrees:
+            return None
+        if not venue.accept_clock:
+            return clock
+        await accept_clock(venue, data_dir, _BY_CONFIG)
+        log.warning("clock accepted", was=time_text(clock.time), now=time_text(clock.reading))
+    except (CommandError, LogError) as error:
+        log.info("clock not checked yet", reason=reason_of(error))
+    return None
+
+
+async def follow_clock(venue: Venue, data_dir: Path, list_checks: Callable[[], Sequence[Check]]) -> None:
+    """Accept each step of the system clock, as after a laptop's sleep, for a venue with that setting. Never returns."""
+    while True:
+        await asyncio.sleep(INTERVAL_S)
+        if any(check.name == CLOCK_CHECK for check in list_checks()):
+            await check_clock(venue, data_dir)
+
+
 async def fetch_venue_time(venue: Venue, data_dir: Path) -> UtcNs:
     """Return a time that venue time has reached. Raises UnreachableError if the venue is not running."""
     return max(clock.time for clock in (await _fetch_clocks(venue, data_dir)).values())
@@ -52,6 +89,10 @@ async def estimate_venue_time(venue: Venue, data_dir: Path) -> UtcNs:
     """Return the time that a record would get now. A cluster reports only the time of its latest record."""
     reached, reading = await fetch_venue_time(venue, data_dir), time.time_ns()
     return reading if 0 <= reading - reached <= MAX_CLOCK_STEP_NS else reached
+
+
+async def _fetch_worst_clock(venue: Venue, data_dir: Path) -> VenueClock:
+    return max((await _fetch_clocks(venue, data_dir)).values(), key=lambda clock: abs(clock.time - clock.reading))
 
 
 async def _fetch_clocks(venue: Venue, data_dir: Path) -> dict[str, VenueClock]:

@@ -139,6 +139,8 @@ def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:
     changed = [key for key, name in settings.items() if getattr(venue, name) != getattr(started, name)]
     if "tokens" not in changed and venue.unshared_tokens != started.unshared_tokens:
         changed.append("tokens")
+    if venue.accept_clock not in (None, bool(started.accept_clock)):  # `ordinal demo` sets it if the file does not
+        changed.append("venue.accept_clock")
     return changed
 
 

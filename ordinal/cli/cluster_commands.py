@@ -11,6 +11,7 @@ from ordinal.config.demo_credentials import check_demo_credentials
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import join_address, nats_store_dir
 from ordinal.errors import UsageError
+from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
@@ -43,7 +44,7 @@ def run_cluster(
     is_restored = venue.jetstream is not None and venue.jetstream.generation > 0  # such a cluster never starts empty
     is_new = not has_store and not is_restored
 
-    def announce(pids: Mapping[str, int], in_force: SafeModeStatus | None) -> None:
+    def announce(pids: Mapping[str, int], in_force: SafeModeStatus | None, clock: VenueClock | None) -> None:
         lines = list_endpoints(venue, None, bots)
         for monitor in list(venue.processes_running("monitor"))[:1]:  # a code is valid only on its own node
             lines += offer_sign_in(venue, monitor.node, data_dir / str(monitor.node))
@@ -59,7 +60,7 @@ def run_cluster(
             *describe_safe_mode(in_force),
         ]
         lines += [f"To watch a failover, kill -9 a node, its server or both. They restart after {RESTART_DELAY_S} s."]
-        print_banner(venue.name, lines)
+        print_banner(venue.name, lines, clock)
 
     hide_routine_events(True)
     set_up_server_logging("cluster")

@@ -21,6 +21,7 @@ from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.status_client import NODE
+from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.files import make_output_private
@@ -70,10 +71,10 @@ def game(
         remedy = "to keep that address, start again with --public-url and --trusted-proxy"
         print(f"warning: this game was last at {last.venue.public_url}; {remedy}", file=sys.stderr)
 
-    def announce(is_new: bool, in_force: SafeModeStatus | None) -> None:
+    def announce(is_new: bool, in_force: SafeModeStatus | None, clock: VenueClock | None) -> None:
         make_output_private()
         lines = [*_list_links(venue, directory), *_describe_game(loaded, directory, data_dir, is_new)]
-        print_banner("the game", [*lines, *describe_safe_mode(in_force)])
+        print_banner("the game", [*lines, *describe_safe_mode(in_force)], clock)
 
     hide_routine_events(True)
     set_up_server_logging(NODE)

@@ -6,13 +6,14 @@ import secrets
 import shlex
 import tomllib
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Literal, NamedTuple
 
 import typer
 
 from ordinal.cli.parameters import AllowDemoCredentials, Data, Host, PlainTcp, PortBase
-from ordinal.cli.venue_command import run
+from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.tables import DEFAULT_PORT_BASE
@@ -260,7 +261,11 @@ def demo(
         raise UsageError(f'{DEFAULT_CONFIG}: is the venue "{name}", not the demo; {remedy}')
     path = shlex.quote(str(DEFAULT_CONFIG.absolute()))
     print(f"For other commands: export {CONFIG_VARIABLE}={path}", flush=True)
-    run(DEFAULT_CONFIG, data, port_base, host, plain_tcp, allow_demo_credentials, bots=not no_bots)
+    with show_errors_on_terminal():
+        venue = load_venue(DEFAULT_CONFIG, port_base, host, plain_tcp)
+        if venue.accept_clock is None:  # release 1.2 and earlier wrote the file without this key
+            venue = replace(venue, accept_clock=True)
+        serve_venue(venue, data, allow_demo_credentials, bots=not no_bots)
 
 
 def _write_files(port_shift: int) -> None:

@@ -2,6 +2,8 @@
 
 import secrets
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -31,6 +33,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.record_text import printable
+from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
@@ -60,29 +63,48 @@ def run(
 
     Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
     """
-    try:
+    with show_errors_on_terminal():
         venue = load_venue(config, port_base, host, plain_tcp, proxy=read_proxy_options(public_url, trusted_proxies))
-        if not allow_demo_credentials:
-            check_demo_credentials(venue)
-            venue = replace(venue, refuses_demo_credentials=True)
-        check_node(venue, node)
-        warn_of_readable_secrets(venue)
-        warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
-        data_dir = prepare_data_dir(venue, data, node)
-        bot_plan = plan_bots(venue, data_dir, node) if bots else None
-        name = venue.name if node is None else f"node {node} of {venue.name}"
-        pending = list_pending_commands(data_dir)  # now, because the start removes them
+        serve_venue(venue, data, allow_demo_credentials, bots, node, safe_mode)
 
-        def announce(is_new: bool, in_force: SafeModeStatus | None) -> None:
-            lines = [*list_endpoints(venue, node, bots), *offer_sign_in(venue, node, data_dir)]
-            lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
-            print_banner(name, [*lines, *describe_safe_mode(in_force)])
 
-        hide_routine_events(True)
-        set_up_server_logging(NODE if node is None else f"{NODE}-{node}")
-        uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node, safe_mode=attribute_safe_mode(safe_mode)))
+def serve_venue(
+    venue: Venue,
+    data: Path | None,
+    allow_demo_credentials: bool,
+    bots: bool,
+    node: str | None = None,
+    safe_mode: bool = False,
+) -> None:
+    """Check a loaded config, and run its venue until a signal. The other parameters are the options of `run`."""
+    if not allow_demo_credentials:
+        check_demo_credentials(venue)
+        venue = replace(venue, refuses_demo_credentials=True)
+    check_node(venue, node)
+    warn_of_readable_secrets(venue)
+    warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
+    data_dir = prepare_data_dir(venue, data, node)
+    bot_plan = plan_bots(venue, data_dir, node) if bots else None
+    name = venue.name if node is None else f"node {node} of {venue.name}"
+    pending = list_pending_commands(data_dir)  # now, because the start removes them
+
+    def announce(is_new: bool, in_force: SafeModeStatus | None, clock: VenueClock | None) -> None:
+        lines = [*list_endpoints(venue, node, bots), *offer_sign_in(venue, node, data_dir)]
+        lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
+        print_banner(name, [*lines, *describe_safe_mode(in_force)], clock)
+
+    hide_routine_events(True)
+    set_up_server_logging(NODE if node is None else f"{NODE}-{node}")
+    uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node, safe_mode=attribute_safe_mode(safe_mode)))
+
+
+@contextmanager
+def show_errors_on_terminal() -> Iterator[None]:
+    """Also print a command's error to stdout, if that is a terminal and stderr is redirected."""
+    try:
+        yield
     except CommandError as error:
-        if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
+        if sys.stdout.isatty() and not sys.stderr.isatty():
             print("\n".join(map(printable, error.lines)))
         raise
 
@@ -152,9 +174,14 @@ def describe_pending(rows: list[PendingRow], data_dir: Path) -> list[str]:
     ]
 
 
-def print_banner(name: str, lines: list[str]) -> None:
-    """Announce that a venue or node is open."""
-    print("\n".join([f"{name} is open", *lines, "Ctrl-C stops it\n"]), end="", flush=True)
+def print_banner(name: str, lines: list[str], clock: VenueClock | None = None) -> None:
+    """Announce that a venue or node has started. `clock` is given if venue time disagrees with the system clock."""
+    state = "is open"
+    if clock is not None:
+        lines = [*lines, f"  CLOCK            {clock.explain()}"]
+        if clock.is_behind:
+            state = "has started, but REJECTS NEW ORDERS until you confirm the date"
+    print("\n".join([f"{name} {state}", *lines, "Ctrl-C stops it\n"]), end="", flush=True)
 
 
 def run_command(arguments: list[str]) -> int:

@@ -272,6 +272,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
         secrets={},
         projections={name: table.entry for name, table in projections.items()},
         accounts=accounts,
+        accept_clock=venue.accept_clock,
         message_log=venue.message_log,
         require_credit_check=venue.require_credit_check,
         self_trade_prevention=venue.self_trade_prevention,

@@ -45,6 +45,7 @@ class VenueTable(Table, frozen=True, kw_only=True):
     time_zone: TimeZone = "UTC"
     session_reset: ResetScheduleText = ""
     plain_tcp: bool = False
+    accept_clock: bool | None = None
     message_log: bool = True
     require_credit_check: bool = False
     self_trade_prevention: SelfTradePrevention | None = None

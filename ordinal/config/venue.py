@@ -100,6 +100,8 @@ class Venue:
     public_host: str = ""
     public_url: str = ""
     trusted_proxies: tuple[str, ...] = ()
+    accept_clock: bool | None = None
+    """Whether venue time follows every step of the system clock. None if the file has no such key, which means no."""
     message_log: bool = True
     require_credit_check: bool = False
     self_trade_prevention: str | None = None

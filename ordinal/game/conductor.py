@@ -386,6 +386,7 @@ class Conductor:
             await self._enter("closing")
             return
         if abs(datetime.now(UTC) + timedelta(milliseconds=self.remaining_ms) - self._closes_at) > _MAX_DRIFT:
+            await self._floor.accept_clock()  # first, or the new closing time could be in the venue's past
             await self._enter("running")
         if self._read_clock() - self.round.elapsed_ms >= _SAVE_INTERVAL_MS:
             await self._save()

@@ -23,6 +23,7 @@ _CONFIG = f"""\
 [venue]
 name = "game"
 layout = "single"
+accept_clock = true
 require_credit_check = true
 self_trade_prevention = "cancel_newest"
 

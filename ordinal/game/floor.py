@@ -59,6 +59,10 @@ class Floor:
             await self._admin.change_instrument(symbol, {"closes_at": until.isoformat()}, "The clock runs")
             await _allow_no_change(self._admin.resume(symbol, "The clock runs"))
 
+    async def accept_clock(self) -> None:
+        """Set venue time to the system clock if they differ, without waiting for the monitor to do so."""
+        await self._admin.accept_clock("the system clock has moved during a round")
+
     async def stop_trading(self, symbols: Collection[str], why: str) -> None:
         """Halt the contracts, and remove their closing time. Players see `why`, and can still cancel orders."""
         listed = await self._select_listed(symbols)

@@ -58,6 +58,8 @@ from ordinal.polling import (
 )
 from ordinal.times import SECOND_NS, LogTimeNs, MonotonicSeconds
 
+CLOCK_CHECK = "venue time"
+"""The name of the check that exists while venue time disagrees with a system clock."""
 _ELECTION_S = 15.0
 """A partition that has had no leader for longer than this is not just holding an election."""
 
@@ -507,7 +509,7 @@ def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:
     for name, status in select_statuses(polled, IndexerStatus).items():
         reasons += (_explain_cluster_clock(name, status, partition) for partition in status.partitions)
     reason = next(filter(None, reasons), None)
-    return None if reason is None else Check("venue time", True, True, False, 0.0, reason)
+    return None if reason is None else Check(CLOCK_CHECK, True, True, False, 0.0, reason)
 
 
 def _explain_cluster_clock(indexer: str, status: IndexerStatus, partition: PartitionStatus) -> str:

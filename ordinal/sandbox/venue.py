@@ -12,6 +12,7 @@ from pathlib import Path
 from aiohttp import web
 
 from ordinal.admin.activation import activate_installed
+from ordinal.admin.clock import check_clock
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
 from ordinal.api.tasks import log_failure, spawn, watch
@@ -59,6 +60,7 @@ _CONFIG = f"""\
 [venue]
 name = "{SANDBOX_NAME}%s"
 layout = "single"
+accept_clock = true
 message_log = false
 
 [[participant]]
@@ -149,10 +151,12 @@ class SandboxVenue:
         self._stack.callback(self._host.stop)
         await self._start("sequencer")
         with waiting_for("the sequencer to store the reference data"):
-            await asyncio.gather(
+            is_new, _ = await asyncio.gather(
                 publish_reference_data(self._venue, self._data_dir, warns=False),
                 activate_installed(self._venue, self._data_dir),
             )
+        if not is_new:
+            await check_clock(self._venue, self._data_dir)
         await self._start(DECODER_SERVICE, "gateway")
         await self._start("monitor")  # last, so that its first health check finds the others ready
         # A gateway opens without it after a while. Every client, even one that only trades, would then get a News.

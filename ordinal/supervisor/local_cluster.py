@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
+from ordinal.admin.clock import check_clock
 from ordinal.admin.safe_mode import fetch_safe_mode
 from ordinal.api.tasks import spawn, wait_for_first, watch_process
 from ordinal.config.checks import is_loopback
@@ -16,6 +17,7 @@ from ordinal.errors import CheckFailedError, ConfigErrors, UsageError
 from ordinal.exchange.hosting.process_config import SupervisionLimits
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.hosting.termination import handle_hangup
+from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import NodeStatus, SafeModeStatus
 from ordinal.exchange.telemetry.status_socket import fetch_status
@@ -36,10 +38,10 @@ _ORDINAL = (sys.executable, "-P", "-m", "ordinal.cli.console_script")
 
 log = logger()
 
-Announcer = Callable[[Mapping[str, int], SafeModeStatus | None], None]
+Announcer = Callable[[Mapping[str, int], SafeModeStatus | None, VenueClock | None], None]
 """Receives the pids by name: `NODE` for a node's supervisor, and `nats-NODE` for its server.
 
-It also receives what is in force if the venue is in safe mode.
+It also receives what is in force if the venue is in safe mode, and the result of `check_clock`.
 """
 
 
@@ -126,7 +128,8 @@ class _LocalCluster:
         for node in self._venue.nodes:
             await self._wait_until_open(node)
         in_force = await fetch_safe_mode(self._venue, self._data_dir)
-        announce({name: child.pid for name, child in self._children.items()}, in_force)
+        clock = await check_clock(self._venue, self._data_dir)
+        announce({name: child.pid for name, child in self._children.items()}, in_force, clock)
         if self._bots is not None:
             self._commands[BOTS] = command_line(BOTS_MODULE, write_plan(self._bots))
             self._start(BOTS)

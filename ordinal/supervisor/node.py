@@ -13,6 +13,7 @@ from typing import BinaryIO
 
 from ordinal.admin.activation import activate_installed
 from ordinal.admin.attribution import Attribution
+from ordinal.admin.clock import check_clock
 from ordinal.admin.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
 from ordinal.api.tasks import spawn, wait_for_first, watch_process
@@ -38,6 +39,7 @@ from ordinal.exchange.hosting.status_client import NODE, name_supervisor, open_s
 from ordinal.exchange.hosting.termination import handle_hangup
 from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.streams.api import ForeignRecordsError
+from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.exchange.telemetry.status import NodeStatus, ProcessState, SafeModeStatus
@@ -53,8 +55,8 @@ from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
 
 _RETRY_S = 0.25
 
-Announcer = Callable[[bool, SafeModeStatus | None], None]
-"""Receives whether the start has created the venue, and what is in force if it is in safe mode."""
+Announcer = Callable[[bool, SafeModeStatus | None, VenueClock | None], None]
+"""Receives whether the start has created the venue, what is in force in safe mode, and the result of `check_clock`."""
 
 
 async def run_venue(
@@ -251,9 +253,10 @@ class _Node:
 
     async def _open(self, announce: Announcer) -> None:
         self._start_lock = await take_start_lock(run_dir(self._data_dir))
-        is_new = False
+        is_new, clock = False, None
         for service in SERVICES:
             if service == DECODER_SERVICE:
+                clock = None if is_new else await check_clock(self._venue, self._data_dir)
                 self._release_services()
             group = [self._processes[name] for name, config in self._configs.items() if service in config.services]
             if service == INDEXER and group:
@@ -267,11 +270,12 @@ class _Node:
                     is_new |= await self._publish_reference_data(warns)
                     await activate_installed(self._venue, self._data_dir)
         self._is_open = True
-        self._log.info("venue open", data=str(self._data_dir), new=is_new)
+        event = "venue waits for its clock" if clock is not None and clock.is_behind else "venue open"
+        self._log.info(event, data=str(self._data_dir), new=is_new)
         hide_routine_events(False)
         if self._bots is not None:
             self._tasks.append(spawn(self._bots.keep_running()))
-        announce(is_new, self._safe_mode)
+        announce(is_new, self._safe_mode, clock)
 
     async def _publish_reference_data(self, warns: bool) -> bool:
         is_new = await publish_reference_data(self._venue, self._data_dir, warns, self._enters_safe_mode)

@@ -10,6 +10,7 @@ from typing import Protocol
 
 from aiohttp import web
 
+from ordinal.admin.clock import follow_clock
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.api.tasks import start_awaited
 from ordinal.config.deployment import admin_socket, deployment_path, load_deployment
@@ -142,6 +143,8 @@ async def _serve_http(
         work = [monitor.watch(), source.run(), members.run(), members.gateways.run()]
         work += (operator.complete_plans(monitor.plan_committed), operator.adopt_rules(monitor))
         work += (operator.pay_results(monitor), operator.record_requested_safe_mode(monitor))
+        if deployment.venue.accept_clock:
+            work.append(follow_clock(deployment.venue, deployment.data_dir, lambda: monitor.health.checks))
         if deployment.venue.nodes:
             work.append(operator.follow_requests())
         tasks = [start_awaited(each) for each in work]

@@ -19,7 +19,7 @@ from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.kit.configs import CLUSTER, CONFIGS, remove_opening_balances, replace_once
+from tests.kit.configs import CLUSTER, CONFIGS, remove_accept_clock, remove_opening_balances, replace_once
 from tests.kit.hosts import Host, bridged_hosts
 from tests.kit.program import ORDINAL
 
@@ -164,7 +164,7 @@ def running_cluster(directory: Path, *replacements: tuple[str, str]) -> Iterator
         addresses = [('host = "127.0.0.1"', f'host = "{host.address}"') for host in hosts.values()]
         credentials = ('"cluster.credentials.toml"', f'"{CONFIGS / "cluster.credentials.toml"}"\nplain_tcp = true')
         config = directory / "venue.toml"
-        text = remove_opening_balances(CLUSTER.read_text())
+        text = remove_opening_balances(remove_accept_clock(CLUSTER.read_text()))
         config.write_text(replace_once(text, *addresses, credentials, *replacements))
         cluster = Cluster(config, hosts)
         try:

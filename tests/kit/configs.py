@@ -107,6 +107,11 @@ def remove_opening_balances(text: str) -> str:
     return re.sub(r"^opening_balances = .*\n", "", text, flags=re.MULTILINE)
 
 
+def remove_accept_clock(text: str) -> str:
+    """Return the text of a shipped config that treats its clock as a real venue does. Earlier releases need that."""
+    return re.sub(r"^accept_clock = .*\n", "", text, flags=re.MULTILINE)
+
+
 def write_demo(
     directory: Path,
     *replacements: tuple[str, str],
@@ -124,6 +129,7 @@ def write_demo(
     """
     wanted = {"Market data": market_data, "Bots": bots, "Clearing": clearing}
     text, credentials = (_select_sections(file, wanted) for file in (CLEARING_DEMO, CONFIGS / _CREDENTIALS))
+    text = remove_accept_clock(text)
     if not funded:
         text = remove_opening_balances(text)
     if layout == SEPARATE:
@@ -149,7 +155,7 @@ def set_layout(config: Path, layout: str) -> Path:
 
 def write_cluster(directory: Path, *replacements: tuple[str, str], append: str = "") -> Path:
     """Write the cluster's config, with empty accounts, and its credentials. Apply each (old, new) replacement once."""
-    text = replace_once(remove_opening_balances(CLUSTER.read_text()), *replacements)
+    text = replace_once(remove_opening_balances(remove_accept_clock(CLUSTER.read_text())), *replacements)
     directory.mkdir(parents=True, exist_ok=True)
     shutil.copy(CLUSTER.with_suffix(".credentials.toml"), directory)
     return _write_atomically(directory / "venue.toml", text + append)

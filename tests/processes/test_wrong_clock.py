@@ -1,24 +1,32 @@
-"""The demo venue under libfaketime, which shifts the system clock of all its processes while they run."""
+"""Venues under libfaketime, which shifts the system clock of all their processes while they run."""
 
 import asyncio
 import json
+import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from ordinal import ApiError
 from tests.kit import fix_client
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, set_layout
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
 from tests.kit.operations import administer
-from tests.kit.running_venue import RunningVenue
-from tests.kit.waiting import wait_for
+from tests.kit.program import checkout
+from tests.kit.running_game import CASES, RunningGame
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import wait_for, wait_until
+from tests.ordinal.sandbox.sandboxes import run_sandbox
 
 pytestmark = [pytest.mark.long, needs_libfaketime]
 
 YEAR = timedelta(days=365)
+NEXT_WEEK = timedelta(days=7, minutes=30)
 REMEDY = "correct the system clock or, if it is right, run: ordinal admin CONFIG accept-clock --why TEXT"
 
 
@@ -127,3 +135,76 @@ async def test_a_fast_clock_is_corrected_and_a_wrong_confirmation_is_repaired(ho
     report = json.loads(venue.output("export", "--json", "--out", str(host.data.parent)))
     assert (report["day"], report["trades"]["rows"]) == ("2031-03-05", 3)
     assert "BOLT-1" in venue.output("trace", "B2")
+
+
+def step_clock(host: Host, venue: RunningVenue, shift: timedelta) -> None:
+    """Shift the clock, and wait until the venue has accepted that by itself."""
+    count = len(venue.events("clock accepted"))
+    host.clock.set_shift(shift)
+    wait_until(lambda: len(venue.events("clock accepted")) > count)
+    venue.wait_until_healthy()
+
+
+async def test_the_demo_trades_after_a_week_off_a_long_sleep_and_a_step_back(host: Host, tmp_path: Path) -> None:
+    shutil.copy(CLEARING_DEMO.with_suffix(".credentials.toml"), tmp_path)
+    config = set_layout(Path(shutil.copy(CLEARING_DEMO, tmp_path)), "single")
+    with host.clock.installed():
+        with running_venue(host.data, config):
+            pass
+        host.clock.set_shift(NEXT_WEEK)
+        with running_venue(host.data, config) as venue:
+            assert venue.printed.startswith("demo is open\n")
+            client = await venue.logged_on("ACME-1")
+            assert "|150=0|" in await send_order(client, "1", "54=1|")
+            for name, shift, day in (("2", YEAR, "20320304"), ("3", NEXT_WEEK, "20310312")):
+                step_clock(host, venue, shift)
+                assert "|150=0|" in await send_order(client, name, "54=1|")
+                assert read_unmasked(client, 60)[-1][:8] == day
+
+
+def test_the_next_class_plays_again_and_its_round_survives_steps_of_the_clock(host: Host) -> None:
+    with host.clock.installed(), RunningGame(host.data, CASES / "estimate.toml") as game:
+        ada, li = game.join("Ada"), game.join("Li")
+        symbol = game.command("start", 1)["contracts"][0]["symbol"]
+        ada.client.sell(symbol, 1, "1")
+        li.client.buy(symbol, 1, "99")
+        game.command("end", 1)
+        game.venue.stop()
+        host.clock.set_shift(NEXT_WEEK)
+        game.restart()
+        game.command("again", 1)
+        symbol = game.command("start", 1)["contracts"][0]["symbol"]
+
+        def is_trading_on(day: str) -> bool:
+            (contract,) = (it for it in game.call("admin/instruments")["instruments"] if it["symbol"] == symbol)
+            with suppress(ApiError):
+                return day in str(contract) and bool(ada.client.buy(symbol, 1, "1"))
+            return False
+
+        for shift, day in ((NEXT_WEEK, "2031-03-12"), (YEAR, "2032-03-04"), (NEXT_WEEK, "2031-03-12")):
+            host.clock.set_shift(shift)
+            wait_until(partial(is_trading_on, day))
+
+
+async def test_a_sandbox_fills_orders_after_a_week_off(host: Host) -> None:
+    for name, shift in (("1", timedelta()), ("2", NEXT_WEEK)):
+        host.clock.set_shift(shift)
+        with host.clock.installed(), run_sandbox("--data", str(host.data)) as (sandbox, _):
+            client = await sandbox.log_on(f"OMS-{name}")
+            await send_order(client, name, "54=1|", "|150=F|")
+    assert read_unmasked(client, 75) == ["20310312"]
+
+
+@pytest.mark.soak
+async def test_the_demo_of_a_cluster_trades_after_a_long_stop(tmp_path: Path) -> None:
+    """NATS does not use the C library's clock, so this shortens the week instead."""
+    limit = "exchange/records/platform/venue_time.py", "MAX_CLOCK_STEP_DAYS * DAY_NS", "40 * 10**9"
+    sources = checkout(tmp_path / "sources", limit)
+    with running_venue(tmp_path / "data", CLUSTER, sources):
+        pass
+    await asyncio.sleep(40)
+    with running_venue(tmp_path / "data", CLUSTER, sources) as venue:
+        assert venue.printed.startswith("cluster is open\n")
+        venue.wait_until_healthy()
+        assert "|150=0|" in await send_order(await venue.logged_on("ACME-1"), "1", "54=1|")
+        assert venue.events("clock accepted")

@@ -132,7 +132,7 @@ def test_the_number_of_config_keys_does_not_grow_unnoticed() -> None:
     assert len(DEFAULTS) <= 46
     # A key that a table inherits from another counts once, and so does one of the calendar, which [venue] has too.
     tables = {*find_tables(venue_tables, Table), *find_tables(entities, Table)} - {entities.Calendar, entities.Token}
-    assert sum(len(list_keys(it)) - len(it.__mro__[1].__struct_fields__) for it in tables) <= 148
+    assert sum(len(list_keys(it)) - len(it.__mro__[1].__struct_fields__) for it in tables) <= 149
     models = find_tables(drop_copy_tables, drop_copy_tables.StrictTable)
     assert sum(len(it.model_fields.keys() - it.__mro__[1].model_fields.keys()) for it in models) <= 68
 
