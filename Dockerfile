@@ -20,6 +20,6 @@ WORKDIR /config
 VOLUME /data
 # FIX order entry, FIX drop copy, FIX market data, monitor, ledger API
 EXPOSE 9001 9002 9003 9080 9070
-HEALTHCHECK --interval=10s --timeout=15s --start-period=60s CMD ["ordinal", "health", "/data/venue"]
+HEALTHCHECK --interval=30s --timeout=15s --start-period=60s CMD ["ordinal", "health", "/data/venue"]
 ENTRYPOINT ["ordinal"]
 CMD ["run", "--bots", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]

@@ -3,6 +3,7 @@
 # Ports are published on loopback only, because the containers use plain TCP and the published demo passwords.
 #   docker compose -f docker-compose.cluster.yml up --build
 #   docker compose -f docker-compose.cluster.yml exec n2 ordinal status
+# After a restart of Docker, run `up` again: a container stays down if Docker starts it before `network`.
 # To lose a node, and to bring it back:
 #   docker compose -f docker-compose.cluster.yml kill n1 nats-n1
 #   docker compose -f docker-compose.cluster.yml start nats-n1 n1
@@ -74,7 +75,9 @@ services:
     volumes: ["n1:/data"]
     depends_on: [nats-n1, nats-n2, nats-n3]
     command: ["run", "--node", "n1", "--bots", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/cluster/n1"]}
+    healthcheck:
+      <<: *probe
+      test: ["CMD", "bash", "-c", "exec <>/dev/tcp/127.0.0.1/9080 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&0 && grep '^HTTP/1.. 200'"]
 
   config-n2:
     <<: *ordinal
@@ -97,7 +100,9 @@ services:
     volumes: ["n2:/data"]
     depends_on: [nats-n1, nats-n2, nats-n3]
     command: ["run", "--node", "n2", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/cluster/n2"]}
+    healthcheck:
+      <<: *probe
+      test: ["CMD", "bash", "-c", "exec <>/dev/tcp/127.0.0.1/9081 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&0 && grep '^HTTP/1.. 200'"]
 
   config-n3:
     <<: *ordinal
@@ -120,7 +125,9 @@ services:
     volumes: ["n3:/data"]
     depends_on: [nats-n1, nats-n2, nats-n3]
     command: ["run", "--node", "n3", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/cluster/n3"]}
+    healthcheck:
+      <<: *probe
+      test: ["CMD", "bash", "-c", "exec <>/dev/tcp/127.0.0.1/9082 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&0 && grep '^HTTP/1.. 200'"]
 
   prometheus:
     profiles: ["monitoring"]

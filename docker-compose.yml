@@ -1,7 +1,7 @@
-# The demo venue with one container for each process. They share the volume that holds the log and the Unix sockets.
+# The demo venue in one container, with its log on a volume.
 # Ports are published on loopback only, because the containers use plain TCP and the published demo passwords.
-#   docker compose up --build
-#   docker compose exec services ordinal status
+#   docker compose up --build --remove-orphans
+#   docker compose exec venue ordinal status
 # To run the sandbox instead, on the same ports:
 #   docker compose up --build sandbox
 # To also book the member ACME's drop copy into PostgreSQL:
@@ -14,111 +14,49 @@ x-probe: &probe
   timeout: 15s
   start_period: 60s
 
-x-ordinal: &ordinal
+x-exchange: &exchange
   image: ordinal-exchange
-  pull_policy: never
+  build: .
+  pull_policy: build
+  init: true
   restart: unless-stopped
-  stop_grace_period: 15s
+  stop_grace_period: 3m
+  ports:
+    - "127.0.0.1:9001:9001"
+    - "127.0.0.1:9002:9002"
+    - "127.0.0.1:9003:9003"
+    - "127.0.0.1:9070:9070"
+    - "127.0.0.1:9080:9080"
+  # The image has no curl, and starting Python every few seconds would cost far more CPU time than bash.
+  healthcheck:
+    <<: *probe
+    test: ["CMD", "bash", "-c", "exec <>/dev/tcp/127.0.0.1/9080 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&0 && grep '^HTTP/1.. 200'"]
 
-x-connected-process: &connected-process
-  <<: *ordinal
-  network_mode: "service:network"
-  volumes: ["data:/data"]
-
-x-process: &process
-  <<: *connected-process
-  network_mode: none
-  depends_on: [network]
-
+# No service uses the network namespace of another, because Docker restarts containers in any order.
 services:
-  # Holds the network namespace in which the member API and the bots find the gateway on loopback, so that it outlives
-  # any of them. It also builds the image for all other services.
-  network:
-    <<: *ordinal
-    build: .
-    pull_policy: build
-    init: true
-    entrypoint: ["sleep", "infinity"]
-    healthcheck: {<<: *probe, test: ["CMD", "true"]}
-    ports:
-      - "127.0.0.1:9001:9001"
-      - "127.0.0.1:9002:9002"
-      - "127.0.0.1:9003:9003"
-      - "127.0.0.1:9070:9070"
-      - "127.0.0.1:9080:9080"
-
-  sequencer:
-    <<: *process
-    command: ["process", "sequencer"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "sequencer"]}
-
-  matcher-a:
-    <<: *process
-    command: ["process", "matcher-a"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "matcher-a"]}
-
-  matcher-b:
-    <<: *process
-    command: ["process", "matcher-b"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "matcher-b"]}
-
-  clearing-a:
-    <<: *process
-    command: ["process", "clearing-a"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "clearing-a"]}
-
-  clearing-b:
-    <<: *process
-    command: ["process", "clearing-b"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "clearing-b"]}
-
-  gateway-1:
-    <<: *connected-process
-    depends_on:
-      operator: {condition: service_completed_successfully}
-    command: ["process", "gateway-1", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "gateway-1"]}
-
-  # The market data gateway, the monitor and the ledger service.
-  services:
-    <<: *connected-process
-    depends_on:
-      operator: {condition: service_completed_successfully}
-    command: ["process", "services", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "services"]}
-
-  # Publishes any reference data in the config that the venue does not have yet, then exits.
-  operator:
-    <<: *process
-    restart: on-failure
-    command: ["process", "operator"]
-    healthcheck: {disable: true}
-
-  bots:
-    <<: *connected-process
-    depends_on: [gateway-1, services]
-    command: ["process", "bots"]
-    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data/venue", "bots"]}
-
-  dropcopy:
-    <<: *ordinal
-    profiles: ["dropcopy"]
-    ports: ["127.0.0.1:9180:9180"]
-    depends_on: [postgres, gateway-1]
-    environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
-    command: ["dropcopy", "run", "dropcopy.toml", "--connect", "network:9002", "--http", "0.0.0.0:9180"]
-    healthcheck:
-      <<: *probe
-      test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9180/health/ready')"]
+  venue:
+    <<: *exchange
+    volumes: ["data:/data"]
+    command: ["run", "--bots", "--host", "0.0.0.0", "--plain-tcp", "--allow-demo-credentials"]
 
   sandbox:
-    <<: *ordinal
+    <<: *exchange
     profiles: ["sandbox"]
-    network_mode: "service:network"
     command: ["sandbox", "--host", "0.0.0.0"]
+
+  dropcopy:
+    profiles: ["dropcopy"]
+    image: ordinal-exchange
+    pull_policy: never
+    restart: unless-stopped
+    stop_grace_period: 15s
+    ports: ["127.0.0.1:9180:9180"]
+    depends_on: [postgres, venue]
+    environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
+    command: ["dropcopy", "run", "dropcopy.toml", "--connect", "venue:9002", "--http", "0.0.0.0:9180"]
     healthcheck:
       <<: *probe
-      test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9080/health/ready')"]
+      test: ["CMD", "bash", "-c", "exec <>/dev/tcp/127.0.0.1/9180 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&0 && grep '^HTTP/1.. 200'"]
 
   postgres:
     profiles: ["dropcopy"]

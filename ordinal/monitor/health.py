@@ -544,7 +544,7 @@ def find_decoder_status(status: ProcessStatus | None, role: Role) -> DecoderStat
 
 
 def _node_reasons(supervisors: Iterable[NodeStatus]) -> dict[str, str]:
-    """Return the supervisor's reason for each process that is down. Empty in containers, which have no supervisor."""
+    """Return the supervisor's reason for each process that is down. Empty without a supervisor."""
     return {
         process.name: f"{process.name} is {process.state}: {process.last_death}"
         for supervisor in supervisors

@@ -70,13 +70,12 @@ def test_default_command_runs_a_live_market_and_continues_after_a_stop(image: Im
 
 def test_compose_services_run_a_live_market(image: Image, tmp_path: Path) -> None:
     services = load_services(COMPOSE)
-    services["dropcopy"] |= {"depends_on": ["gateway-1"], "environment": {}}  # SQLite, for lack of PostgreSQL's image
+    services["dropcopy"] |= {"depends_on": ["venue"], "environment": {}}  # SQLite, for lack of PostgreSQL's image
     with Containers(image, services, tmp_path) as containers:
         running = start_default_services(containers, services)
-        check_live_market(containers, "network", "services")
+        check_live_market(containers, "venue", "venue")
         containers.start("dropcopy")
         containers.wait_until_healthy("dropcopy")
-        running.remove("network")  # `sleep` needs the engine's init process to be stopped
         assert [name for name in ("dropcopy", *reversed(running)) if containers.stop(name) != 0] == []
 
 
@@ -84,7 +83,7 @@ def test_sandbox_service_runs_alone(image: Image, tmp_path: Path) -> None:
     with Containers(image, load_services(COMPOSE), tmp_path) as containers:
         containers.start("sandbox")
         containers.wait_until_healthy("sandbox")
-        assert "<title>" in containers.fetch("network", "/")
+        assert "<title>" in containers.fetch("sandbox", "/")
         assert containers.execute("sandbox", "ordinal", "sandbox", "orders").returncode == 0
         assert containers.stop("sandbox") == 0
 

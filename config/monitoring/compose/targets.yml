@@ -1,2 +1,2 @@
 # Replaces targets.yml in docker-compose.yml.
-- targets: ["network:9080"]
+- targets: ["venue:9080"]
